@@ -42,7 +42,6 @@ pub(crate) struct Host {
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
-    log: usize,
 }
 
 impl Host {
@@ -91,7 +90,7 @@ impl Host {
 
     /// A coordinator that has read its log.
     fn of(groups: GroupCoordinator, image: ClusterImage) -> Self {
-        let mut host = Self { groups, image, random: SeededRandom::new(1), now: 0, log: 0 };
+        let mut host = Self { groups, image, random: SeededRandom::new(1), now: 0 };
         host.call(GroupCoordinator::loaded, |_| {});
         host
     }
@@ -111,12 +110,9 @@ impl Host {
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    self.log += write
-                        .records()
-                        .map(|(_, value)| value.map_or(0, <[u8]>::len))
-                        .sum::<usize>();
                     self.groups.appended(write.id(), Ok(0), env);
                     self.groups.committed(i64::MAX, env);
+                    black_box(write);
                 }
                 GroupEffect::Answer { answer, .. } => answered(answer),
                 GroupEffect::Resolve { .. } => {}

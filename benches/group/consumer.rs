@@ -1,11 +1,12 @@
-//! Heartbeats of the consumer protocol that change nothing, among few groups and many.
+//! Heartbeats of the consumer protocol that change nothing, and commits of members, among few groups and many.
 //!
-//! Floor: a group and a member are looked up, what the request says of the client is compared with what is known, and the end of
-//! the session is stored.
+//! Floor of a heartbeat: a group and a member are looked up, what the request says of the client is compared with what is known, and
+//! the end of the session is stored. Of a commit: the same look-ups, a comparison of epochs, and the floor of [offsets](crate::offsets).
 
 use criterion::Criterion;
 use kafka_coordination::RequestId;
 use kafka_coordination::TopicId;
+use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetsAnswer};
 use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use std::collections::VecDeque;
@@ -13,6 +14,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
+use crate::offsets::{Commits, Topics, WIDE, parts};
 use crate::ratio::{is_measuring, paired};
 use crate::table::Table;
 
@@ -26,9 +28,10 @@ struct Member {
     client_host: Box<str>,
 }
 
-/// Members by group, and answers.
+/// Members and offsets by group, and answers.
 struct Floor {
-    groups: Table<Table<Member>>,
+    groups: Table<(Table<Member>, Topics)>,
+    commits: Commits,
     answers: VecDeque<(u64, i32, i32)>,
     now: i64,
 }
@@ -40,13 +43,18 @@ impl Floor {
             let (client_id, client_host) = (CLIENT.0.into(), CLIENT.1.into());
             let member = Member { epoch, deadline: 0, client_id, client_host };
             let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), member)));
-            (Arc::from(group_id(group)), members)
+            (Arc::from(group_id(group)), (members, Topics::default()))
         });
-        Self { groups: Table::new(groups), answers: VecDeque::new(), now: 0 }
+        Self {
+            groups: Table::new(groups),
+            commits: Commits::default(),
+            answers: VecDeque::new(),
+            now: 0,
+        }
     }
 
     fn heartbeat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) {
-        let member = self.groups.get(heartbeat.group_id).get(heartbeat.member_id);
+        let member = self.groups.get(heartbeat.group_id).0.get(heartbeat.member_id);
         let says_nothing_new = member.epoch == heartbeat.member_epoch
             && *member.client_id == *heartbeat.client_id
             && *member.client_host == *heartbeat.client_host;
@@ -54,6 +62,12 @@ impl Floor {
         member.deadline = self.now + 45_000;
         self.answers.push_back((1, member.epoch, 5_000));
         black_box(self.answers.pop_front());
+    }
+
+    fn commit(&mut self, commit: &CommitOffsets<'_>) {
+        let (members, topics) = self.groups.get(commit.group_id);
+        assert_eq!(members.get(commit.caller.member_id).epoch, commit.caller.epoch);
+        self.commits.commit(topics, commit.group_id, commit.offsets);
     }
 }
 
@@ -70,6 +84,19 @@ fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
     epoch
 }
 
+fn commit(host: &mut Host, commit: &CommitOffsets<'_>) {
+    host.call(
+        |groups, env| groups.commit_offsets(RequestId(1), commit, env),
+        |answer| assert!(matches!(answer, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))))),
+    );
+}
+
+/// Visits groups in an order without pattern.
+fn step(at: &mut usize, groups: usize) -> usize {
+    *at = (*at + 611_953) % groups;
+    *at
+}
+
 pub(crate) fn bench(criterion: &mut Criterion) {
     let mut image = ClusterImage::new();
     let orders = TopicId::from_u128(1);
@@ -78,7 +105,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     image.apply(&delta).expect("it is new");
     for count in [1_000, 100_000, 1_000_000] {
         let name = format!("consumer/heartbeat/{count}");
-        if !is_measuring(&name) && count > 1_000 {
+        let commits = [1, 10, 100].map(|size| (size, format!("consumer/commit of {size}/{count}")));
+        let is_chosen = is_measuring(&name) || commits.iter().any(|(_, name)| is_measuring(name));
+        if !is_chosen && count > 1_000 {
             continue;
         }
         let ids: Vec<_> = (0..count).map(|group| (group_id(group), member_id(group, 0))).collect();
@@ -109,23 +138,34 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         });
         let epochs: Vec<i32> = epochs.collect();
         let mut floor = Floor::new(&epochs);
-        // Groups are visited in an order without pattern.
-        let step = |at: &mut usize| {
-            *at = (*at + 611_953) % count;
-            *at
-        };
         let (mut one, mut other) = (0, 0);
         paired(
             criterion,
             &name,
             || {
-                let group = step(&mut one);
+                let group = step(&mut one, count);
                 floor.heartbeat(&heartbeat(group, epochs[group]));
             },
             || {
-                let group = step(&mut other);
+                let group = step(&mut other, count);
                 _ = beat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
+        for (size, name) in commits {
+            let (offsets, used) = (&*parts(size), if size == 1 { count } else { WIDE });
+            let request = |group: usize| {
+                let ((group_id, member_id), epoch) = (&ids[group], epochs[group]);
+                let caller = Caller { version: 9, member_id, instance_id: None, epoch };
+                CommitOffsets { group_id, caller, retention_ms: None, offsets: black_box(offsets) }
+            };
+            (0..used).for_each(|group| floor.commit(&request(group)));
+            (0..used).for_each(|group| commit(&mut host, &request(group)));
+            paired(
+                criterion,
+                &name,
+                || floor.commit(&request(step(&mut one, used))),
+                || commit(&mut host, &request(step(&mut other, used))),
+            );
+        }
     }
 }

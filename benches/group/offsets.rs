@@ -20,7 +20,7 @@ const NOW: Monotonic = Monotonic::from_millis(0);
 const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 /// How many groups commit 10 and 100 partitions.
-const WIDE: usize = 1_000;
+pub(crate) const WIDE: usize = 1_000;
 
 /// Benches three numbers of groups.
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -51,6 +51,10 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
             &names[*at]
         };
         let parts = &parts[..count];
+        for name in &names[..WIDE] {
+            floor.commit(name, parts);
+            crate_.commit(name, parts);
+        }
         let floor = || floor.commit(next(&mut one), black_box(parts));
         let case = || crate_.commit(next(&mut other), black_box(parts));
         paired(criterion, &format!("offsets/commit of {count}/{groups}"), floor, case);
@@ -115,18 +119,17 @@ impl Log {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Value {
+pub(crate) struct Value {
     offset: i64,
     leader_epoch: i32,
     time: i64,
 }
 
-type Topics = HashMap<String, Vec<Value>, FixedState>;
+pub(crate) type Topics = HashMap<String, Vec<Value>, FixedState>;
 
-/// Plain tables, and plain lists of what is on its way to the log.
+/// Plain lists of what is on its way to the log.
 #[derive(Default)]
-struct Floor {
-    groups: HashMap<String, Topics, FixedState>,
+pub(crate) struct Commits {
     /// What values were before, as long as the log may refuse the new ones.
     before: Vec<(i32, Value)>,
     /// Records, and the request that is answered when they are written.
@@ -134,10 +137,14 @@ struct Floor {
     answers: VecDeque<(u64, i16)>,
 }
 
-impl Floor {
-    fn commit(&mut self, group_id: &str, parts: &[OffsetToCommit<'_>]) {
+impl Commits {
+    pub(crate) fn commit(
+        &mut self,
+        topics: &mut Topics,
+        group_id: &str,
+        parts: &[OffsetToCommit<'_>],
+    ) {
         let mut records: Vec<u8> = Vec::with_capacity(parts.len() * 100);
-        let topics = self.groups.entry_ref(group_id).or_default();
         for run in parts.chunk_by(|one, next| std::ptr::eq(one.topic, next.topic)) {
             let offsets = topics.entry_ref(run[0].topic).or_default();
             for part in run {
@@ -165,6 +172,18 @@ impl Floor {
         self.before.clear();
         self.answers.push_back((request, 0));
         black_box(self.answers.pop_front());
+    }
+}
+
+#[derive(Default)]
+struct Floor {
+    groups: HashMap<String, Topics, FixedState>,
+    commits: Commits,
+}
+
+impl Floor {
+    fn commit(&mut self, group_id: &str, parts: &[OffsetToCommit<'_>]) {
+        self.commits.commit(self.groups.entry_ref(group_id).or_default(), group_id, parts);
     }
 
     fn fetch(&self, group_id: &str, asked: &[OffsetToFetch<'_>]) -> Vec<(i64, i32, String)> {
