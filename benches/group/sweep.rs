@@ -11,12 +11,16 @@ use std::hint::black_box;
 
 use crate::classic::{Host, group_id};
 use crate::offsets::parts;
-use crate::ratio::paired;
+use crate::ratio::{is_measuring, paired};
 
 const OFFSETS_A_GROUP: usize = 20;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
-    for offsets in [4_000, 400_000] {
+    for offsets in [20_000, 400_000, 2_000_000, 20_000_000] {
+        let name = format!("sweep/{offsets}");
+        if !is_measuring(&name) && offsets > 20_000 {
+            continue;
+        }
         let groups = offsets / OFFSETS_A_GROUP;
         let (mut due, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
         let offsets_of_a_group = parts(OFFSETS_A_GROUP as i32);
@@ -33,6 +37,6 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!due.first().is_some_and(is_due), "nothing is due");
             next = black_box(next + 600_000);
         };
-        paired(criterion, &format!("sweep/{offsets}"), floor, || host.sweep());
+        paired(criterion, &name, floor, || host.sweep());
     }
 }

@@ -56,27 +56,26 @@ pub(crate) fn is_measuring(name: &str) -> bool {
         && !arguments.iter().any(|argument| argument == "--test")
 }
 
-/// How many runs make a turn; also the warm-up.
+/// How many runs make a turn; also the warm-up. A length counts if three tries in a row reach it: after one that was interrupted
+/// turns would be so short that they find the caches cold.
 fn turns(work: &mut impl FnMut()) -> u32 {
     let mut turns = 1;
-    loop {
-        let start = Instant::now();
-        for _ in 0..turns {
-            work();
-        }
-        if start.elapsed() >= TURN {
-            return turns;
-        }
+    while (0..3).any(|_| time(work, turns) < TURN) {
         turns *= 2;
     }
+    turns
 }
 
-fn nanoseconds(work: &mut impl FnMut(), turns: u32) -> f64 {
+fn time(work: &mut impl FnMut(), turns: u32) -> Duration {
     let start = Instant::now();
     for _ in 0..turns {
         work();
     }
-    start.elapsed().as_secs_f64() * 1e9 / f64::from(turns)
+    start.elapsed()
+}
+
+fn nanoseconds(work: &mut impl FnMut(), turns: u32) -> f64 {
+    time(work, turns).as_secs_f64() * 1e9 / f64::from(turns)
 }
 
 pub(crate) fn median(rounds: &mut [(f64, f64)], of: impl Fn((f64, f64)) -> f64) -> f64 {
