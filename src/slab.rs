@@ -5,7 +5,7 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
-use core::hash::{BuildHasher, Hash};
+use core::hash::{BuildHasher, Hash, Hasher};
 use core::marker::PhantomData;
 use core::mem;
 
@@ -67,7 +67,7 @@ impl Index {
     }
 
     /// The first number with this hash that `is_it`, and its place.
-    #[inline]
+    #[inline(always)]
     fn place_of(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<(usize, u32)> {
         let mut at = self.home(hash);
         // Ends, as a quarter of the places is free.
@@ -236,7 +236,10 @@ impl<T> Slab<T> {
     /// Takes a thing in. Returns its number.
     pub(crate) fn insert(&mut self, thing: T) -> u32 {
         let number = self.free.pop().unwrap_or_else(|| {
-            if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
+            if self.slots.is_empty() {
+                // Many hold one thing for ever, as groups of one member do.
+                self.slots.reserve_exact(1);
+            } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
                 // Doubling would leave up to half of it unused.
                 self.slots.reserve_exact(self.slots.len() / 8);
             }
@@ -288,6 +291,42 @@ pub(crate) trait Named<N: ?Sized = str> {
     fn name(&self) -> &N;
 }
 
+/// A name is all that is hashed, so that it needs no mark of its end.
+#[inline]
+fn hash_name(hasher: &FixedState, name: &[u8]) -> u32 {
+    struct Alone<'a>(&'a [u8]);
+
+    impl Hash for Alone<'_> {
+        #[inline]
+        fn hash<H: Hasher>(&self, state: &mut H) {
+            state.write(self.0);
+        }
+    }
+
+    Index::hash(hasher, Alone(name))
+}
+
+/// Whether two names are equal. Those of usual lengths are compared as two pieces that overlap, without a call of `memcmp`.
+#[inline(always)]
+pub(crate) fn is_same_name<N: AsRef<[u8]> + ?Sized>(one: &N, other: &N) -> bool {
+    #[inline(always)]
+    fn have_same_ends<const BYTES: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<BYTES>() == other.first_chunk()
+            && one.last_chunk::<BYTES>() == other.last_chunk()
+    }
+
+    let (one, other) = (one.as_ref(), other.as_ref());
+    match one.len() {
+        length if length != other.len() => false,
+        65.. => one == other,
+        33.. => have_same_ends::<32>(one, other),
+        17.. => have_same_ends::<16>(one, other),
+        8.. => have_same_ends::<8>(one, other),
+        4.. => have_same_ends::<4>(one, other),
+        _ => one == other,
+    }
+}
+
 /// Up to so many things are found by looking at each, which takes less time and room than an index.
 const FEW: usize = 4;
 
@@ -312,7 +351,7 @@ impl<T: Clone, N: ?Sized> Clone for Registry<T, N> {
     }
 }
 
-impl<T: Named<N>, N: Hash + Eq + ?Sized> Registry<T, N> {
+impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             things: Slab::default(),
@@ -340,50 +379,84 @@ impl<T: Named<N>, N: Hash + Eq + ?Sized> Registry<T, N> {
         self.things.get_mut(number)
     }
 
+    /// The number of the thing with this name.
+    #[inline]
     pub(crate) fn find(&self, name: &N) -> Option<u32> {
         self.find_hashed(self.hash(name), name)
     }
 
-    /// The hash by which a name is indexed, if names are.
-    fn hash(&self, name: &N) -> Option<u32> {
-        self.is_indexed().then(|| Index::hash(&self.hasher, name))
+    /// The thing with this name, and its number.
+    #[inline(always)]
+    pub(crate) fn find_mut(&mut self, name: &N) -> Option<(u32, &mut T)> {
+        let number = self.find(name)?;
+        Some((number, self.get_mut(number)?))
     }
 
-    fn find_hashed(&self, hash: Option<u32>, name: &N) -> Option<u32> {
-        let is_it = |number| self.get(number).is_some_and(|it| it.name() == name);
-        match hash {
-            Some(hash) => self.index.find(hash, is_it),
-            None => (0..self.end()).find(|&number| is_it(number)),
+    /// The hash by which a name is indexed, if names are.
+    #[inline]
+    fn hash(&self, name: &N) -> Option<u32> {
+        self.is_indexed().then(|| hash_name(&self.hasher, name.as_ref()))
+    }
+
+    /// Whether the thing with this number has this name.
+    #[inline(always)]
+    pub(crate) fn is_named(&self, number: u32, name: &N) -> bool {
+        match self.get(number) {
+            Some(it) => is_same_name(it.name(), name),
+            None => false,
         }
     }
 
+    #[inline(always)]
+    fn find_hashed(&self, hash: Option<u32>, name: &N) -> Option<u32> {
+        if let Some(hash) = hash {
+            return self.index.find(
+                hash,
+                #[inline(always)]
+                |number| self.is_named(number, name),
+            );
+        }
+        for (slot, number) in self.things.slots.iter().zip(0..) {
+            if let Some(it) = slot
+                && is_same_name(it.name(), name)
+            {
+                return Some(number);
+            }
+        }
+        None
+    }
+
     /// The number of the thing with this name, which is made if it is not here.
+    #[inline]
     pub(crate) fn find_or_insert(&mut self, name: &N, make: impl FnOnce() -> T) -> u32 {
         let hash = self.hash(name);
-        self.find_hashed(hash, name).unwrap_or_else(|| {
-            let number = self.things.insert(make());
-            if let Some(hash) = hash {
-                self.index.insert(hash, number);
-            } else if self.is_indexed() {
-                for (number, it) in self.things.iter_mut() {
-                    self.index.insert(Index::hash(&self.hasher, it.name()), number);
-                }
+        self.find_hashed(hash, name).unwrap_or_else(|| self.insert(hash, make()))
+    }
+
+    #[inline(never)]
+    fn insert(&mut self, hash: Option<u32>, it: T) -> u32 {
+        let number = self.things.insert(it);
+        if let Some(hash) = hash {
+            self.index.insert(hash, number);
+        } else if self.is_indexed() {
+            for (number, it) in self.things.iter_mut() {
+                self.index.insert(hash_name(&self.hasher, it.name().as_ref()), number);
             }
-            number
-        })
+        }
+        number
     }
 
     pub(crate) fn remove(&mut self, number: u32) -> Option<T> {
         let it = self.things.remove(number)?;
         if self.is_indexed() {
-            self.index.remove(Index::hash(&self.hasher, it.name()), number);
+            self.index.remove(hash_name(&self.hasher, it.name().as_ref()), number);
         }
         Some(it)
     }
 
     /// Puts back what was removed, under the number that it had. Does nothing if the number is taken.
     pub(crate) fn put_back(&mut self, number: u32, it: T) {
-        let hash = Index::hash(&self.hasher, it.name());
+        let hash = hash_name(&self.hasher, it.name().as_ref());
         if self.things.put_back(number, it) && self.is_indexed() {
             self.index.insert(hash, number);
         }

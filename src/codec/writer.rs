@@ -55,6 +55,7 @@ pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
 }
 
 /// A plain text, or null: at most 32767 bytes.
+#[inline]
 pub(crate) fn put_text(text: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(text) = text else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
     let text = cut(text, i16::MAX as usize);
@@ -74,6 +75,7 @@ pub struct TextTooLong {
 }
 
 /// A plain text, or null, that may be too long.
+#[inline]
 pub(crate) fn put_short_text(
     text: Option<&[u8]>,
     field: &'static str,
@@ -88,6 +90,7 @@ pub(crate) fn put_short_text(
 }
 
 /// Bytes behind a plain length of 32 bits, or null.
+#[inline]
 pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(bytes) = bytes else { return out.extend_from_slice(&(-1_i32).to_be_bytes()) };
     let bytes = cut(bytes, i32::MAX as usize);
@@ -96,6 +99,7 @@ pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 }
 
 /// The number of elements of a plain list.
+#[inline]
 pub(crate) fn put_count(count: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&number(count).to_be_bytes());
 }

@@ -235,16 +235,19 @@ mod counts;
 #[cfg(feature = "std")]
 mod draft_hash;
 mod group_metadata;
+mod inline_text;
 mod journal;
 mod member_id;
 mod moves;
 mod name_order;
+mod queue;
 mod racks;
 mod regex;
 mod shared_list;
 mod subscriptions;
 mod timers;
 mod topic_hash;
+mod write;
 
 pub use classic::{
     ClassicGroupError, ClassicGroupState, ClassicGroupView, ClassicMemberView, GroupProtocol,
@@ -271,11 +274,11 @@ pub use group_metadata::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate,
     REFRESH_INTERVAL_MS, RefreshDeadline,
 };
-pub use journal::{GroupWrite, GroupWriteId, GroupWriteKind};
 pub use regex::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
 pub use shared_list::SharedList;
 pub use subscriptions::{GroupSubscription, Subscriptions, SubscriptionsError};
 pub use topic_hash::{ImageHasher, MetadataHash, TopicHash, TopicHasher};
+pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
 #[cfg(feature = "std")]
 pub use draft_hash::DraftTopicHash;

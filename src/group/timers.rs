@@ -54,16 +54,21 @@ impl<K: Copy> Timers<K> {
     }
 
     /// Sets a timer, in place of what it was set to. O(1) if that is not later, else O(log timers).
+    #[inline]
     pub(crate) fn set(&mut self, timer: &mut Option<Timer>, key: K, at: Monotonic) {
         let due = self.due(at);
         match timer {
-            Some(timer) if timer.queued <= due => timer.due = due,
-            _ => {
-                self.cancel(timer);
-                self.queue.insert(due, key);
-                *timer = Some(Timer { due, queued: due });
-            }
+            // Of equal times the new one is the later, as it was set last.
+            Some(timer) if timer.queued.at <= at => timer.due = due,
+            _ => self.queue_anew(timer, key, due),
         }
+    }
+
+    #[inline(never)]
+    fn queue_anew(&mut self, timer: &mut Option<Timer>, key: K, due: Due) {
+        self.cancel(timer);
+        self.queue.insert(due, key);
+        *timer = Some(Timer { due, queued: due });
     }
 
     /// O(log timers), if it is set.

@@ -181,6 +181,7 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
     }
 }
 
+#[inline]
 fn put_text(
     version: i16,
     text: Option<Text<'_>>,

@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use super::error::GroupRecordError;
-use crate::codec::{Reader, Text, TextTooLong, put_compact_bytes, put_short_text};
+use crate::codec::{
+    Reader, Text, TextTooLong, put_compact_bytes, put_compact_count, put_short_text,
+};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
 
@@ -12,6 +14,9 @@ pub(super) const FLEXIBLE: i16 = 4;
 
 /// The version of a value with an expiry time.
 const EXPIRING: i16 = 1;
+
+/// The first version of a value with a leader epoch.
+const WITH_LEADER_EPOCH: i16 = 3;
 
 /// No leader epoch.
 const NONE: i32 = -1;
@@ -41,13 +46,14 @@ impl<'a> OffsetCommitKey<'a> {
     }
 
     /// Appends the key to `out`. What was written before an error stays there.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         out.extend_from_slice(&super::record::OFFSET_COMMIT.to_be_bytes());
         self.put(out)
     }
 
     /// Appends the key to `out`, without the type.
+    #[inline(always)]
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         put_short_text(Some(self.group_id.as_bytes()), "a group id", out)?;
         put_short_text(Some(self.topic.as_bytes()), "a topic", out)?;
@@ -100,16 +106,20 @@ impl<'a> OffsetCommitValue<'a> {
     ///
     /// # Errors
     /// [`TextTooLong`], if the metadata do not fit into this version. Nothing was written.
+    #[inline]
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         if version >= FLEXIBLE {
             self.put_flexible(out);
             return Ok(());
         }
-        let version = version.max(0);
+        self.put_plain(version.max(0), out)
+    }
+
+    fn put_plain(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let start = out.len();
         out.extend_from_slice(&version.to_be_bytes());
         out.extend_from_slice(&self.offset.to_be_bytes());
-        if version >= 3 {
+        if version >= WITH_LEADER_EPOCH {
             out.extend_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
         }
         put_short_text(Some(self.metadata.as_bytes()), "metadata", out)
@@ -123,24 +133,28 @@ impl<'a> OffsetCommitValue<'a> {
     }
 
     /// The version of nearly all commits, in few pieces.
-    #[inline]
+    #[inline(always)]
     fn put_flexible(&self, out: &mut Vec<u8>) {
-        let bits = |number: i64| u128::from(number.cast_unsigned());
-        let epoch = u128::from(self.leader_epoch.unwrap_or(NONE).cast_unsigned());
-        let head = (bits(FLEXIBLE.into()) << 96) | (bits(self.offset) << 32) | epoch;
-        let [_, _, head @ ..] = head.to_be_bytes();
+        let mut head = [0; 14];
+        head[..2].copy_from_slice(&FLEXIBLE.to_be_bytes());
+        head[2..10].copy_from_slice(&self.offset.to_be_bytes());
+        head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
         out.extend_from_slice(&head);
-        put_compact_bytes(Some(self.metadata.as_bytes()), out);
-        let time = bits(self.commit_time.as_millis());
-        if self.topic_id.is_zero() {
-            let [_, _, _, _, _, _, _, tail @ ..] = (time << 8).to_be_bytes();
-            out.extend_from_slice(&tail);
-        } else {
-            // One tagged field, number 0, of 16 bytes.
-            let [_, _, _, _, _, tail @ ..] = ((time << 24) | 0x01_00_10).to_be_bytes();
-            out.extend_from_slice(&tail);
-            out.extend_from_slice(self.topic_id.as_bytes());
+        match self.metadata.as_bytes() {
+            // As most are.
+            [] => put_compact_count(Some(0), out),
+            metadata => put_compact_bytes(Some(metadata), out),
         }
+        let mut tail = [0; 27];
+        tail[..8].copy_from_slice(&self.commit_time.as_millis().to_be_bytes());
+        if self.topic_id.is_zero() {
+            // No tagged fields.
+            return out.extend_from_slice(&tail[..9]);
+        }
+        // One tagged field, number 0, of 16 bytes.
+        tail[8..11].copy_from_slice(&[1, 0, 16]);
+        tail[11..].copy_from_slice(self.topic_id.as_bytes());
+        out.extend_from_slice(&tail);
     }
 
     /// `highest` is the last version that there is: records of the legacy type have version 0 alone.
@@ -149,7 +163,8 @@ impl<'a> OffsetCommitValue<'a> {
         let reader = &mut reader;
         let version = super::read_version(reader, highest)?;
         let offset = reader.int64("offset")?;
-        let leader_epoch = if version >= 3 { reader.int32("leader epoch")? } else { NONE };
+        let leader_epoch =
+            if version >= WITH_LEADER_EPOCH { reader.int32("leader epoch")? } else { NONE };
         let metadata = Text::read(reader, version == FLEXIBLE, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
         let expires = if version == EXPIRING { reader.int64("expiry time")? } else { NO_TIME };
@@ -182,18 +197,13 @@ pub(crate) struct OffsetNumbers {
 }
 
 impl OffsetNumbers {
-    /// Puts the numbers in place of others, from the end of a key into its value. Returns whether the value has the version that they
-    /// stand in like this.
+    /// Puts the numbers in place of others, from the end of a key into its value, which has this version.
     #[inline]
-    pub(crate) fn replace(&self, place: &mut [u8; 18]) -> bool {
-        let bits = (u128::from(FLEXIBLE.cast_unsigned()) << 96)
-            | (u128::from(self.offset.cast_unsigned()) << 32)
-            | u128::from(self.leader_epoch.unwrap_or(NONE).cast_unsigned());
-        let [_, _, value @ ..]: [u8; 16] = bits.to_be_bytes();
-        let (partition, present) = place.split_at_mut(size_of::<i32>());
-        let is_flexible = present.starts_with(&FLEXIBLE.to_be_bytes());
-        partition.copy_from_slice(&self.partition.to_be_bytes());
-        present.copy_from_slice(&value);
-        is_flexible
+    pub(crate) fn replace(&self, version: i16, place: &mut [u8; 18]) {
+        place[..4].copy_from_slice(&self.partition.to_be_bytes());
+        place[6..14].copy_from_slice(&self.offset.to_be_bytes());
+        if version >= WITH_LEADER_EPOCH {
+            place[14..].copy_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::group::coordinator::{
 };
 use crate::group::journal::Journal;
 use crate::group::timers::{Timer, Timers};
+use crate::slab::is_same_name;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 
@@ -117,7 +118,7 @@ impl ClassicGroup {
     }
 
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
-        self.protocol_type.as_deref() == Some(protocol_type)
+        self.protocol_type.as_deref().is_some_and(|own| is_same_name(own, protocol_type))
     }
 }
 
@@ -197,6 +198,7 @@ impl GroupCoordinator {
     }
 
     /// Ends a decision on a classic group after which a request may wait for the group.
+    #[inline]
     pub(super) fn classic_decided(&mut self, then: Option<ClassicThen>, env: &mut GroupEnv<'_>) {
         // A request that waits for its group alone is concerned only if something fails.
         let matters = !matches!(then, None | Some(ClassicThen::Parked { .. }));
@@ -206,6 +208,7 @@ impl GroupCoordinator {
     }
 
     /// Which kind of group a classic member speaks to. O(1).
+    #[inline]
     pub(super) fn addressed(&self, group_id: &str) -> Addressed {
         let found = self.groups.find(group_id);
         let Some((number, group)) = found.and_then(|it| Some((it, self.groups.get(it)?))) else {
@@ -270,6 +273,7 @@ impl Turn<'_> {
     }
 
     /// Gives a member the whole of its session time-out again.
+    #[inline]
     pub(in crate::group) fn renew_session(&mut self, seat: u32) {
         let key = TimerKey::Classic(ClassicTimer::Session { group: self.key.number, seat });
         if let Some(seat) = self.group.members.seat_mut(seat) {

@@ -83,6 +83,7 @@ impl Member {
     }
 
     /// What it says about itself for a protocol.
+    #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         // Names of protocols are shared within a group.
         let is_it = |held: &&Protocol| {
@@ -226,6 +227,7 @@ impl Members {
         self.joining == self.order.length && self.pending.length == 0
     }
 
+    #[inline]
     pub(in crate::group) fn find(&self, member_id: &str) -> Option<u32> {
         self.seats.find(member_id)
     }
@@ -292,6 +294,7 @@ impl Members {
     }
 
     /// Who speaks, if the group knows the member. O(1).
+    #[inline]
     pub(in crate::group) fn check(
         &self,
         member_id: &str,
@@ -301,6 +304,7 @@ impl Members {
     }
 
     /// The same for a member id whose seat is known, if it has one.
+    #[inline]
     pub(in crate::group) fn check_seat(
         &self,
         seat: Option<u32>,
@@ -312,12 +316,16 @@ impl Members {
         let owner = match instance_id {
             None => None,
             Some(_) if member.is_some_and(is_known) => Some(member_id),
-            Some(id) => { self.find_instance(id) }
-                .and_then(|owner| self.seats.get(owner))
-                .map(|seat| &*seat.id),
+            Some(id) => self.owner(id),
         };
         validate_member(member_id, instance_id, owner, member.is_some())?;
         seat.ok_or(ClassicGroupError::UnknownMember)
+    }
+
+    /// The id of the static member with this instance id.
+    #[inline(never)]
+    fn owner(&self, instance_id: &str) -> Option<&str> {
+        self.seats.get(self.find_instance(instance_id)?).map(|seat| &*seat.id)
     }
 
     /// Whether a member with these protocols can take part: one of them is listed by all members. O(protocols).

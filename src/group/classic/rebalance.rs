@@ -9,6 +9,7 @@ use super::members::{Member, Parked};
 use super::protocols::elect;
 use super::request::{JoinAnswer, JoinedMember};
 use crate::group::coordinator::{GroupAnswer, GroupEffect};
+use crate::group::queue::Enqueue as _;
 
 impl ClassicGroup {
     /// The protocol that the members would select now. O(protocols of all members).
@@ -23,6 +24,7 @@ impl ClassicGroup {
     }
 
     /// All members as the leader sees them.
+    #[inline(never)]
     fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|(_, seat, member)| JoinedMember {
@@ -30,19 +32,32 @@ impl ClassicGroup {
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol).cloned().unwrap_or_default(),
         });
-        members.collect()
+        let mut all = Vec::with_capacity(self.members.len());
+        all.extend(members);
+        all
     }
 
     /// What a member of the present generation is told. `with_members` is for the leader alone.
     pub(in crate::group) fn joined(&self, seat: u32, with_members: bool) -> JoinAnswer {
+        let member_id = self.members.seat(seat).map(|seat| seat.id.clone());
+        self.joined_as(member_id, self.leader_id(), with_members)
+    }
+
+    #[inline]
+    fn joined_as(
+        &self,
+        member_id: Option<Arc<str>>,
+        leader: Option<Arc<str>>,
+        with_members: bool,
+    ) -> JoinAnswer {
         JoinAnswer {
             result: Ok(()),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
-            leader: self.leader_id(),
+            leader,
             skip_assignment: false,
-            member_id: self.members.seat(seat).map(|seat| seat.id.clone()),
+            member_id,
             members: if with_members { self.joined_members() } else { Vec::new() },
         }
     }
@@ -58,17 +73,18 @@ impl ClassicGroup {
 }
 
 impl Turn<'_> {
+    #[inline]
     pub(super) fn answer_join(&mut self, parked: Parked, answer: JoinAnswer) {
         if !parked.is_answered {
             let answer = GroupAnswer::Join(answer);
-            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
+            self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
         }
     }
 
     pub(super) fn answer_sync(&mut self, parked: Parked, error: ClassicGroupError) {
         if !parked.is_answered {
             let answer = GroupAnswer::Sync(Err(error));
-            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
+            self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
         }
     }
 
@@ -178,15 +194,12 @@ impl Turn<'_> {
         self.group.protocol = self.group.elect_protocol();
         self.group.read_topics();
         self.enter(ClassicGroupState::CompletingRebalance);
-        let leader = self.group.leader;
-        let Some(mut told) = leader.map(|leader| self.group.joined(leader, true)) else { return };
-        let mut members = core::mem::take(&mut told.members);
+        let Some(leader_id) = self.group.leader_id() else { return };
         self.each_member(|turn, seat| {
             if let Some((parked, id)) = turn.group.members.begin_generation(seat) {
-                let members =
-                    if leader == Some(seat) { core::mem::take(&mut members) } else { Vec::new() };
-                let told = told.clone();
-                turn.answer_join(parked, JoinAnswer { member_id: Some(id), members, ..told });
+                let is_leader = turn.group.is_leader(seat);
+                let answer = turn.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
+                turn.answer_join(parked, answer);
             }
             turn.renew_session(seat);
         });

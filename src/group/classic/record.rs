@@ -14,6 +14,9 @@ use crate::error_code::ErrorCode;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv, Kind};
 use crate::group_record::{GroupMetadataMember, GroupMetadataValue, GroupRecord, List, Text};
 
+/// About how many bytes a member has in the record of its group.
+const MEMBER_BYTES: usize = 192;
+
 impl Turn<'_> {
     /// Writes the group with the assignments that its members have. O(bytes).
     pub(in crate::group) fn write_group(&mut self) {
@@ -28,18 +31,20 @@ impl Turn<'_> {
     fn write(&mut self, assignment: fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
-        let members = group.members.iter().map(|(_, seat, member)| GroupMetadataMember {
-            member_id: (&*seat.id).into(),
-            instance_id: member.instance_id.as_deref().map(Text::from),
-            client_id: (&*member.client_id).into(),
-            client_host: (&*member.client_host).into(),
-            rebalance_timeout_ms: member.rebalance_timeout_ms,
-            session_timeout_ms: seat.session_timeout_ms,
-            subscription: { protocol.and_then(|protocol| member.metadata(protocol)) }
-                .map_or(&[], Bytes::as_ref),
-            assignment: assignment(member),
-        });
-        let members: Vec<_> = members.collect();
+        let mut members = Vec::with_capacity(group.members.len());
+        members.extend(group.members.iter().map(|(_, seat, member)| {
+            GroupMetadataMember {
+                member_id: (&*seat.id).into(),
+                instance_id: member.instance_id.as_deref().map(Text::from),
+                client_id: (&*member.client_id).into(),
+                client_host: (&*member.client_host).into(),
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                session_timeout_ms: seat.session_timeout_ms,
+                subscription: { protocol.and_then(|protocol| member.metadata(protocol)) }
+                    .map_or(&[], Bytes::as_ref),
+                assignment: assignment(member),
+            }
+        }));
         let leader = group.leader_id();
         let value = GroupMetadataValue {
             protocol_type: group.protocol_type.as_deref().unwrap_or_default().into(),
@@ -50,6 +55,7 @@ impl Turn<'_> {
             members: List::from(&*members),
         };
         let record = GroupRecord::GroupMetadata { group_id: self.id.into(), value: Some(value) };
+        self.journal.records().reserve(1, (members.len() + 1) * MEMBER_BYTES);
         // Requests with texts that are too long for a record are refused before.
         self.journal
             .records()

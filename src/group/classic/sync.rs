@@ -7,6 +7,7 @@ use super::request::{SyncAnswer, SyncGroup};
 use super::then::ClassicThen;
 use crate::error_code::ErrorCode;
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv};
+use crate::group::queue::Enqueue as _;
 use crate::request_id::RequestId;
 
 impl GroupCoordinator {
@@ -103,7 +104,7 @@ impl Turn<'_> {
             protocol: self.group.protocol.clone(),
             assignment: member.assignment.clone(),
         }));
-        self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
+        self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
     }
 
     /// Writes what the leader assigns. Members that it leaves out have nothing to do.

@@ -90,7 +90,7 @@ impl GroupCoordinator {
         _ = self.subscriptions.refresh_all(env.image);
         let mut groups: Vec<(Box<str>, u32)> = { self.groups.iter_mut() }
             .filter(|(_, group)| matches!(group.kind, Kind::Consumer(_)))
-            .map(|(number, group)| (group.id.clone(), number))
+            .map(|(number, group)| (Box::<str>::from(&*group.id), number))
             .collect();
         groups.sort_unstable();
         for (_, number) in groups {

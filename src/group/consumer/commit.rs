@@ -38,6 +38,6 @@ pub(in crate::group) fn assignment_epoch(
 impl ConsumerGroup {
     /// Whether all regular expressions of members have their topics.
     pub(in crate::group) fn knows_topics(&self) -> bool {
-        self.resolved() >= self.used_expressions()
+        self.used_expressions() == 0 || self.resolved() >= self.used_expressions()
     }
 }

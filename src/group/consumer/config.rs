@@ -241,9 +241,23 @@ impl GroupCoordinator {
         }
     }
 
+    /// What holds for a group. Without a look-up, unless some group has settings of its own.
+    #[inline]
     pub(in crate::group) fn settings(&self, group_id: &str) -> ConsumerSettings {
-        let own = if self.own_settings.is_empty() { None } else { self.own_settings.get(group_id) };
-        let own = own.copied().unwrap_or_default();
+        if self.own_settings.is_empty() {
+            self.settings_with(GroupSettings::default())
+        } else {
+            self.look_up_settings(group_id)
+        }
+    }
+
+    #[inline(never)]
+    fn look_up_settings(&self, group_id: &str) -> ConsumerSettings {
+        self.settings_with(self.own_settings.get(group_id).copied().unwrap_or_default())
+    }
+
+    #[inline]
+    fn settings_with(&self, own: GroupSettings) -> ConsumerSettings {
         let config = &self.config.consumer;
         ConsumerSettings {
             session_timeout_ms: config.session_timeout_ms.of(own.consumer_session_timeout_ms),

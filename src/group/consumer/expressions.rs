@@ -1,5 +1,6 @@
 //! Regular expressions: who uses them, and when the host is asked for their topics.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::group::{Change, ConsumerGroup};
@@ -125,7 +126,7 @@ impl GroupCoordinator {
         }
         let used = entry.expressions().filter(|(_, expression)| expression.subscribers > 0);
         let expressions = used.map(|(text, _)| text.into()).collect();
-        let group = group.id.clone();
+        let group = Box::<str>::from(&*group.id);
         self.resolving.insert(group.clone());
         self.effects.push_back(GroupEffect::Resolve { request, group, expressions });
     }

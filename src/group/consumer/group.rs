@@ -9,6 +9,7 @@ use super::index::{Expression, Index, Resolution};
 use crate::group::classic::Protocol;
 use crate::group::counts::Counts;
 use crate::group::group_metadata::GroupMetadata;
+use crate::group::inline_text::InlineText;
 use crate::group::shared_list::SharedList;
 use crate::group::timers::Timer;
 use crate::group::topic_hash::MetadataHash;
@@ -26,8 +27,8 @@ pub(super) const AWAY: i32 = -2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub(in crate::group) struct MemberMetadata {
-    pub(in crate::group) client_id: Box<str>,
-    pub(in crate::group) client_host: Box<str>,
+    pub(in crate::group) client_id: InlineText<40>,
+    pub(in crate::group) client_host: InlineText<16>,
     /// What a member of the classic protocol has beyond the rest.
     pub(in crate::group) classic: Option<Arc<ClassicMetadata>>,
     pub(in crate::group) instance_id: Option<Box<str>>,
@@ -54,8 +55,8 @@ impl MemberMetadata {
         Self {
             instance_id: None,
             rack_id: None,
-            client_id: Box::default(),
-            client_host: Box::default(),
+            client_id: "".into(),
+            client_host: "".into(),
             topics: SharedList::EMPTY,
             expression: Some(Box::default()),
             rebalance_timeout_ms: -1,
@@ -85,7 +86,7 @@ pub(in crate::group) struct Held {
 #[repr(C)]
 pub(in crate::group) struct Member {
     pub(in crate::group) timers: MemberTimers,
-    id: Box<str>,
+    id: InlineText<56>,
     has_metadata: bool,
     held: Option<Held>,
     metadata: MemberMetadata,
@@ -256,10 +257,10 @@ pub(in crate::group) struct ConsumerGroup {
     /// Whether a record says its epoch. Without that it goes when nothing else is left.
     has_epoch: bool,
     has_legacy_record: bool,
-    index: Index,
-    assignment_time: Timestamp,
     /// Members by id.
     order: Vec<u32>,
+    index: Index,
+    assignment_time: Timestamp,
     /// How many members are stable, by their epochs.
     settled: Counts<i32>,
     /// How many members are away.
@@ -325,9 +326,16 @@ impl ConsumerGroup {
     }
 
     /// The number of the member with this id. O(1).
+    #[inline]
     pub(in crate::group) fn find(&self, id: &str) -> Option<u32> {
         let number = self.members.find(id)?;
         self.members.get(number).is_some_and(Member::is_member).then_some(number)
+    }
+
+    /// The member with this id and its number, to set its timers. O(1).
+    #[inline]
+    pub(super) fn find_mut(&mut self, id: &str) -> Option<(u32, &mut Member)> {
+        self.members.find_mut(id).filter(|(_, member)| member.is_member())
     }
 
     /// The number of the static member with this instance id. O(log static members).

@@ -6,7 +6,7 @@ use super::members::Sender;
 use super::reconcile::{MemberTarget, reconcile};
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, JOIN};
 use super::timers::{Lapse, MemberTimer};
-use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
+use crate::group::coordinator::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
 use crate::group::member_id::draw_uuid;
 use crate::id_text;
 use crate::metadata::TopicView;
@@ -34,6 +34,17 @@ impl GroupCoordinator {
             let answer = GroupAnswer::ConsumerHeartbeat(Ok(answer));
             return self.reply_when_replicated(request, answer, env);
         }
+        self.hear_and_answer(request, heartbeat, env);
+    }
+
+    /// The whole way of a heartbeat. Apart, so that steady ones do not pay for its stack frame.
+    #[inline(never)]
+    fn hear_and_answer(
+        &mut self,
+        request: RequestId,
+        heartbeat: &ConsumerHeartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) {
         let answer = self.serve().map_err(|code| ConsumerGroupError::Unavailable { code });
         match answer.and_then(|()| self.hear(request, heartbeat, env)) {
             Ok(answer) => {
@@ -50,34 +61,45 @@ impl GroupCoordinator {
 
     /// The answer to a heartbeat that says nothing new to a group in which nothing is new, as most are. `None` for any other: that goes
     /// the whole way, which ends in the same answer.
+    #[inline]
     fn hear_steady(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
         now: Monotonic,
     ) -> Option<ConsumerHeartbeatAnswer> {
         let ConsumerHeartbeat {
-            topics: None, expression: None, assignor: None, owned: None, ..
+            member_epoch: 1..,
+            topics: None,
+            expression: None,
+            assignor: None,
+            owned: None,
+            ..
         } = *heartbeat
         else {
             return None;
         };
         self.serve().ok()?;
         heartbeat.check().ok()?;
-        let group = self.groups.find(heartbeat.group_id)?;
-        let entry = self.consumer_group(group).filter(|entry| entry.is_steady(now))?;
-        let member = entry.find(heartbeat.member_id)?;
-        let about = entry.member(member)?;
+        let settings = self.settings(heartbeat.group_id);
+        let (group, Group { kind: Kind::Consumer(entry), .. }) =
+            self.groups.find_mut(heartbeat.group_id)?
+        else {
+            return None;
+        };
+        if !entry.is_steady(now) || entry.assignment_epoch() != heartbeat.member_epoch {
+            return None;
+        }
+        let (member, about) = entry.find_mut(heartbeat.member_id)?;
         let assignment = about.assignment();
         let is_steady = assignment.epoch == heartbeat.member_epoch
-            && assignment.epoch == entry.assignment_epoch()
             && assignment.state == MemberState::Stable
-            && about.metadata().updated(heartbeat).is_none();
+            && about.metadata().has_client_of(heartbeat);
         if !is_steady {
             return None;
         }
-        let settings = self.settings(heartbeat.group_id);
         let timer = MemberTimer { group, member, lapse: Lapse::Session };
-        self.set_timer(timer, now.saturating_add(settings.session_timeout_ms.into()));
+        let end = now.saturating_add(settings.session_timeout_ms.into());
+        self.timers.set(&mut about.timers.session, timer.into(), end);
         Some(ConsumerHeartbeatAnswer {
             new_member_id: None,
             member_epoch: heartbeat.member_epoch,

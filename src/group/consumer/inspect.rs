@@ -38,7 +38,7 @@ impl InspectGroups<'_> {
     pub fn consumer_groups(&self) -> Vec<Box<str>> {
         let groups = self.0.groups.numbered();
         let groups = groups.filter(|(number, _)| self.0.consumer_group(*number).is_some());
-        groups.map(|(_, group)| group.id.clone()).collect()
+        groups.map(|(_, group)| Box::<str>::from(&*group.id)).collect()
     }
 
     /// A consumer group as it is now, replicated or not.

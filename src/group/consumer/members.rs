@@ -9,6 +9,7 @@ use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat};
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::request_id::RequestId;
+use crate::slab::is_same_name;
 use crate::topic::TopicName;
 
 /// Who a request is from.
@@ -124,7 +125,7 @@ impl ConsumerGroup {
 
 /// Whether a request says another text than the one that is known.
 fn differs(known: Option<&str>, said: Option<&str>) -> bool {
-    said.is_some() && said != known
+    said.is_some_and(|said| Some(said) != known)
 }
 
 /// Whether these are other topics than a member has, which are in order.
@@ -141,6 +142,18 @@ fn are_others(known: &[TopicName], said: &[&str]) -> bool {
 }
 
 impl MemberMetadata {
+    /// Whether a request says nothing new about its client. Topics, expression and assignor are not compared.
+    #[inline(always)]
+    pub(super) fn has_client_of(&self, heartbeat: &ConsumerHeartbeat<'_>) -> bool {
+        let timeout_ms = heartbeat.rebalance_timeout_ms;
+        is_same_name(&*self.client_id, heartbeat.client_id)
+            && is_same_name(&*self.client_host, heartbeat.client_host)
+            && self.classic.is_none()
+            && !differs(self.instance_id.as_deref(), heartbeat.instance_id)
+            && !differs(self.rack_id.as_deref(), heartbeat.rack_id)
+            && (timeout_ms == -1 || timeout_ms == self.rebalance_timeout_ms)
+    }
+
     /// What the member has said with this request; `None` if that is what it had said before.
     pub(super) fn updated(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
         let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
@@ -148,14 +161,9 @@ impl MemberMetadata {
         let expression = heartbeat.expression.map(|expression| expression.text);
         let topics = heartbeat.topics.filter(|topics| are_others(&self.topics, topics));
         let is_same = topics.is_none()
-            && *self.client_id == *heartbeat.client_id
-            && *self.client_host == *heartbeat.client_host
-            && !differs(self.instance_id.as_deref(), instance_id)
-            && !differs(self.rack_id.as_deref(), rack_id)
+            && self.has_client_of(heartbeat)
             && !differs(self.expression.as_deref(), expression)
-            && !differs(self.assignor.as_deref(), assignor)
-            && (rebalance_timeout_ms == -1 || rebalance_timeout_ms == self.rebalance_timeout_ms)
-            && self.classic.is_none();
+            && !differs(self.assignor.as_deref(), assignor);
         if is_same {
             return None;
         }

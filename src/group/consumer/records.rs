@@ -9,9 +9,9 @@ use super::assignment::{CurrentAssignment, MemberState, OwnedPartition};
 use super::group::{Change, ClassicMetadata, MemberMetadata};
 use super::index::Resolution;
 use crate::group::classic::Protocol;
-use crate::group::journal::Records;
 use crate::group::shared_list::SharedList;
 use crate::group::topic_hash::MetadataHash;
+use crate::group::write::Records;
 use crate::group_record::{
     AssignedPartitions, ClassicMemberMetadata, ClassicProtocol,
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
@@ -197,8 +197,8 @@ impl MemberMetadata {
         Self {
             instance_id: value.instance_id.map(text),
             rack_id: value.rack_id.map(text),
-            client_id: text(value.client_id),
-            client_host: text(value.client_host),
+            client_id: (*value.client_id.to_str_lossy()).into(),
+            client_host: (*value.client_host.to_str_lossy()).into(),
             topics: topics(&value.topics),
             expression: value.regex.map(text),
             rebalance_timeout_ms: value.rebalance_timeout_ms,

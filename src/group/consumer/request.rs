@@ -161,20 +161,17 @@ impl ConsumerHeartbeat<'_> {
     ///
     /// # Errors
     /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for texts that no record can hold.
+    #[inline(always)]
     pub(super) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;
-        let texts = [
-            ("MemberId", needs_id.then_some(self.member_id)),
-            ("GroupId", Some(self.group_id)),
-            ("InstanceId", self.instance_id),
-            ("RackId", self.rack_id),
-        ];
-        for (field, text) in texts {
-            if text.is_some_and(is_blank) {
-                return error(field, "can't be empty");
-            }
-        }
+        let not_blank = |field, text: Option<&str>| {
+            if text.is_some_and(is_blank) { error(field, "can't be empty") } else { Ok(()) }
+        };
+        not_blank("MemberId", needs_id.then_some(self.member_id))?;
+        not_blank("GroupId", Some(self.group_id))?;
+        not_blank("InstanceId", self.instance_id)?;
+        not_blank("RackId", self.rack_id)?;
         if self.member_epoch == JOIN {
             if self.rebalance_timeout_ms == -1 {
                 return error("RebalanceTimeoutMs", "must be provided by a member that joins");

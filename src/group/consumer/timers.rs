@@ -228,7 +228,8 @@ impl GroupCoordinator {
             Lapse::Rebalance => entry.timers.rebalance_epoch,
             Lapse::Session | Lapse::Join | Lapse::Sync => entry.assignment().epoch,
         };
-        let group_id = self.groups.get(number).map(|group| group.id.clone()).unwrap_or_default();
+        let group_id =
+            self.groups.get(number).map(|group| Box::<str>::from(&*group.id)).unwrap_or_default();
         let ended = EndedTimer { group: group_id, member: entry.id().into(), lapse, epoch };
         if entry.assignment().epoch == epoch && self.remove_members(number, &[member], env).is_err()
         {
@@ -277,8 +278,7 @@ impl GroupCoordinator {
     ///
     /// Deviation: Kafka leaves timers as the refused change has set them. Members may then stay for ever, or be removed for nothing.
     pub(in crate::group) fn mend_timers(&mut self, mut groups: Vec<u32>, now: Monotonic) {
-        let id = |number: &u32| self.groups.get(*number).map(|group| group.id.clone());
-        groups.sort_by_cached_key(id);
+        groups.sort_by_key(|&number| self.groups.get(number).map(|group| &*group.id));
         groups.dedup();
         for number in groups {
             self.mend_timers_of(number, now);

@@ -7,8 +7,8 @@ use super::existence::DeleteGroupError;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, LeaveAnswer, SyncAnswer};
 use crate::group::consumer::{ConsumerGroupError, ConsumerHeartbeatAnswer};
-use crate::group::journal::GroupWrite;
 use crate::group::offsets::{OffsetsAnswer, OffsetsError};
+use crate::group::write::GroupWrite;
 use crate::request_id::RequestId;
 
 /// What the host has to do, in this order.

@@ -27,13 +27,16 @@ use load::Loading;
 
 use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
 use super::consumer::{ConsumerGroup, ConsumerThen, ConsumerUndo, GroupSettings, MemberTimer};
-use super::journal::{GroupWriteId, GroupWriteKind, Journal, WriteFailure};
+use super::inline_text::InlineText;
+use super::journal::{Decision, Journal};
 use super::offsets::{OffsetChanges, OffsetStore};
 use super::regex::NewTopics;
 use super::subscriptions::Subscriptions;
 use super::timers::{Due, Timer, Timers};
+use super::write::{GroupWriteId, GroupWriteKind};
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
+use crate::group::queue::Enqueue as _;
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
 use crate::time::Monotonic;
@@ -42,9 +45,11 @@ use crate::time::Monotonic;
 #[derive(Clone, Debug)]
 #[repr(align(64))]
 pub(super) struct Group {
-    pub(super) id: Box<str>,
+    pub(super) id: InlineText<32>,
     /// Tells it from a later group of the same name: results of writes are for the one that asked for them.
-    pub(super) born: u64,
+    pub(super) born: u32,
+    /// The number that its offsets had in their store at its last commit. It saves a look-up, and is checked before each use.
+    offsets_hint: u32,
     pub(super) kind: Kind,
 }
 
@@ -52,7 +57,7 @@ pub(super) struct Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupKey {
     pub(super) number: u32,
-    pub(super) born: u64,
+    pub(super) born: u32,
 }
 
 impl Named for Group {
@@ -66,7 +71,7 @@ impl Named for Group {
 pub(super) enum Kind {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
-    Foreign(ForeignGroup),
+    Foreign(Box<ForeignGroup>),
 }
 
 /// Whom a timer concerns.
@@ -214,8 +219,8 @@ pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     status: Status,
     pub(super) groups: Registry<Group>,
-    /// How many groups there have been.
-    born: u64,
+    /// How many groups there have been. It wraps: no write is on its way while 2^32 groups come and go.
+    born: u32,
     pub(super) journal: Journal<Undo, Then>,
     pub(super) timers: Timers<TimerKey>,
     pub(super) effects: VecDeque<GroupEffect>,
@@ -268,7 +273,7 @@ impl GroupCoordinator {
         self.status = Status::Closed;
         self.timers.clear();
         self.journal.close();
-        self.follow_up(env);
+        self.follow_failures(env);
         self.close_classic_groups(env);
         self.timers.clear();
         self.journal.close();
@@ -288,8 +293,20 @@ impl GroupCoordinator {
     }
 
     /// The next thing to do; they must take effect in this order. O(1).
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {
-        self.effects.pop_front().or_else(|| self.journal.poll_write().map(GroupEffect::Append))
+        if !self.effects.is_empty() {
+            self.effects.pop_front()
+        } else if self.journal.has_write() {
+            self.poll_append()
+        } else {
+            None
+        }
+    }
+
+    #[inline(never)]
+    fn poll_append(&mut self) -> Option<GroupEffect> {
+        self.journal.poll_write().map(GroupEffect::Append)
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is
@@ -297,6 +314,7 @@ impl GroupCoordinator {
     ///
     /// If neither is known, [close](Self::close) the coordinator and load the partition into a new one, once the write can no longer
     /// reach the log. Drop a result that comes later: the new coordinator gives the same ids to other writes.
+    #[inline]
     pub fn appended(
         &mut self,
         write: GroupWriteId,
@@ -306,30 +324,43 @@ impl GroupCoordinator {
         match result {
             Ok(first_offset) => {
                 self.journal.written(write, first_offset);
-                self.committed(self.journal.replicated_offset(), env);
-            }
-            Err(code) => {
-                let refused = self.journal.refused(write, code);
-                let changed = refused.iter().filter_map(Undo::group).collect();
-                for undo in refused {
-                    self.take_back(undo);
+                if self.journal.can_finish() {
+                    self.finish_writes(env);
                 }
-                self.follow_up(env);
-                self.lost.clear();
-                self.mend_timers(changed, env.now);
             }
+            Err(code) => self.refused(write, code, env),
         }
+    }
+
+    #[cold]
+    fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
+        let refused = self.journal.refused(write, code);
+        let changed = refused.iter().filter_map(Undo::group).collect();
+        for undo in refused {
+            self.take_back(undo);
+        }
+        self.follow_failures(env);
+        self.lost.clear();
+        self.mend_timers(changed, env.now);
     }
 
     /// The partition is replicated up to this offset, exclusive: its high watermark. Answers wait for it. A host without replication
     /// calls this after each [result](Self::appended), with the end of its log.
     pub fn committed(&mut self, offset: i64, env: &mut GroupEnv<'_>) {
-        let Self { journal, offsets, .. } = self;
-        journal.replicated(offset, |undo| {
-            if let Undo::Offsets(changes) = undo {
-                offsets.keep(changes);
-            }
-        });
+        self.journal.replicated(offset);
+        self.finish_writes(env);
+    }
+
+    /// Makes final what is replicated, and goes on with what has waited for it.
+    #[inline]
+    fn finish_writes(&mut self, env: &mut GroupEnv<'_>) {
+        while self.journal.can_finish() {
+            self.journal.finish(|undo| {
+                if let Undo::Offsets(changes) = undo {
+                    self.offsets.keep(changes);
+                }
+            });
+        }
         self.follow_up(env);
     }
 
@@ -341,44 +372,56 @@ impl GroupCoordinator {
 
     /// The same for a decision that follows from an earlier one, or from time. What follows on it is done after this call.
     pub(super) fn note(&mut self, then: Option<Then>, env: &GroupEnv<'_>) {
-        self.note_as(GroupWriteKind::Plain, then, env);
+        let (decision, due) = self.end_decision(GroupWriteKind::Plain, env);
+        if let Some(then) = then {
+            self.journal.wait(decision, due, then);
+        }
     }
 
-    /// The same for a decision whose records are in a batch of this kind.
-    fn note_as(&mut self, kind: GroupWriteKind, then: Option<Then>, env: &GroupEnv<'_>) {
+    /// Ends a decision whose records are in a batch of this kind. Returns also until when a request may wait for it.
+    #[inline(always)]
+    fn end_decision(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Decision, Due) {
         if !self.vacated.is_empty() {
             self.watch_vacated(env);
         }
-        let due =
-            self.timers.due(env.now.saturating_add(self.config.offsets.commit_timeout_ms.into()));
-        self.journal.decided(kind, env.time, then, due);
+        let at = env.now.saturating_add(self.config.offsets.commit_timeout_ms.into());
+        (self.journal.decided(kind, env.time), self.timers.due(at))
     }
 
+    /// Goes on with the decisions that are replicated.
+    #[inline]
     fn follow_up(&mut self, env: &mut GroupEnv<'_>) {
-        while let Some((then, result)) = self.journal.poll_ended() {
-            match then {
-                Then::Answer { request, answer } => self.answer(request, answer, result),
-                Then::Classic(then) => self.follow_classic(then, result, env),
-                Then::Consumer(then) => self.follow_consumer(then, result, env),
-            }
+        while self.journal.has_replicated() {
+            self.follow_next(env);
         }
     }
 
-    fn answer(
-        &mut self,
-        request: RequestId,
-        answer: GroupAnswer,
-        result: Result<(), WriteFailure>,
-    ) {
-        let answer = match result {
-            Ok(()) => answer,
-            Err(failure) => answer.refused(failure.code()),
-        };
-        self.reply(request, answer);
+    #[inline(never)]
+    fn follow_next(&mut self, env: &mut GroupEnv<'_>) {
+        match self.journal.poll_replicated() {
+            Some(Then::Answer { request, answer }) => self.reply(request, answer),
+            Some(Then::Classic(then)) => self.follow_classic(then, Ok(()), env),
+            Some(Then::Consumer(then)) => self.follow_consumer(then, Ok(()), env),
+            None => {}
+        }
+    }
+
+    /// Goes on with the decisions that have failed, and then with what follows from that.
+    fn follow_failures(&mut self, env: &mut GroupEnv<'_>) {
+        while let Some((then, failure)) = self.journal.poll_failed() {
+            match then {
+                Then::Answer { request, answer } => {
+                    self.reply(request, answer.refused(failure.code()));
+                }
+                Then::Classic(then) => self.follow_classic(then, Err(failure), env),
+                Then::Consumer(then) => self.follow_consumer(then, Err(failure), env),
+            }
+        }
+        self.follow_up(env);
     }
 
     /// Answers a request when all that was written so far is replicated.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reply_when_replicated(
         &mut self,
         request: RequestId,
@@ -393,20 +436,36 @@ impl GroupCoordinator {
     }
 
     /// Answers a request at once.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reply(&mut self, request: RequestId, answer: GroupAnswer) {
-        self.effects.push_back(GroupEffect::Answer { request, answer });
+        self.effects.enqueue(GroupEffect::Answer { request, answer });
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due, or earlier. O(1).
+    #[inline]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let others = [self.journal.next_due(), self.next_sweep].into_iter().flatten();
-        self.timers.next().into_iter().chain(others.map(Due::at)).min()
+        earlier(self.next_timeout(), self.next_sweep.map(Due::at))
+    }
+
+    /// When the time of a member or of a request that waits is over, or earlier.
+    #[inline]
+    fn next_timeout(&self) -> Option<Monotonic> {
+        earlier(self.timers.next(), self.journal.next_due().map(Due::at))
     }
 
     /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone. Call it until
     /// [`next_deadline`](Self::next_deadline) lies ahead.
+    #[inline]
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
+        if self.next_timeout().is_some_and(|at| at <= env.now) {
+            self.handle_earliest(env);
+        } else if self.next_sweep.is_some_and(|sweep| sweep.at() <= env.now) {
+            self.sweep(env);
+        }
+    }
+
+    #[inline(never)]
+    fn handle_earliest(&mut self, env: &mut GroupEnv<'_>) {
         let first = self.timers.first_due(env.now, &mut self.groups, timer_of);
         let waiting = self.journal.next_due().filter(|due| due.at() <= env.now);
         let is_first = |sweep: &Due| {
@@ -424,14 +483,14 @@ impl GroupCoordinator {
             (Some((_, TimerKey::Consumer(timer))), _) => self.member_timed_out(timer, env),
             (None, None) => {}
         }
-        self.follow_up(env);
+        self.follow_failures(env);
     }
 
     /// Makes a group of this kind, in place of the one that has the id. Returns its number, and what takes that back: a live
     /// change hands it to the [journal](Journal::changed), a load drops it.
     pub(super) fn put_group(&mut self, id: &str, kind: Kind) -> (u32, Undo) {
-        self.born += 1;
-        let group = Group { id: id.into(), born: self.born, kind };
+        self.born = self.born.wrapping_add(1);
+        let group = Group { id: id.into(), born: self.born, offsets_hint: 0, kind };
         let found =
             self.groups.find(id).and_then(|number| Some((number, self.groups.get_mut(number)?)));
         let (number, before) = match found {
@@ -491,6 +550,14 @@ impl GroupCoordinator {
             Kind::Consumer(group) => group.resume_timers(number, &mut self.timers),
             Kind::Foreign(_) => {}
         }
+    }
+}
+
+#[inline]
+fn earlier(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
     }
 }
 

@@ -4,15 +4,15 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::existence::ReplicatedGroup;
-use super::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
+use super::{ForeignGroup, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::{ConsumerGroup, assignment_epoch};
-use crate::group::journal::GroupWriteKind;
 use crate::group::offsets::{
     ClassicState, ClassicView, CommitOffsets, ConsumerView, Doomed, FetchOffsets, GroupView,
     MemberView, OffsetChanges, OffsetToCommit, OffsetsAnswer, OffsetsError, Producer, Topics,
     TransactionEnd,
 };
+use crate::group::write::GroupWriteKind;
 use crate::group_record::{GroupRecord, Text};
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
@@ -57,13 +57,16 @@ impl GroupCoordinator {
         }
         let caller = &commit.caller;
         let start = self.offsets.start();
-        let number = self.groups.find(commit.group_id);
-        let Self { config, groups, offsets, journal, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(ReplicatedGroup::of);
+        let Self { groups, offsets, journal, .. } = self;
+        let (number, mut group) = groups.find_mut(commit.group_id).unzip();
+        let stored = match &mut group {
+            Some(group) => offsets.find_with_hint(commit.group_id.into(), &mut group.offsets_hint),
+            None => offsets.find(commit.group_id.into()),
+        };
+        let group = group.map(|group| group.kind.as_ref());
         let producer_id = producer.map(|producer| producer.id);
-        let committed = with_view(group.as_ref(), caller.member_id, caller.instance_id, |view| {
-            let (max, records) = (config.offsets.metadata_max, journal.records());
-            offsets.commit(commit, producer_id, view, max, env.time, records)
+        let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
+            offsets.commit(commit, stored, producer_id, view, env.time, journal.records())
         });
         let committed = match committed {
             Ok(committed) => committed,
@@ -126,7 +129,9 @@ impl GroupCoordinator {
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let fetched = served.and_then(|()| {
             let member_id = fetch.member_id.unwrap_or_default();
-            with_view(group.as_ref(), member_id, None, |view| self.offsets.fetch(fetch, view))
+            with_view(group.as_ref().map(ReplicatedGroup::kind), member_id, None, |view| {
+                self.offsets.fetch(fetch, view)
+            })
         });
         let waits = fetch.require_stable && fetched.is_ok();
         let answer = GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched));
@@ -149,9 +154,9 @@ impl GroupCoordinator {
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let number = self.groups.find(group_id);
         let Self { groups, offsets, journal, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(ReplicatedGroup::of);
+        let group = number.and_then(|number| groups.get(number)).map(|it| it.kind.as_ref());
         let deleted = served.and_then(|()| {
-            with_view(group.as_ref(), "", None, |view| {
+            with_view(group, "", None, |view| {
                 offsets.delete(group_id, partitions, view, journal.records())
             })
         });
@@ -226,8 +231,7 @@ impl GroupCoordinator {
         }
         self.vacated = self.groups.numbered().map(|(number, _)| number).collect();
         self.watch_vacated(env);
-        let due = env.now.saturating_add(self.config.retention_check_interval_ms);
-        self.next_sweep = Some(self.timers.due(due));
+        self.plan_sweep(env);
     }
 
     /// Makes a group that exists only because offsets were committed in its name.
@@ -246,17 +250,32 @@ impl GroupCoordinator {
                 consumer.empty_since = Some(env.time);
             }
             let Self { groups, offsets, .. } = self;
-            let Some(group) = groups.get(number).map(ReplicatedGroup::of) else { continue };
-            with_view(Some(&group), "", None, |view| {
+            let Some(group) = groups.get(number) else { continue };
+            with_view(Some(group.kind.as_ref()), "", None, |view| {
                 if let Some(view) = view {
-                    offsets.emptied(group.id().into(), view);
+                    offsets.emptied((*group.id).into(), view);
                 }
             });
         }
     }
 
     /// Forgets offsets that are due, and groups that nobody needs. O(1) if there is nothing to do.
+    #[inline]
     pub(in crate::group) fn sweep(&mut self, env: &mut GroupEnv<'_>) {
+        if !self.vacated.is_empty() || !self.offsets.is_nothing_due(env.time) {
+            self.expire_due(env);
+        }
+        self.plan_sweep(env);
+    }
+
+    #[inline]
+    fn plan_sweep(&mut self, env: &GroupEnv<'_>) {
+        let at = env.now.saturating_add(self.config.retention_check_interval_ms);
+        self.next_sweep = Some(self.timers.due(at));
+    }
+
+    #[inline(never)]
+    fn expire_due(&mut self, env: &mut GroupEnv<'_>) {
         self.watch_vacated(env);
         let mut due: Vec<Box<[u8]>> =
             self.offsets.due_groups(env.time).map(|id| id.as_bytes().into()).collect();
@@ -265,20 +284,18 @@ impl GroupCoordinator {
             self.expire(Text::from(&*id), env);
         }
         self.decided(None, env);
-        let next = env.now.saturating_add(self.config.retention_check_interval_ms);
-        self.next_sweep = Some(self.timers.due(next));
     }
 
     fn expire(&mut self, id: Text<'_>, env: &mut GroupEnv<'_>) {
         let number = id.as_str().and_then(|id| self.groups.find(id));
-        let group = number.and_then(|number| self.groups.get(number)).map(ReplicatedGroup::of);
+        let group = number.and_then(|number| self.groups.get(number)).map(|it| it.kind.as_ref());
         if group.is_none() && !self.offsets.knows(id) {
             // It has gone since it was empty.
             return self.offsets.forget(id);
         }
         // Whether a group of another kind may go is for its own coordinator to say.
-        let may_go = !matches!(group, Some(ReplicatedGroup::Foreign(..)));
-        let doomed = with_view(group.as_ref(), "", None, |view| {
+        let may_go = !matches!(group, Some(KindRef::Foreign(_)));
+        let doomed = with_view(group, "", None, |view| {
             self.offsets.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
         });
         let is_gone = doomed.is_last && may_go;
@@ -293,8 +310,8 @@ impl GroupCoordinator {
             return;
         }
         let Self { groups, offsets, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(ReplicatedGroup::of);
-        with_view(group.as_ref(), "", None, |view| {
+        let group = number.and_then(|number| groups.get(number)).map(|it| it.kind.as_ref());
+        with_view(group, "", None, |view| {
             offsets.swept(id, view.unwrap_or(&GroupView::SIMPLE));
         });
     }
@@ -322,12 +339,14 @@ impl GroupCoordinator {
         }
     }
 
+    #[inline]
     fn offsets_changed(&mut self, start: OffsetChanges) {
         if let Some(changes) = self.offsets.since(start) {
             self.journal.changed(Undo::Offsets(changes));
         }
     }
 
+    #[inline(always)]
     fn decided_offsets(
         &mut self,
         kind: GroupWriteKind,
@@ -335,29 +354,57 @@ impl GroupCoordinator {
         answer: OffsetsAnswer,
         env: &mut GroupEnv<'_>,
     ) {
-        let answer = GroupAnswer::Offsets(answer);
-        self.note_as(kind, Some(Then::Answer { request, answer }), env);
+        let (decision, due) = self.end_decision(kind, env);
+        self.journal.wait(
+            decision,
+            due,
+            Then::Answer { request, answer: GroupAnswer::Offsets(answer) },
+        );
         self.follow_up(env);
+    }
+}
+
+/// A group of any kind, as it is now or as far as it is replicated.
+#[derive(Clone, Copy)]
+enum KindRef<'a> {
+    Classic(&'a ClassicGroup),
+    Consumer(&'a ConsumerGroup),
+    Foreign(&'a ForeignGroup),
+}
+
+impl Kind {
+    fn as_ref(&self) -> KindRef<'_> {
+        match self {
+            Self::Classic(group) => KindRef::Classic(group),
+            Self::Consumer(group) => KindRef::Consumer(group),
+            Self::Foreign(group) => KindRef::Foreign(group),
+        }
+    }
+}
+
+impl ReplicatedGroup<'_> {
+    fn kind(&self) -> KindRef<'_> {
+        match self {
+            Self::Classic(_, group) => KindRef::Classic(group),
+            Self::Consumer(_, group) => KindRef::Consumer(group),
+            Self::Foreign(_, group) => KindRef::Foreign(group),
+        }
     }
 }
 
 /// Calls `with` with a group as its offsets see it, and the member that a request names.
 fn with_view<R>(
-    group: Option<&ReplicatedGroup<'_>>,
+    group: Option<KindRef<'_>>,
     member_id: &str,
     instance_id: Option<&str>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     match group {
         None => with(None),
-        Some(ReplicatedGroup::Classic(_, group)) => {
-            with_classic(group, member_id, instance_id, with)
-        }
-        Some(ReplicatedGroup::Consumer(_, group)) => with_consumer(group, member_id, with),
-        Some(ReplicatedGroup::Foreign(_, group)) if group.is_share() => {
-            with(Some(&GroupView::Share))
-        }
-        Some(ReplicatedGroup::Foreign(_, group)) => {
+        Some(KindRef::Classic(group)) => with_classic(group, member_id, instance_id, with),
+        Some(KindRef::Consumer(group)) => with_consumer(group, member_id, with),
+        Some(KindRef::Foreign(group)) if group.is_share() => with(Some(&GroupView::Share)),
+        Some(KindRef::Foreign(group)) => {
             // Its members and their topics are not known here: none may commit, and nothing expires.
             let empty_since = group.is_empty().then_some(Timestamp::default());
             let view = ConsumerView { empty_since, topics: Topics::Unknown, member: None };

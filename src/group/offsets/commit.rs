@@ -6,7 +6,7 @@ use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
 use super::store::OffsetStore;
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
-use crate::group::journal::Records;
+use crate::group::write::Records;
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
@@ -25,19 +25,20 @@ pub(in crate::group) struct Committed {
 impl OffsetStore {
     /// Commits offsets, or stages them in the transaction of a producer. Their records are added to `records`. O(partitions).
     ///
+    /// `found` is what [`find`](Self::find) returns for the group.
+    ///
     /// # Errors
     /// [`OffsetsError`]. The store has not changed; what was added to `records` has to be dropped.
     pub(in crate::group) fn commit(
         &mut self,
         commit: &CommitOffsets<'_>,
+        found: Option<u32>,
         producer_id: Option<i64>,
         group: Option<&GroupView<'_>>,
-        metadata_max: usize,
         time: Timestamp,
         records: &mut Records,
     ) -> Result<Committed, OffsetsError> {
         let group_id = commit.group_id.into();
-        let found = self.find(group_id);
         let is_simple = group.is_none() && found.is_some_and(|number| self.exists(number));
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let permit = may_commit(group, &commit.caller, producer_id.is_some())?;
@@ -51,43 +52,26 @@ impl OffsetStore {
         self.set_known(number, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let mut place = 0;
-        for run in commit.offsets.chunk_by(|one, next| is_same(one.topic, next.topic)) {
-            let name = run.first().map_or("", |offset| offset.topic);
-            let topic = self.topic(name.into());
-            // The last one that was written, and the number of its details.
-            let mut last: Option<(&OffsetToCommit<'_>, u32)> = None;
-            for (before, offset) in run.iter().enumerate() {
-                place += 1;
-                if is_longer(offset.metadata, metadata_max) {
-                    refused.places.push(place - 1);
-                    continue;
-                }
-                let alike = last.filter(|(last, _)| is_alike(last, offset));
-                let value = value_of(offset, time, expire_time);
-                let numbers = value.numbers(offset.partition);
-                let written = permit.partition(offset).and_then(|()| {
-                    if alike.is_none() || !records.repeat_offset(&numbers) {
-                        let (topic, partition) = (name.into(), offset.partition);
-                        let key = OffsetCommitKey { group_id, topic, partition };
-                        records.put_offset(&key, &value)?;
-                    }
-                    Ok(())
-                });
-                if let Err(error) = written {
-                    self.take_back(start);
-                    self.settle_topic(topic);
-                    return Err(error);
-                }
-                let detail = if let Some((_, detail)) = alike {
-                    self.details.share(detail)
-                } else {
-                    self.details.take(value.topic_id, value.metadata.as_bytes(), expire_time)
-                };
-                let more = run.len() - before;
-                self.write((number, topic), &numbers, (detail, time), producer_id, more);
-                last = Some((offset, detail));
+        for run in commit.offsets.chunk_by(is_alike) {
+            let [first, others @ ..] = run else { continue };
+            place += run.len();
+            if is_longer(first.metadata, self.metadata_max) {
+                refused.places.extend(place - run.len()..place);
+                continue;
             }
-            self.settle_topic(topic);
+            let key =
+                OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
+            let value = value_of(first, time, expire_time);
+            let numbers = |it| value_of(it, time, expire_time).numbers(it.partition);
+            let written = permit.partition(first).and_then(|()| {
+                records.put_offsets(&key, &value, others.iter().map(numbers))?;
+                others.iter().try_for_each(|offset| permit.partition(offset))
+            });
+            if let Err(error) = written {
+                self.take_back(start);
+                return Err(error);
+            }
+            self.write(number, key.topic, &value, run.iter().map(numbers), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();
         if is_written && producer_id.is_none() {
@@ -108,10 +92,12 @@ impl OffsetStore {
     }
 }
 
-/// Whether two offsets of one request and topic differ in nothing but their numbers.
+/// Whether two offsets of one request differ in nothing but their numbers.
 #[inline]
 fn is_alike(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
-    one.topic_id == other.topic_id && is_same(one.metadata, other.metadata)
+    one.topic_id == other.topic_id
+        && is_same(one.topic, other.topic)
+        && is_same(one.metadata, other.metadata)
 }
 
 /// What the record of an offset says.

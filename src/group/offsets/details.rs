@@ -15,7 +15,7 @@ pub(super) struct Detail {
     pub(super) metadata: Box<[u8]>,
     pub(super) expires: Option<Timestamp>,
     /// How many offsets have it.
-    users: u32,
+    users: usize,
 }
 
 impl Detail {
@@ -32,7 +32,7 @@ pub(super) struct Details {
     shared: HashTable<u32>,
     hasher: FixedState,
     /// The one that was shared last: most commits are of one topic.
-    last: u32,
+    last: Option<(TopicId, u32)>,
 }
 
 impl Details {
@@ -42,7 +42,7 @@ impl Details {
             free: Vec::new(),
             shared: HashTable::new(),
             hasher: FixedState::with_seed(seed),
-            last: 0,
+            last: None,
         }
     }
 
@@ -50,51 +50,54 @@ impl Details {
         self.slots.get(number as usize)
     }
 
-    /// The number of these details, for one more offset.
-    pub(super) fn take(
+    /// The number of these details, which the caller has to [share](Self::share).
+    #[inline]
+    pub(super) fn number(
         &mut self,
         topic_id: TopicId,
         metadata: &[u8],
         expires: Option<Timestamp>,
     ) -> u32 {
-        let is_shared = metadata.is_empty() && expires.is_none();
-        if is_shared {
-            let is_it = |detail: &Detail| {
-                detail.topic_id == topic_id && detail.users > 0 && detail.is_plain()
-            };
-            if !self.get(self.last).is_some_and(is_it) {
-                let hash = topic_id.seeded_hash(&self.hasher);
-                let found = self.shared.find(hash, |&number| self.get(number).is_some_and(is_it));
-                self.last = match found {
-                    Some(&number) => number,
-                    None => self.insert(Detail { topic_id, ..Detail::default() }),
-                };
-            }
-            return self.share(self.last);
+        if !metadata.is_empty() || expires.is_some() {
+            return self.insert(Detail { topic_id, metadata: metadata.into(), expires, users: 0 });
         }
-        let number = self.insert(Detail { topic_id, metadata: metadata.into(), expires, users: 0 });
-        self.share(number)
+        match self.last {
+            Some((last, number)) if last == topic_id => number,
+            _ => self.number_of_topic(topic_id),
+        }
     }
 
-    /// The same details for one more offset.
-    #[inline]
-    pub(super) fn share(&mut self, number: u32) -> u32 {
-        if let Some(detail) = self.slots.get_mut(number as usize) {
-            detail.users += 1;
-        }
+    #[inline(never)]
+    fn number_of_topic(&mut self, topic_id: TopicId) -> u32 {
+        let is_it = |&number: &u32| self.get(number).is_some_and(|it| it.topic_id == topic_id);
+        let found = self.shared.find(topic_id.seeded_hash(&self.hasher), is_it).copied();
+        let number = found.unwrap_or_else(|| self.insert(Detail { topic_id, ..Detail::default() }));
+        self.last = Some((topic_id, number));
         number
+    }
+
+    /// So many more offsets have these details.
+    #[inline]
+    pub(super) fn share(&mut self, number: u32, offsets: usize) {
+        if let Some(detail) = self.slots.get_mut(number as usize) {
+            detail.users += offsets;
+        }
     }
 
     /// An offset that has these details is gone.
     #[inline]
     pub(super) fn release(&mut self, number: u32) {
-        let Some(detail) = self.slots.get_mut(number as usize) else { return };
-        if detail.users > 1 {
-            detail.users -= 1;
-            return;
+        match self.slots.get_mut(number as usize) {
+            Some(detail) if detail.users > 1 => detail.users -= 1,
+            _ => self.remove(number),
         }
-        let detail = core::mem::take(detail);
+    }
+
+    #[inline(never)]
+    fn remove(&mut self, number: u32) {
+        let Some(detail) = self.slots.get_mut(number as usize).map(core::mem::take) else { return };
         if detail.is_plain() {
+            self.last = None;
             let hash = detail.topic_id.seeded_hash(&self.hasher);
             if let Ok(entry) = self.shared.find_entry(hash, |&other| other == number) {
                 entry.remove();
@@ -103,6 +106,7 @@ impl Details {
         self.free.push(number);
     }
 
+    #[inline(never)]
     fn insert(&mut self, detail: Detail) -> u32 {
         let (is_plain, topic_id) = (detail.is_plain(), detail.topic_id);
         let number = self.free.pop().unwrap_or_else(|| {

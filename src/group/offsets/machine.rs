@@ -12,8 +12,10 @@ use super::store::{OffsetChanges, OffsetStore};
 use super::view::GroupView;
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
-use crate::group::journal::{GroupWrite, GroupWriteId, GroupWriteKind, Journal};
+use crate::group::journal::Journal;
+use crate::group::queue::Enqueue as _;
 use crate::group::timers::Due;
+use crate::group::write::{GroupWrite, GroupWriteId, GroupWriteKind};
 use crate::group_record::{GroupRecord, Text};
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
@@ -67,8 +69,6 @@ pub struct Offsets {
     status: Status,
     store: OffsetStore,
     journal: Journal<Undo, Then>,
-    /// How many deadlines were set.
-    set: u64,
     effects: VecDeque<OffsetsEffect>,
 }
 
@@ -81,7 +81,6 @@ impl Offsets {
             journal: Journal::new(config.batch_max_bytes),
             config,
             status: Status::Loading,
-            set: 0,
             effects: VecDeque::new(),
         }
     }
@@ -111,7 +110,7 @@ impl Offsets {
     pub fn close(&mut self) {
         self.status = Status::Closed;
         self.journal.close();
-        self.follow_up();
+        self.follow_failures();
     }
 
     fn serve(&self) -> Result<(), OffsetsError> {
@@ -158,21 +157,20 @@ impl Offsets {
     ) {
         let start = self.store.start();
         let producer_id = producer.map(|producer| producer.id);
-        let metadata_max = self.config.metadata_max;
+        let found = self.store.find(commit.group_id.into());
         let served = self.serve();
         let records = self.journal.records();
-        let committed = served.and_then(|()| {
-            self.store.commit(commit, producer_id, group, metadata_max, time, records)
-        });
+        let committed = served
+            .and_then(|()| self.store.commit(commit, found, producer_id, group, time, records));
         match committed {
             Ok(committed) => {
                 if committed.renews_session {
-                    self.effects.push_back(OffsetsEffect::RenewSession { request });
+                    self.effects.enqueue(OffsetsEffect::RenewSession { request });
                 }
                 self.changed(start);
                 let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
                 let answer = OffsetsAnswer::Commit(Ok(committed.refused));
-                self.decided(kind, Some(Then { request, answer }), now, time);
+                self.decided(kind, Then { request, answer }, now, time);
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Commit(Err(error))),
         }
@@ -194,7 +192,7 @@ impl Offsets {
         let start = self.store.start();
         self.store.end_transaction(end.producer.id, end.is_committed);
         self.changed(start);
-        self.decided(end.marker(), Some(Then { request, answer }), now, time);
+        self.decided(end.marker(), Then { request, answer }, now, time);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
@@ -212,9 +210,9 @@ impl Offsets {
         let fetched = self.serve().and_then(|()| self.store.fetch(fetch, group));
         let answer = OffsetsAnswer::Fetch(fetched);
         if fetch.require_stable && matches!(answer, OffsetsAnswer::Fetch(Ok(_))) {
-            self.decided(GroupWriteKind::Plain, Some(Then { request, answer }), now, time);
+            self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
         } else {
-            self.effects.push_back(OffsetsEffect::Answer { request, answer });
+            self.effects.enqueue(OffsetsEffect::Answer { request, answer });
         }
     }
 
@@ -236,7 +234,7 @@ impl Offsets {
             Ok(refused) => {
                 self.changed(start);
                 let answer = OffsetsAnswer::Delete(Ok(refused));
-                self.decided(GroupWriteKind::Plain, Some(Then { request, answer }), now, time);
+                self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Delete(Err(error))),
         }
@@ -258,8 +256,8 @@ impl Offsets {
         match self.serve().and_then(|()| self.store.delete_group(group_id, view)) {
             Ok(doomed) => {
                 let answer = OffsetsAnswer::DeleteGroup(Ok(()));
-                let then = Some(Then { request, answer });
-                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, now, time);
+                let then = Then { request, answer };
+                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, time);
                 self.decided(GroupWriteKind::Plain, then, now, time);
                 true
             }
@@ -289,7 +287,7 @@ impl Offsets {
         &mut self,
         group_id: &str,
         group: Option<(&GroupView<'_>, &[&[u8]])>,
-        now: Monotonic,
+        _now: Monotonic,
         time: Timestamp,
     ) -> bool {
         if self.serve().is_err() {
@@ -304,26 +302,26 @@ impl Offsets {
         let doomed = self.store.expired(group_id.into(), view, time);
         let is_gone = doomed.is_last;
         if is_gone {
-            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, now, time);
+            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, time);
         } else {
-            self.bury(doomed, now, time);
+            self.bury(doomed, time);
             self.store.swept(group_id.into(), view);
         }
-        self.decided(GroupWriteKind::Plain, None, now, time);
+        self.journal.decided(GroupWriteKind::Plain, time);
         is_gone
     }
 
     /// Forgets the offsets of topics that were deleted, by name and id. O(offsets), if any group has consumed one of them.
-    pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], now: Monotonic, time: Timestamp) {
+    pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.serve().is_ok() {
             let doomed = self.store.of_deleted(topics);
-            self.bury(doomed, now, time);
-            self.decided(GroupWriteKind::Plain, None, now, time);
+            self.bury(doomed, time);
+            self.journal.decided(GroupWriteKind::Plain, time);
         }
     }
 
     /// Buries what is doomed. What is too much for one write goes ahead; the rest belongs to the decision that is being made.
-    fn bury(&mut self, mut doomed: Doomed, now: Monotonic, time: Timestamp) {
+    fn bury(&mut self, mut doomed: Doomed, time: Timestamp) {
         loop {
             let start = self.store.start();
             let max_bytes = self.config.batch_max_bytes;
@@ -332,7 +330,7 @@ impl Offsets {
             if more != Ok(true) {
                 return;
             }
-            self.decided(GroupWriteKind::Plain, None, now, time);
+            self.journal.decided(GroupWriteKind::Plain, time);
         }
     }
 
@@ -341,10 +339,9 @@ impl Offsets {
         group_id: &str,
         own_keys: Option<&[&[u8]]>,
         doomed: Doomed,
-        now: Monotonic,
         time: Timestamp,
     ) {
-        self.bury(doomed, now, time);
+        self.bury(doomed, time);
         let start = self.store.start();
         self.store.forget(group_id.into());
         self.changed(start);
@@ -363,41 +360,67 @@ impl Offsets {
     }
 
     /// The next thing to do; they must take effect in this order. O(1).
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
-        self.effects.pop_front().or_else(|| self.journal.poll_write().map(OffsetsEffect::Append))
+        if !self.effects.is_empty() {
+            self.effects.pop_front()
+        } else if self.journal.has_write() {
+            self.poll_append()
+        } else {
+            None
+        }
+    }
+
+    #[inline(never)]
+    fn poll_append(&mut self) -> Option<OffsetsEffect> {
+        self.journal.poll_write().map(OffsetsEffect::Append)
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is or will
     /// be in the log. If neither is known, [close](Self::close) the machine and load the partition again.
+    #[inline]
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         match result {
             Ok(first_offset) => {
                 self.journal.written(write, first_offset);
-                self.committed(self.journal.replicated_offset());
-            }
-            Err(code) => {
-                for undo in self.journal.refused(write, code) {
-                    match undo {
-                        Undo::Offsets(changes) => self.store.take_back(changes),
-                        Undo::Deleted(group_id) => {
-                            self.effects.push_back(OffsetsEffect::RestoreGroup { group_id });
-                        }
-                    }
+                if self.journal.can_finish() {
+                    self.finish_writes();
                 }
-                self.follow_up();
+            }
+            Err(code) => self.refused(write, code),
+        }
+    }
+
+    #[cold]
+    fn refused(&mut self, write: GroupWriteId, code: ErrorCode) {
+        for undo in self.journal.refused(write, code) {
+            match undo {
+                Undo::Offsets(changes) => self.store.take_back(changes),
+                Undo::Deleted(group_id) => {
+                    self.effects.enqueue(OffsetsEffect::RestoreGroup { group_id });
+                }
             }
         }
+        self.follow_failures();
     }
 
     /// The partition is replicated up to this offset, its high watermark. A host without replication says so with each
     /// [result](Self::appended).
     pub fn committed(&mut self, offset: i64) {
-        let Self { journal, store, .. } = self;
-        journal.replicated(offset, |undo| {
-            if let Undo::Offsets(changes) = undo {
-                store.keep(changes);
-            }
-        });
+        self.journal.replicated(offset);
+        self.finish_writes();
+    }
+
+    /// Makes final what is replicated, and goes on with what has waited for it.
+    #[inline]
+    fn finish_writes(&mut self) {
+        while self.journal.can_finish() {
+            self.journal.finish(|undo| {
+                if let Undo::Offsets(changes) = undo {
+                    self.store.keep(changes);
+                }
+            });
+        }
         self.follow_up();
     }
 
@@ -411,7 +434,7 @@ impl Offsets {
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.journal.time_out();
-            self.follow_up();
+            self.follow_failures();
         }
     }
 
@@ -422,30 +445,35 @@ impl Offsets {
         }
     }
 
-    fn decided(
-        &mut self,
-        kind: GroupWriteKind,
-        then: Option<Then>,
-        now: Monotonic,
-        time: Timestamp,
-    ) {
-        self.set += 1;
-        let due = Due::new(now.saturating_add(self.config.commit_timeout_ms.into()), self.set);
-        self.journal.decided(kind, time, then, due);
-        self.follow_up();
+    /// Ends a decision. Its request is answered when all that was written so far is replicated.
+    #[inline(always)]
+    fn decided(&mut self, kind: GroupWriteKind, then: Then, now: Monotonic, time: Timestamp) {
+        // There are no other deadlines to be ordered with.
+        let due = Due::new(now.saturating_add(self.config.commit_timeout_ms.into()), 0);
+        let decision = self.journal.decided(kind, time);
+        self.journal.wait(decision, due, then);
+        if !decision.has_records {
+            self.follow_up();
+        }
     }
 
     fn refuse(&mut self, request: RequestId, answer: OffsetsAnswer) {
         self.journal.abandon();
-        self.effects.push_back(OffsetsEffect::Answer { request, answer });
+        self.effects.enqueue(OffsetsEffect::Answer { request, answer });
     }
 
+    /// Answers the requests whose decisions are replicated.
+    #[inline]
     fn follow_up(&mut self) {
-        while let Some((Then { request, answer }, result)) = self.journal.poll_ended() {
-            let answer = match result {
-                Ok(()) => answer,
-                Err(failure) => answer.failed(failure.into()),
-            };
+        while let Some(Then { request, answer }) = self.journal.poll_replicated() {
+            self.effects.enqueue(OffsetsEffect::Answer { request, answer });
+        }
+    }
+
+    /// Answers the requests whose decisions have failed.
+    fn follow_failures(&mut self) {
+        while let Some((Then { request, answer }, failure)) = self.journal.poll_failed() {
+            let answer = answer.failed(failure.into());
             self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }

@@ -69,6 +69,23 @@ enum Kind {
     Many(BTreeMap<PageKey, Vec<Slot>>),
 }
 
+impl Kind {
+    /// A page that is not the group's only one so far. It is made if it is not there.
+    fn other_page(&mut self, key: PageKey) -> &mut Vec<Slot> {
+        if let Self::One(present, slots) = self {
+            if slots.is_empty() {
+                *present = key;
+            } else {
+                *self = Self::Many(BTreeMap::from([(*present, core::mem::take(slots))]));
+            }
+        }
+        match self {
+            Self::One(_, slots) => slots,
+            Self::Many(pages) => pages.entry(key).or_default(),
+        }
+    }
+}
+
 /// The offsets of a group by topic and partition.
 #[derive(Clone, Debug)]
 pub(super) struct Pages(Kind);
@@ -106,22 +123,13 @@ impl Pages {
 
     /// The place of an offset, which is made if it is not there. `more` offsets of its topic are to come, with this one: room is made for
     /// them at once.
-    #[inline]
+    #[inline(always)]
     pub(super) fn place(&mut self, topic: u32, partition: i32, more: usize) -> Option<Place<'_>> {
         let key = PageKey::of(topic, partition);
-        if let Kind::One(present, slots) = &mut self.0
-            && *present != key
-        {
-            if slots.is_empty() {
-                *present = key;
-            } else {
-                let page = (*present, core::mem::take(slots));
-                self.0 = Kind::Many(BTreeMap::from([page]));
-            }
-        }
-        let slots = match &mut self.0 {
-            Kind::One(_, slots) => slots,
-            Kind::Many(pages) => pages.entry(key).or_default(),
+        let is_only_page = matches!(self.0, Kind::One(present, _) if present == key);
+        let slots = match (&mut self.0, is_only_page) {
+            (Kind::One(_, slots), true) => slots,
+            (kind, _) => kind.other_page(key),
         };
         let is_new_page = slots.is_empty();
         let place = find(slots, partition).unwrap_or_else(|place| {

@@ -24,6 +24,7 @@ impl Permit<'_> {
     ///
     /// # Errors
     /// `STALE_MEMBER_EPOCH`, and `ILLEGAL_GENERATION` to members of the classic protocol.
+    #[inline]
     pub fn partition(&self, offset: &OffsetToCommit<'_>) -> Result<(), OffsetsError> {
         let Some((member, epoch, error)) = &self.member else { return Ok(()) };
         let assigned = (member.assignment_epoch)(offset);
@@ -37,6 +38,7 @@ impl Permit<'_> {
 ///
 /// # Errors
 /// [`OffsetsError`], for the whole request.
+#[inline]
 pub fn may_commit<'a>(
     group: Option<&GroupView<'a>>,
     caller: &Caller<'_>,

@@ -7,7 +7,7 @@ use super::request::RefusedPartitions;
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
-use crate::group::journal::Records;
+use crate::group::write::Records;
 use crate::group_record::{GroupRecord, Text, TextTooLong};
 use crate::time::Timestamp;
 use crate::topic::TopicId;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::error::OffsetsError;
 use crate::error_code::ErrorCode;
-use crate::group::journal::GroupWriteKind;
+use crate::group::write::GroupWriteKind;
 use crate::topic::TopicId;
 
 /// Who commits, in the words of the request.
@@ -182,6 +182,8 @@ impl RefusedPartitions {
 /// What a client is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
+// With a tag of a whole word, it moves through queues in aligned pieces.
+#[repr(u64)]
 pub enum OffsetsAnswer {
     /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions are refused whose metadata are too long. An error counts for each partition.
     Commit(Result<RefusedPartitions, OffsetsError>),

@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::config::OffsetsConfig;
 use super::details::Details;
 use super::pages::{Pages, Slot};
+use crate::group::queue::Enqueue as _;
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
@@ -69,6 +70,7 @@ impl Named<[u8]> for Topic {
 
 /// What a change has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u64)]
 enum What {
     Committed,
     Removed,
@@ -113,13 +115,16 @@ const SOON: i64 = i64::MIN;
 #[derive(Clone, Debug)]
 pub(in crate::group) struct OffsetStore {
     pub(super) retention_ms: i64,
+    pub(super) metadata_max: usize,
     pub(super) groups: Registry<Group, [u8]>,
     topics: Registry<Topic, [u8]>,
     pub(super) details: Details,
     pub(super) staged: BTreeMap<(i64, Key), Slot>,
     /// The same by partition.
     pub(super) open: BTreeSet<(Key, i64)>,
+    /// Groups by the time at which a sweep has to look at them, and the earliest of these times.
     due: BTreeSet<(i64, u32)>,
+    first_due: i64,
     /// What may be taken back, and the number of the first. Numbers start again at 0 some time.
     changes: VecDeque<Change>,
     first: u32,
@@ -132,12 +137,14 @@ impl OffsetStore {
         let seed = config.hash_seed;
         Self {
             retention_ms: config.retention_ms,
+            metadata_max: config.metadata_max,
             groups: Registry::new(seed),
             topics: Registry::new(seed),
             details: Details::new(seed),
             staged: BTreeMap::new(),
             open: BTreeSet::new(),
             due: BTreeSet::new(),
+            first_due: NEVER,
             changes: VecDeque::new(),
             first: 0,
             sequence: 0,
@@ -174,13 +181,11 @@ impl OffsetStore {
         producer_id: Option<i64>,
     ) {
         if let Some(value) = value {
-            let names = (self.group(key.group_id), self.topic(key.topic));
-            let metadata = value.metadata.as_bytes();
-            let detail = self.details.take(value.topic_id, metadata, value.expire_time);
-            let numbers = value.numbers(key.partition);
-            self.write(names, &numbers, (detail, value.commit_time), producer_id, 1);
+            let group = self.group(key.group_id);
+            let numbers = core::iter::once(value.numbers(key.partition));
+            self.write(group, key.topic, value, numbers, producer_id);
             if producer_id.is_none() {
-                self.expires(names.0, value.commit_time, value.expire_time);
+                self.expires(group, value.commit_time, value.expire_time);
             }
         } else if let Some(group) = self.groups.find(key.group_id.as_bytes())
             && let Some(topic) = self.find_topic(key.topic)
@@ -200,22 +205,32 @@ impl OffsetStore {
             self.stage(producer_id, key, Slot::gone(key.partition));
             let present = self.live(key).map(|present| present.sequence);
             if is_committed && wins(slot.sequence, present) {
-                self.details.share(slot.detail);
+                self.details.share(slot.detail, 1);
                 self.set(key, slot);
             }
         }
     }
 
     /// The number of a group, which is known from now on.
-    pub(super) fn group(&mut self, name: Text<'_>) -> u32 {
+    fn group(&mut self, name: Text<'_>) -> u32 {
         let number = self.entry(name);
         self.set_known(number, true);
         number
     }
 
     /// The number of a group of which something is kept.
-    pub(super) fn find(&self, name: Text<'_>) -> Option<u32> {
+    #[inline]
+    pub(in crate::group) fn find(&self, name: Text<'_>) -> Option<u32> {
         self.groups.find(name.as_bytes())
+    }
+
+    /// The same without a look-up if `hint` is the number. It is afterwards.
+    #[inline]
+    pub(in crate::group) fn find_with_hint(&self, name: Text<'_>, hint: &mut u32) -> Option<u32> {
+        if !self.groups.is_named(*hint, name.as_bytes()) {
+            *hint = self.find(name)?;
+        }
+        Some(*hint)
     }
 
     /// Whether there is a group with this number, as far as its offsets say.
@@ -237,7 +252,8 @@ impl OffsetStore {
         })
     }
 
-    pub(super) fn topic(&mut self, name: Text<'_>) -> u32 {
+    #[inline]
+    fn topic(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
         self.topics.find_or_insert(name, || Topic { name: name.into(), held: 0 })
     }
@@ -256,6 +272,7 @@ impl OffsetStore {
         self.groups.iter().filter(|group| group.exists()).map(|group| Text::from(&*group.name))
     }
 
+    #[inline]
     pub(super) fn set_known(&mut self, number: u32, is_known: bool) {
         let Some(group) = self.groups.get_mut(number).filter(|group| group.is_known != is_known)
         else {
@@ -277,36 +294,44 @@ impl OffsetStore {
         self.topics.get(topic).map_or(&[][..], |topic| &*topic.name).into()
     }
 
-    /// Commits or stages an offset whose details are in the store already. `more` offsets of its topic are to come, with this one.
+    /// Commits or stages offsets, at least one, that differ from `value` in their numbers alone.
     ///
-    /// When its group has to be [looked at](Self::expires) is for the caller to say.
+    /// When their group has to be [looked at](Self::expires) is for the caller to say.
     #[inline]
     pub(super) fn write(
         &mut self,
-        (group, topic): (u32, u32),
-        numbers: &OffsetNumbers,
-        (detail, commit_time): (u32, Timestamp),
+        group: u32,
+        topic: Text<'_>,
+        value: &OffsetCommitValue<'_>,
+        mut offsets: impl ExactSizeIterator<Item = OffsetNumbers>,
         producer_id: Option<i64>,
-        more: usize,
     ) {
-        self.sequence += 1;
-        let slot = Slot {
-            offset: numbers.offset,
-            commit_time: commit_time.as_millis(),
-            sequence: self.sequence,
-            leader_epoch: numbers.leader_epoch.unwrap_or(-1),
-            partition: numbers.partition,
-            detail,
-            change: 0,
-        };
-        let key = Key { group, topic, partition: numbers.partition };
-        match producer_id {
-            None => self.place(key, slot, more),
-            Some(producer_id) => self.stage(producer_id, key, slot),
+        let topic = self.topic(topic);
+        let detail =
+            self.details.number(value.topic_id, value.metadata.as_bytes(), value.expire_time);
+        self.details.share(detail, offsets.len());
+        while let Some(OffsetNumbers { partition, offset, leader_epoch }) = offsets.next() {
+            self.sequence += 1;
+            let sequence = self.sequence;
+            let slot = || Slot {
+                offset,
+                commit_time: value.commit_time.as_millis(),
+                sequence,
+                leader_epoch: leader_epoch.unwrap_or(-1),
+                partition,
+                detail,
+                change: 0,
+            };
+            let key = Key { group, topic, partition };
+            match producer_id {
+                None => self.place(key, slot(), offsets.len() + 1),
+                Some(producer_id) => self.stage(producer_id, key, slot()),
+            }
         }
     }
 
     /// Notes that an offset of a group expires.
+    #[inline]
     pub(super) fn expires(
         &mut self,
         group: u32,
@@ -335,15 +360,14 @@ impl OffsetStore {
     }
 
     /// The same without regard to when it expires. `more` offsets of the topic are to come, with this one.
-    #[inline]
+    #[inline(always)]
     fn place(&mut self, key: Key, mut slot: Slot, more: usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let Some(place) = group.pages.place(key.topic, key.partition, more) else { return };
         let what = if slot.is_gone() { What::Removed } else { What::Committed };
         let had_offset = !place.slot.is_gone();
-        self.changes.push_back(Change::new(key, what, *place.slot));
-        *place.slot = slot;
+        self.changes.enqueue(Change::new(key, what, core::mem::replace(place.slot, slot)));
         if place.is_new_page
             && let Some(topic) = self.topics.get_mut(key.topic)
         {
@@ -378,15 +402,25 @@ impl OffsetStore {
     }
 
     /// Has the sweep of this time look at a group, if no earlier one does.
+    #[inline]
     fn look_at(&mut self, number: u32, at: i64) {
-        let Some(group) = self.groups.get_mut(number).filter(|group| at < group.due) else {
-            return;
-        };
+        if self.groups.get(number).is_some_and(|group| at < group.due) {
+            self.set_due(number, at);
+        }
+    }
+
+    /// Moves a group to its place in the order of what is due.
+    #[cold]
+    fn set_due(&mut self, number: u32, at: i64) {
+        let Some(group) = self.groups.get_mut(number) else { return };
         let former = core::mem::replace(&mut group.due, at);
         if former != NEVER {
             self.due.remove(&(former, number));
         }
-        self.due.insert((at, number));
+        if at != NEVER {
+            self.due.insert((at, number));
+        }
+        self.first_due = self.due.first().map_or(NEVER, |&(at, _)| at);
     }
 
     /// Has sweeps look at a group that has become empty: when the retention ends that counts from then on, or soon if it has no
@@ -409,16 +443,17 @@ impl OffsetStore {
     pub(super) fn looked_at(&mut self, number: u32) {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_watched = false;
-        let former = core::mem::replace(&mut group.due, NEVER);
-        if former != NEVER {
-            self.due.remove(&(former, number));
-        }
         let Some(group) = self.groups.get(number) else { return };
         let earliest = group.pages.iter().map(|(_, slot)| self.due_at(slot)).min();
         let earliest =
             if group.offsets == 0 && group.is_known { SOON } else { earliest.unwrap_or(NEVER) };
-        self.look_at(number, earliest);
+        self.set_due(number, earliest);
         self.settle(number);
+    }
+
+    /// Whether a sweep has nothing to look at. O(1).
+    pub(in crate::group) const fn is_nothing_due(&self, now: Timestamp) -> bool {
+        now.as_millis() < self.first_due
     }
 
     /// The groups that a sweep has to look at. O(1) if there is none.
@@ -475,16 +510,11 @@ impl OffsetStore {
         self.settle(key.group);
     }
 
+    /// The name of a topic goes with the last thing that holds it.
     fn let_go_topic(&mut self, number: u32) {
-        if let Some(topic) = self.topics.get_mut(number) {
-            topic.held -= 1;
-        }
-        self.settle_topic(number);
-    }
-
-    /// Forgets the name of a topic of which nothing is left.
-    pub(super) fn settle_topic(&mut self, number: u32) {
-        if self.topics.get(number).is_some_and(|topic| topic.held == 0) {
+        let Some(topic) = self.topics.get_mut(number) else { return };
+        topic.held -= 1;
+        if topic.held == 0 {
             self.topics.remove(number);
         }
     }
@@ -494,11 +524,9 @@ impl OffsetStore {
         let is_unused = |group: &Group| {
             group.pages.is_empty() && group.held == 0 && !group.is_known && !group.is_watched
         };
-        if self.groups.get(number).is_some_and(is_unused)
-            && let Some(group) = self.groups.remove(number)
-            && group.due != NEVER
-        {
-            self.due.remove(&(group.due, number));
+        if self.groups.get(number).is_some_and(is_unused) {
+            self.set_due(number, NEVER);
+            self.groups.remove(number);
         }
     }
 
@@ -566,6 +594,7 @@ impl OffsetStore {
     }
 
     /// Changes, and all before them, are replicated: they are not taken back any more.
+    #[inline]
     pub(in crate::group) fn keep(&mut self, changes: OffsetChanges) {
         let count = changes.end.wrapping_sub(self.first) as usize;
         if count > self.changes.len() {
@@ -573,20 +602,26 @@ impl OffsetStore {
         }
         for _ in 0..count {
             let Some(change) = self.changes.pop_front() else { return };
-            let key = change.key();
-            let position = self.first;
-            self.first = self.first.wrapping_add(1);
             self.details.release(change.before.detail);
-            match change.what {
-                What::Committed => {}
-                What::Removed => self.clear_place(key, position),
-                What::Staged(_) => self.let_go(key),
-                What::Known(_) => {
-                    if let Some(group) = self.groups.get_mut(key.group) {
-                        group.held -= 1;
-                    }
-                    self.settle(key.group);
+            if change.what != What::Committed {
+                self.let_go_change(change.key(), change.what, self.first);
+            }
+            self.first = self.first.wrapping_add(1);
+        }
+    }
+
+    /// Lets go of the places and names that the change with this number has held.
+    #[inline(never)]
+    fn let_go_change(&mut self, key: Key, what: What, position: u32) {
+        match what {
+            What::Committed => {}
+            What::Removed => self.clear_place(key, position),
+            What::Staged(_) => self.let_go(key),
+            What::Known(_) => {
+                if let Some(group) = self.groups.get_mut(key.group) {
+                    group.held -= 1;
                 }
+                self.settle(key.group);
             }
         }
     }
