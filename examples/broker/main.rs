@@ -36,6 +36,7 @@ mod intake;
 mod internal;
 mod log;
 mod machine;
+mod pattern;
 mod producer_ids;
 mod random;
 mod self_test;

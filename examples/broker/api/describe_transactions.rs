@@ -1,17 +1,14 @@
 //! `DescribeTransactions` and `ListTransactions`: what the coordinator knows of transactional ids.
 
 use crate::broker::Broker;
+use crate::pattern::{Alphabet, compile};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::transaction::{ListFilters, transaction_state};
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
     ListTransactionsResponse,
 };
-use regex::{Regex, RegexBuilder};
 use std::collections::HashSet;
-
-/// The memory that a regular expression may take.
-const MAX_COMPILED: usize = 1 << 20;
 
 pub(super) fn describe(
     broker: &Broker,
@@ -30,11 +27,12 @@ pub(super) fn describe(
 
 pub(super) fn list(broker: &Broker, request: &ListTransactionsRequest) -> ListTransactionsResponse {
     let filters = ListFilters::new(request);
-    let Ok(pattern) = filters.pattern().map(compile).transpose() else {
+    let Ok(pattern) = filters.pattern().map(|text| compile(text, Alphabet::Unicode)).transpose()
+    else {
         let error = ErrorCode::InvalidRegularExpression.code();
         return ListTransactionsResponse::default().with_error_code(error);
     };
-    let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
+    let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_bytes()));
     let filter = filters.filter(&matches);
     let now = broker.timestamp();
     let listed = broker.transactions.ask(|it| Ok(filters.response(it.list(&filter, now)?)));
@@ -44,10 +42,4 @@ pub(super) fn list(broker: &Broker, request: &ListTransactionsRequest) -> ListTr
         Err(ErrorCode::NotCoordinator) => filters.response([]),
         Err(error) => ListTransactionsResponse::default().with_error_code(error.code()),
     }
-}
-
-/// It is to match the whole id.
-fn compile(pattern: &str) -> Result<Regex, regex::Error> {
-    let mut builder = RegexBuilder::new(&format!("^(?:{pattern})$"));
-    builder.size_limit(MAX_COMPILED).dfa_size_limit(MAX_COMPILED).build()
 }

@@ -1,32 +1,19 @@
 //! Regular expressions that members subscribe to. The coordinator says when they are due, and the broker looks up the topics
 //! that they match, in time that is linear in the names and without the lock of the groups.
 
+use crate::pattern::{Alphabet, compile};
 use crate::server::aside;
 use crate::topics::Topics;
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::ResolvedExpressions;
 use kafka_coordination::metadata::{MetadataImage, TopicView};
-use regex::bytes::{Regex, RegexBuilder};
 
-/// The memory that a compiled expression may take, and again while it matches.
-const MAX_COMPILED: usize = 1 << 20;
 /// The most names that are compared in one look-up, each once for every expression of the group.
 const MAX_NAMES: usize = 10_000_000;
 
 /// Whether a text is a regular expression.
 pub(crate) fn compiles(text: &str) -> bool {
-    compile(text).is_some()
-}
-
-/// An expression that matches whole names, whose letters are all of ASCII.
-fn compile(text: &str) -> Option<Regex> {
-    let build = |text: &str| {
-        let mut builder = RegexBuilder::new(text);
-        builder.unicode(false).size_limit(MAX_COMPILED).dfa_size_limit(MAX_COMPILED).build().ok()
-    };
-    // By itself too: its brackets must not pair with those around it.
-    build(text)?;
-    build(&format!("^(?:{text})$"))
+    compile(text, Alphabet::Ascii).is_ok()
 }
 
 /// The expressions of a group whose topics are wanted.
@@ -48,7 +35,7 @@ impl LookUp {
             return tell(&self.group, None);
         }
         let matched = |text: &str| {
-            let expression = compile(text);
+            let expression = compile(text, Alphabet::Ascii).ok();
             let is_match =
                 |name: &&str| expression.as_ref().is_some_and(|it| it.is_match(name.as_bytes()));
             names.iter().copied().filter(is_match).collect::<Vec<_>>()
@@ -63,20 +50,5 @@ impl LookUp {
             topics: &found,
         };
         tell(&self.group, Some(&resolved));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::compile;
-
-    #[test]
-    fn expressions_match_whole_names_and_stand_for_themselves() {
-        let matches = |text: &str, name: &str| compile(text).map(|it| it.is_match(name.as_bytes()));
-        assert_eq!(matches("orders|bills", "orders"), Some(true));
-        assert_eq!(matches("orders|bills", "orders-old"), Some(false));
-        assert_eq!(matches("old", "orders-old"), Some(false));
-        assert_eq!(matches("a)|(b", "a"), None);
-        assert_eq!(matches("(a{1000}){1000}", "a"), None, "too large");
     }
 }

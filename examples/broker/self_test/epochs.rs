@@ -131,7 +131,9 @@ async fn listed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure>
         let unknown: Vec<_> = response.unknown_state_filters.iter().map(|it| &**it).collect();
         checks.equal(unknown, vec!["Paused"], "and states that it does not know");
     }
-    for (pattern, error, count) in [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0)] {
+    for (pattern, error, count) in
+        [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0), ("e)|(b", 128, 0)]
+    {
         let pattern = StrBytes::from_static_str(pattern);
         let wanted = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
         let response = client.call(2, &wanted).await?;
