@@ -34,4 +34,5 @@ mod reported_cases;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;
+mod stories;
 mod subscriptions;

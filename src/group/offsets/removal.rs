@@ -66,7 +66,10 @@ impl OffsetStore {
         Ok(())
     }
 
-    /// Buries what is doomed, as far as `records` stay below so many bytes. Returns whether some is left for the next write.
+    /// Buries what is doomed until `records` fill half of a batch. Returns whether they do: then they are to be written, and this is to
+    /// be called again. The other half is room for the last record, a group's own tombstones and the framing of the batch.
+    ///
+    /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many offsets.
     ///
     /// # Errors
     /// None that can happen: names that are stored have been in a record.
@@ -76,13 +79,11 @@ impl OffsetStore {
         max_bytes: usize,
         records: &mut Records,
     ) -> Result<bool, TextTooLong> {
-        while let Some(key) = doomed.keys.pop() {
+        while records.bytes() <= max_bytes / 2 {
+            let Some(key) = doomed.keys.pop() else { return Ok(false) };
             self.bury(key, records)?;
-            if records.bytes() >= max_bytes {
-                break;
-            }
         }
-        Ok(!doomed.keys.is_empty())
+        Ok(true)
     }
 
     /// `DeleteGroups`, for one group: all its offsets are to go.

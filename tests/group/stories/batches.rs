@@ -1,0 +1,38 @@
+//! Writes fit into the batches of the log. One that does not is refused each time that it is tried.
+
+use super::host::{GROUP, Host, REQUEST, commit};
+use kafka_coordination::group::{GroupAnswer, GroupConfig};
+
+const MAX_BYTES: usize = 2_000;
+
+fn host() -> Host {
+    let config = GroupConfig::default().with_offsets_retention_ms(1_000);
+    let mut host = Host::new(config.with_batch_max_bytes(MAX_BYTES));
+    host.max_bytes = MAX_BYTES;
+    host
+}
+
+#[test]
+fn a_group_with_more_offsets_than_a_batch_holds_is_deleted() {
+    let mut host = host();
+    for partition in 0..500 {
+        host.call(commit(GROUP, [partition]));
+    }
+    let answers = host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
+    assert_eq!(answers, [GroupAnswer::Delete(vec![(GROUP.into(), Ok(()))])]);
+    host.reload();
+    assert_eq!(host.listed(), 0);
+}
+
+#[test]
+fn a_sweep_forgets_more_groups_than_a_batch_holds() {
+    for offsets in [0, 1, 3] {
+        let mut host = host();
+        for group in 0..500 {
+            host.call(commit(&group.to_string(), 0..offsets));
+        }
+        assert_eq!(host.listed(), 500);
+        host.pass(600_000);
+        assert_eq!(host.listed(), 0, "with {offsets} offsets each");
+    }
+}

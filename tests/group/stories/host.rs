@@ -1,0 +1,245 @@
+//! A coordinator with a log that refuses batches beyond its limit, as Kafka's does.
+
+use bytes::Bytes;
+use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
+use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
+use kafka_coordination::group::{
+    ConsumerGroupDescription, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
+    GroupEffect, GroupEnv, GroupFilter, GroupProtocol, GroupWrite, JoinGroup, MemberAssignment,
+    SyncGroup,
+};
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+
+pub(super) const GROUP: &str = "g";
+pub(super) const REQUEST: RequestId = RequestId(1);
+pub(super) const SESSION_MS: i32 = 10_000;
+
+/// Partitions by topic.
+pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
+
+pub(super) struct Host {
+    config: GroupConfig,
+    pub(super) groups: GroupCoordinator,
+    /// The topics "a" and "b", with two partitions each.
+    image: ClusterImage,
+    random: SeededRandom,
+    now: i64,
+    pub(super) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The largest batch that the log takes.
+    pub(super) max_bytes: usize,
+    pub(super) replicates: bool,
+}
+
+impl Host {
+    pub(super) fn new(config: GroupConfig) -> Self {
+        let config = config.with_consumer_assignment_interval_ms(0, (0, 0));
+        let mut delta = ImageDelta::new(1);
+        for (id, name) in (1..).map(TopicId::from_u128).zip(["a", "b"]) {
+            delta.create_topic(id, name).add_partition(id, 0, &[1]).add_partition(id, 1, &[1]);
+        }
+        let mut host = Self {
+            groups: GroupCoordinator::new(config.clone()),
+            config,
+            image: ClusterImage::new(),
+            random: SeededRandom::new(1),
+            now: 1_000,
+            log: Vec::new(),
+            max_bytes: usize::MAX,
+            replicates: true,
+        };
+        host.image.apply(&delta).unwrap();
+        host.call(GroupCoordinator::loaded);
+        host
+    }
+
+    /// Calls the coordinator and carries out its effects. Returns the answers.
+    pub(super) fn call(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<GroupAnswer> {
+        let env = &mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now),
+            image: &self.image,
+            random: &mut self.random,
+        };
+        call(&mut self.groups, env);
+        let mut answers = Vec::new();
+        while let Some(effect) = self.groups.poll_effect() {
+            match effect {
+                GroupEffect::Append(write) if batch_bytes(&write) > self.max_bytes => {
+                    self.groups.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
+                }
+                GroupEffect::Append(write) => {
+                    self.groups.appended(write.id(), Ok(self.log.len() as i64), env);
+                    for (key, value) in write.records() {
+                        self.log.push((key.into(), value.map(Into::into)));
+                    }
+                    if self.replicates {
+                        self.groups.committed(self.log.len() as i64, env);
+                    }
+                }
+                GroupEffect::Answer { answer, .. } => answers.push(answer),
+                GroupEffect::Resolve { .. } => {}
+            }
+        }
+        answers
+    }
+
+    /// Lets time pass from deadline to deadline.
+    pub(super) fn pass(&mut self, ms: i32) {
+        let goal = self.now + i64::from(ms);
+        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
+            self.now = self.now.max(due.as_millis());
+            self.call(GroupCoordinator::handle_timeout);
+        }
+        self.now = goal;
+    }
+
+    /// A new coordinator reads the log. Returns how many records it has refused.
+    pub(super) fn reload(&mut self) -> usize {
+        self.groups = GroupCoordinator::new(self.config.clone());
+        let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
+        let refused = results.filter(Result::is_err).count();
+        self.call(GroupCoordinator::loaded);
+        refused
+    }
+
+    pub(super) fn listed(&self) -> usize {
+        self.groups.list(&GroupFilter::default()).unwrap().count()
+    }
+
+    /// The consumer group, replicated or not.
+    pub(super) fn group(&mut self) -> ConsumerGroupDescription {
+        self.groups.inspect().consumer_group(GROUP, &self.image).unwrap()
+    }
+
+    pub(super) fn beat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) -> Vec<GroupAnswer> {
+        self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
+    }
+
+    /// The id of a static member, and its generation or epoch.
+    fn classic_member(&mut self, instance_id: &str) -> Option<(String, i32)> {
+        let inspect = self.groups.inspect();
+        if let Some(group) = inspect.classic().next() {
+            let member = group.members.iter().find(|it| it.instance_id == Some(instance_id))?;
+            return Some((member.member_id.into(), group.generation));
+        }
+        let mut members = inspect.consumer_members(GROUP).into_iter();
+        let member = members.find(|it| it.instance_id.as_deref() == Some(instance_id))?;
+        Some((member.member_id.into(), member.assignment.epoch))
+    }
+
+    /// A static member of the classic protocol joins, with its member id if it has one.
+    pub(super) fn join(&mut self, instance_id: &str, topics: &[&str], owned: Partitions<'_>) {
+        let topics: Vec<_> = topics.iter().map(|&topic| topic.into()).collect();
+        let (owned, mut metadata) = (by_topic(owned), Vec::new());
+        let subscription = Subscription {
+            version: 3,
+            topics: (&*topics).into(),
+            user_data: None,
+            owned: (&*owned).into(),
+            generation: -1,
+            rack_id: None,
+        };
+        subscription.encode(&mut metadata).unwrap();
+        let (member_id, _) = self.classic_member(instance_id).unwrap_or_default();
+        let join = JoinGroup {
+            version: 9,
+            group_id: GROUP,
+            member_id: &member_id,
+            instance_id: Some(instance_id),
+            client_id: "c",
+            client_host: "h",
+            session_timeout_ms: SESSION_MS,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: "consumer",
+            protocols: &[GroupProtocol { name: "sticky", metadata: &metadata.into() }],
+        };
+        self.call(|it, env| it.join(REQUEST, &join, env));
+    }
+
+    /// A static member syncs. If it leads, it assigns these partitions to itself.
+    pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
+        let (partitions, mut bytes) = (by_topic(partitions), Vec::new());
+        let partitions = (&*partitions).into();
+        Assignment { version: 3, partitions, user_data: None }.encode(&mut bytes).unwrap();
+        let (member_id, generation) = self.classic_member(instance_id).unwrap();
+        let member_id = &*member_id;
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id,
+            instance_id: Some(instance_id),
+            generation,
+            protocol_type: None,
+            protocol: None,
+            assignments: &[MemberAssignment { member_id, assignment: &Bytes::from(bytes) }],
+        };
+        let answers = self.call(|it, env| it.sync(REQUEST, &sync, env));
+        assert!(matches!(*answers, [GroupAnswer::Sync(Ok(_))]), "{answers:?}");
+    }
+}
+
+fn by_topic(partitions: Partitions<'_>) -> Vec<TopicPartitions<'_>> {
+    let topics = partitions.iter().map(|&(topic, partitions)| TopicPartitions {
+        topic: topic.into(),
+        partitions: partitions.into(),
+    });
+    topics.collect()
+}
+
+/// The size of a write as an uncompressed record batch.
+fn batch_bytes(write: &GroupWrite) -> usize {
+    let varint = |number: usize| (2 * number + 1).ilog2() as usize / 7 + 1;
+    let with_length = |bytes: usize| varint(bytes) + bytes;
+    let records = write.records().enumerate().map(|(delta, (key, value))| {
+        let value = value.unwrap_or_default();
+        // Attributes, timestamp and the number of headers take a byte each.
+        with_length(3 + varint(delta) + with_length(key.len()) + with_length(value.len()))
+    });
+    61 + records.sum::<usize>()
+}
+
+/// The heartbeat with which a consumer joins.
+pub(super) const fn joining<'a>(
+    member_id: &'a str,
+    topics: &'a [&'a str],
+) -> ConsumerHeartbeat<'a> {
+    ConsumerHeartbeat {
+        group_id: GROUP,
+        member_id,
+        member_epoch: 0,
+        instance_id: None,
+        rack_id: None,
+        rebalance_timeout_ms: 60_000,
+        topics: Some(topics),
+        expression: None,
+        assignor: None,
+        owned: Some(&[]),
+        client_id: "c",
+        client_host: "h",
+        version: 1,
+    }
+}
+
+/// A client that is no member commits offsets of the topic "a".
+pub(super) fn commit(
+    group_id: &str,
+    partitions: impl IntoIterator<Item = i32>,
+) -> impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) {
+    let offsets = partitions.into_iter().map(|partition| OffsetToCommit {
+        topic: "a",
+        topic_id: TopicId::ZERO,
+        partition,
+        offset: 1,
+        leader_epoch: None,
+        metadata: "",
+    });
+    let offsets: Vec<_> = offsets.collect();
+    move |groups, env| {
+        let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+        let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &offsets };
+        groups.commit_offsets(REQUEST, &commit, env);
+    }
+}

@@ -1,0 +1,4 @@
+//! Sequences of requests that random operations do not reach, or only rarely.
+
+mod batches;
+mod host;
