@@ -71,7 +71,7 @@ impl GroupCoordinator {
         let Some(group) = self.consumer_group(number) else { return Ok(false) };
         let bumps = bumps || hash != group.metadata.metadata_hash();
         if bumps {
-            let epoch = group.epoch().checked_add(1).ok_or(ConsumerGroupError::Failed)?;
+            let epoch = group.next_epoch()?;
             self.write(number, Change::Epoch(Some((epoch, hash))));
             self.stats.epochs += 1;
         }
@@ -106,6 +106,14 @@ impl GroupCoordinator {
 }
 
 impl ConsumerGroup {
+    /// The epoch after the present one. It is beyond that of the target, also if the record of the present one was damaged.
+    ///
+    /// # Errors
+    /// `Failed`, if there is none.
+    pub(super) fn next_epoch(&self) -> Result<i32, ConsumerGroupError> {
+        self.epoch().max(self.assignment_epoch()).checked_add(1).ok_or(ConsumerGroupError::Failed)
+    }
+
     /// Whether the present target assignment was made for an earlier epoch.
     pub(super) const fn needs_target(&self) -> bool {
         self.assignment_epoch() < self.epoch()

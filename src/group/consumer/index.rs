@@ -51,7 +51,7 @@ pub(super) struct Index {
     /// What they support.
     pub(super) protocols: ProtocolCounts,
     /// How many members own a partition. More than one does only while a log is read that is being compacted: then a member has an
-    /// old record, and its next one is still to come.
+    /// old record, and its next one is still to come. Deviation: Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
     topics: BTreeMap<TopicName, Subscribers>,
     /// A name was added to `topics` or taken away.
@@ -96,15 +96,17 @@ impl Index {
         before: &MemberMetadata,
         now: &MemberMetadata,
     ) {
-        if before.instance_id != now.instance_id {
-            if let Some(instance_id) = &before.instance_id
-                && self.instances.get(instance_id) == Some(&member)
-            {
-                self.instances.remove(instance_id);
-            }
-            if let Some(instance_id) = &now.instance_id {
-                self.instances.insert(instance_id.clone(), member);
-            }
+        if before.instance_id != now.instance_id
+            && let Some(instance_id) = &before.instance_id
+            && self.instances.get(instance_id) == Some(&member)
+        {
+            self.instances.remove(instance_id);
+        }
+        // Also if the member had it before: compaction may hide that another member had it in between.
+        if let Some(instance_id) = &now.instance_id
+            && self.instances.get(instance_id) != Some(&member)
+        {
+            self.instances.insert(instance_id.clone(), member);
         }
         if before.assignor != now.assignor {
             if let Some(assignor) = &before.assignor {

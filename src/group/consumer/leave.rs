@@ -114,7 +114,7 @@ impl GroupCoordinator {
             return Ok(());
         }
         let Some(group) = self.consumer_group(number) else { return Ok(()) };
-        let epoch = group.epoch().checked_add(1).ok_or(ConsumerGroupError::Failed)?;
+        let epoch = group.next_epoch()?;
         let leavers = members.iter().filter_map(|&member| {
             let entry = group.member(member)?;
             let expression = entry.metadata().expression().map(Box::<str>::from);

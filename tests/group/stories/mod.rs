@@ -2,3 +2,4 @@
 
 mod batches;
 mod host;
+mod loads;

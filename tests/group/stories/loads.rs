@@ -1,0 +1,80 @@
+//! Logs that are damaged, or compacted while they are read.
+
+use super::host::{Host, commit, joining};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};
+
+/// The start of the key of a consumer group's epoch.
+const EPOCH: [u8; 2] = [0, 3];
+/// The start of the key of what a member owns.
+const OWNED: [u8; 2] = [0, 8];
+
+#[test]
+fn a_damaged_record_changes_nothing() {
+    let mut host = Host::new(GroupConfig::default());
+    host.call(commit("other", 0..2));
+    host.beat(&joining("m", &["a"]));
+    let before = (host.group(), host.groups.inspect().offsets(), host.listed());
+    let records = host.log.clone();
+    for (key, value) in &records {
+        let value = value.as_deref().unwrap();
+        host.log.push((key[..key.len() - 1].into(), None));
+        host.log.push((key.clone(), Some(value[..value.len() - 1].into())));
+        host.log.push((key.clone(), Some([&[0, 99], &value[2..]].concat())));
+    }
+    assert_eq!(host.reload(), 3 * records.len());
+    assert_eq!((host.group(), host.groups.inspect().offsets(), host.listed()), before);
+}
+
+#[test]
+fn a_group_whose_epoch_is_damaged_is_assigned_again() {
+    let mut host = Host::new(GroupConfig::default());
+    for member in ["m", "n", "o"] {
+        host.beat(&joining(member, &["a"]));
+    }
+    for (_, value) in host.log.iter_mut().filter(|(key, _)| key.starts_with(&EPOCH)) {
+        *value = Some(vec![0]);
+    }
+    assert_eq!(host.reload(), 3);
+    host.beat(&joining("p", &["b"]));
+    assert_eq!(host.group().members[3].assignment.len(), 2);
+}
+
+#[test]
+fn a_static_member_is_found_whichever_of_its_old_records_are_left() {
+    let mut host = Host::new(GroupConfig::default());
+    let beat = |member_id, member_epoch| ConsumerHeartbeat {
+        instance_id: Some("i"),
+        member_epoch,
+        ..joining(member_id, &["a"])
+    };
+    for (member_id, epoch) in [("m", 0), ("m", -2), ("n", 0), ("n", -2), ("m", 0)] {
+        host.beat(&beat(member_id, epoch));
+    }
+    // Later records have replaced these tombstones.
+    host.log.retain(|(key, value)| value.is_some() || !key.ends_with(b"m"));
+    host.reload();
+    let answers = host.beat(&beat("m", 2));
+    assert!(matches!(*answers, [GroupAnswer::ConsumerHeartbeat(Ok(_))]), "{answers:?}");
+}
+
+#[test]
+fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
+    let mut host = Host::new(GroupConfig::default());
+    let beat = |member_id, topics| ConsumerHeartbeat {
+        assignor: Some("range"),
+        ..joining(member_id, topics)
+    };
+    host.beat(&beat("m", &["a"]));
+    host.beat(&beat("o", &["a"]));
+    let lets_go = host.log.len();
+    host.beat(&beat("m", &["a"]));
+    host.beat(&beat("o", &["a"]));
+    host.beat(&beat("m", &["a", "other"]));
+    // Compaction takes the record in which the first member lets go of partition 1.
+    assert!(host.log.remove(lets_go).0.starts_with(&OWNED));
+    host.reload();
+    host.beat(&beat("n", &["a"]));
+    let members = host.group().members;
+    let owned: Vec<_> = members.iter().map(|it| (it.target.len(), it.assignment.len())).collect();
+    assert_eq!(owned, [(1, 1), (1, 0), (0, 1)]);
+}
