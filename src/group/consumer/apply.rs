@@ -45,7 +45,6 @@ impl GroupCoordinator {
         if had_members && entry.is_empty() {
             self.vacated.push(group);
         }
-        self.follow_topics(group);
     }
 
     /// Changes a consumer group as a record of the log says. A record that says something makes the group if it is not there.
@@ -102,10 +101,11 @@ impl GroupCoordinator {
     /// Takes back a change of a consumer group, which goes with its timers if the change had made a member.
     pub(in crate::group) fn take_back_consumer(&mut self, undo: ConsumerUndo) {
         let ConsumerUndo { group: number, former } = undo;
-        let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
-        else {
+        let Some(Group { kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number) else {
             return;
         };
+        // Its topics may be others again. The next heartbeat finds out, once for all changes.
+        group.metadata.request_refresh();
         let restored = match former {
             Former::NoMember(member) => {
                 if let Some(timers) = group.timers_mut(member) {
@@ -120,13 +120,11 @@ impl GroupCoordinator {
         if let Some((member, timers)) = restored.and_then(|it| Some((it, group.timers_mut(it)?))) {
             timers.resume(number, member, &mut self.timers);
         }
-        if group.takes_other_topics() {
-            self.subscriptions.roll_back(id, group.topics());
-        }
     }
 
-    /// Lets changes of the cluster's topics find the group by what it subscribes to now.
-    fn follow_topics(&mut self, number: u32) {
+    /// Lets changes of the cluster's topics find the group by what it subscribes to now. O(topics of the group) if they are others, so
+    /// this is done when their hash is needed and not for each record.
+    pub(super) fn follow_topics(&mut self, number: u32) {
         if self.consumer_group_mut(number).is_some_and(ConsumerGroup::takes_other_topics) {
             self.follow_subscription(number);
         }

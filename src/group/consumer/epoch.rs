@@ -83,6 +83,7 @@ impl GroupCoordinator {
         number: u32,
         env: &GroupEnv<'_>,
     ) -> MetadataHash {
+        self.follow_topics(number);
         let Self { groups, subscriptions, stats, .. } = self;
         stats.comparisons += 1;
         let group = groups.get(number);

@@ -99,8 +99,8 @@ impl GroupCoordinator {
         self.write(number, Change::Assignment(&id, Some(assignment)));
     }
 
-    /// Removes members, by their numbers and each once. What they had is free, and the others get it with the next assignment, which
-    /// their next heartbeat brings about. If only members of the classic protocol are left, the group becomes a classic one.
+    /// Removes members, by their numbers in order and each once. What they had is free, and the others get it with the next assignment,
+    /// which their next heartbeat brings about. If only members of the classic protocol are left, the group becomes a classic one.
     ///
     /// # Errors
     /// `Failed`, if the group has come to its last epoch. Nothing changed.

@@ -146,8 +146,10 @@ impl<'a> ReplicatedGroup<'a> {
 }
 
 impl GroupCoordinator {
-    /// `ListGroups`: each group that passes. What has just changed is shown so when that is replicated. O(groups), and O(changes that
-    /// are not replicated and the size of their groups).
+    /// `ListGroups`: each group that passes. What has just changed is shown so when that is replicated. O(groups + filter), and
+    /// O(changes that are not replicated and the size of their groups).
+    ///
+    /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
     ///
     /// # Errors
     /// The code for all groups: the partition is being loaded, or is coordinated elsewhere. The latter is left out of the merged list
@@ -169,7 +171,11 @@ impl GroupCoordinator {
             .map(|(_, group)| ReplicatedGroup::of(group))
             .collect();
         let groups = unchanged.into_iter().chain(changed.into_values().flatten());
-        Ok(groups.map(|group| group.listed()).filter(|group| filter.passes(group)))
+        // A filter may be long, and there are few states and types.
+        let mut verdicts = BTreeMap::new();
+        Ok(groups.map(|group| group.listed()).filter(move |group| {
+            *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))
+        }))
     }
 
     /// How large the groups are, replicated or not, and what has happened in them. O(groups).

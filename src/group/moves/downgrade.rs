@@ -16,7 +16,7 @@ use crate::request_id::RequestId;
 /// Who goes, or comes back with the other protocol.
 #[derive(Clone, Copy, Debug)]
 enum Cause<'a> {
-    /// These members have left.
+    /// These members have left. Their numbers are in order.
     Leavers(&'a [u32]),
     /// This static member, the last one of the consumer protocol, has come back with the classic one.
     Joiner(&'a str),
@@ -149,7 +149,8 @@ impl GroupCoordinator {
         classic.protocol_type = Some(CONSUMER.into());
         classic.generation = generation;
         let is_last = |id: &str| matches!(cause, Cause::Joiner(joiner) if joiner == id);
-        let has_left = |number| matches!(cause, Cause::Leavers(them) if them.contains(&number));
+        let has_left =
+            |number| matches!(cause, Cause::Leavers(them) if them.binary_search(&number).is_ok());
         let others = group.members().filter(|(_, member)| !is_last(member.id()));
         let last = group.members().filter(|(_, member)| is_last(member.id()));
         for (_, member) in others.chain(last).filter(|(number, _)| !has_left(*number)) {

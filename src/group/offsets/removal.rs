@@ -1,5 +1,6 @@
 //! Forgetting offsets: on request, when their time is over, and with their topic.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::error::OffsetsError;
@@ -45,10 +46,11 @@ impl OffsetStore {
             _ => {}
         }
         let mut refused = RefusedPartitions::none(ErrorCode::GroupSubscribedToTopic);
+        let number = self.find(group_id.into());
         for (place, &(topic, partition)) in partitions.iter().enumerate() {
             if group.is_some_and(|group| group.subscribes_to(topic)) {
                 refused.places.push(place);
-            } else if let Some(group) = self.find(group_id.into())
+            } else if let Some(group) = number
                 && let Some(topic) = self.find_topic(topic.into())
             {
                 self.bury(Key { group, topic, partition }, records)?;
@@ -213,16 +215,15 @@ impl OffsetStore {
     /// The offsets of topics that were deleted, in all groups. O(1) if no group has any, else O(offsets).
     ///
     /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a transaction has staged an offset of the
-    /// old one.
+    /// old one. It writes a tombstone for the committed offset and one for each staged one, where one is enough.
     pub(in crate::group) fn of_deleted(&self, topics: &[(&str, TopicId)]) -> Doomed {
-        let topics: Vec<(u32, TopicId)> = { topics.iter() }
+        let topics: BTreeMap<u32, TopicId> = { topics.iter() }
             .filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)))
             .collect();
         if topics.is_empty() {
             return Doomed::default();
         }
-        let deleted =
-            |key: &Key| topics.iter().find(|(topic, _)| *topic == key.topic).map(|(_, id)| *id);
+        let deleted = |key: &Key| topics.get(&key.topic).copied();
         let numbers = self.groups.numbered().map(|(number, _)| number);
         let mut keys: Vec<Key> = numbers
             .flat_map(|number| self.keys_of(number))

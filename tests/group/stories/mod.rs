@@ -1,5 +1,6 @@
 //! Sequences of requests that random operations do not reach, or only rarely.
 
 mod batches;
+mod costs;
 mod host;
 mod loads;

@@ -1,0 +1,50 @@
+//! A request costs the sum of its size and of what it touches, not their product.
+
+use super::host::{GROUP, Host, REQUEST, commit, joining};
+use kafka_coordination::group::{GroupConfig, GroupFilter, LeaveGroup, LeavingMember};
+
+/// Fails if four times the size takes more than six times the memory, counting all that is allocated on the way.
+fn assert_linear(bytes: impl Fn(usize) -> u64) {
+    let (small, large) = (bytes(100), bytes(400));
+    assert!(large < 6 * small, "{small} bytes, then {large}");
+}
+
+/// Removes all members of a group in one request. Each has topics of its own.
+fn bytes_to_remove(members: usize, max_bytes: usize) -> u64 {
+    let mut host = Host::new(GroupConfig::default());
+    let ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
+    for id in &ids {
+        let topics = ["p", "q", "r", "s", "t", "u"].map(|topic| format!("{topic}{id}"));
+        host.beat(&joining(id, &topics.each_ref().map(String::as_str)));
+    }
+    let leaving = ids.iter().map(|member_id| LeavingMember { member_id, instance_id: None });
+    let leave = LeaveGroup { group_id: GROUP, members: &leaving.collect::<Vec<_>>() };
+    host.max_bytes = max_bytes;
+    let leave = || _ = host.call(|it, env| it.leave(REQUEST, &leave, env));
+    let bytes = allocation_counter::measure(leave).bytes_total;
+    assert_eq!(host.group().members.len(), if max_bytes == 0 { members } else { 0 });
+    bytes
+}
+
+#[test]
+fn many_members_are_removed_at_once() {
+    assert_linear(|members| bytes_to_remove(members, usize::MAX));
+}
+
+#[test]
+fn many_members_come_back_at_once_when_the_log_refuses() {
+    assert_linear(|members| bytes_to_remove(members, 0));
+}
+
+/// To compare each group with each name would take many minutes.
+#[test]
+fn a_long_filter_is_not_read_again_for_each_group() {
+    let mut host = Host::new(GroupConfig::default());
+    for group in 0..20_000 {
+        host.call(commit(&group.to_string(), []));
+    }
+    let mut names = vec!["other"; 1_000_000];
+    names.extend([" EMPTY ", "Classic"]);
+    let filter = GroupFilter { states: &names, types: &names };
+    assert_eq!(host.groups.list(&filter).unwrap().count(), 20_000);
+}
