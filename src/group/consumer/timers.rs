@@ -28,6 +28,8 @@ pub(in crate::group) enum Lapse {
 }
 
 /// A timer of a member of a consumer group.
+///
+/// Deviation: timers of either protocol go with their group. In Kafka they may hit a later group of the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct MemberTimer {
     pub(in crate::group) group: u32,
@@ -148,6 +150,8 @@ impl GroupCoordinator {
     }
 
     /// A member lives for another session.
+    ///
+    /// Deviation: a member of the classic protocol always has its own time-out. After a load Kafka gives it that of the group.
     pub(in crate::group) fn renew_session(&mut self, group: u32, member: u32, now: Monotonic) {
         let Some(Group { id, kind: Kind::Consumer(entry), .. }) = self.groups.get(group) else {
             return;
@@ -265,7 +269,8 @@ impl GroupCoordinator {
     ) {
         match then {
             ConsumerThen::TimerEnded(ended) => {
-                if result.is_err_and(|failure| failure != WriteFailure::Closed) {
+                // A removal that is only late stands. A member that has the id by now has joined again.
+                if let Err(WriteFailure::Refused(_) | WriteFailure::RefusedWithOthers) = result {
                     self.set_again(&ended, env.now);
                 }
             }
@@ -287,6 +292,7 @@ impl GroupCoordinator {
 
     /// The same for one group.
     fn mend_timers_of(&mut self, group: u32, now: Monotonic) {
+        self.mend_classic_sessions(group, now);
         let Some(entry) = self.consumer_group(group) else { return };
         let members: Vec<u32> = entry.members().map(|(number, _)| number).collect();
         for member in members {

@@ -78,7 +78,7 @@ impl GroupConfig {
     }
 
     /// The most ids that a classic group gives out before clients join with them. By default 100000; at least 1. Beyond it the
-    /// oldest is forgotten, and its client joins anew. Kafka has no such limit, though an id costs a client nothing.
+    /// oldest is forgotten, and its client joins anew. Deviation: Kafka has no such limit, though an id costs a client nothing.
     #[must_use]
     pub const fn with_pending_members_max(mut self, ids: usize) -> Self {
         self.pending_members_max = if ids < 1 { 1 } else { ids };
@@ -102,10 +102,10 @@ impl GroupConfig {
     }
 
     /// How long it is from one sweep to the next, which forgets offsets and groups that nobody needs, in milliseconds: Kafka's
-    /// `offsets.retention.check.interval.ms`. By default 600000.
+    /// `offsets.retention.check.interval.ms`. By default 600000; at least 1.
     #[must_use]
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
-        self.retention_check_interval_ms = interval_ms;
+        self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
         self
     }
 }

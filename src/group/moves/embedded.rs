@@ -41,7 +41,9 @@ pub(super) fn assignment_bytes(
     partitions: impl Iterator<Item = TopicIdPartition>,
     image: &dyn MetadataImage,
 ) -> Bytes {
-    let partitions: Vec<TopicIdPartition> = partitions.collect();
+    let mut partitions: Vec<TopicIdPartition> = partitions.collect();
+    // Each topic is named once.
+    partitions.sort_unstable();
     let numbers: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
     let mut start = 0;
     let topics = partitions.chunk_by(|one, next| one.topic_id == next.topic_id);

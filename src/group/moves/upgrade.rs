@@ -1,24 +1,25 @@
 //! A classic group becomes a consumer group, because a member of the consumer protocol joins it.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::embedded::{CONSUMER, known_partitions};
 use crate::group::classic::{
-    ClassicGroup, ClassicGroupError, ClassicGroupState, JoinAnswer, Member,
+    ClassicGroup, ClassicGroupError, ClassicGroupState, ClassicTimer, JoinAnswer, Member,
 };
 use crate::group::consumer::{
     Change, ClassicMetadata, ConsumerGroup, ConsumerGroupError, CurrentAssignment, MemberMetadata,
     MemberState, OwnedPartition, sorted_topics,
 };
-use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Undo};
+use crate::group::coordinator::{
+    Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, TimerKey, Undo,
+};
 use crate::group::protocol::{Assignment, Subscription};
 use crate::group::shared_list::SharedList;
 use crate::group_record::GroupRecord;
-use crate::metadata::{MetadataImage, TopicView};
-use crate::time::Timestamp;
+use crate::metadata::MetadataImage;
+use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicIdPartition, TopicName};
 
 /// A member of the classic group, as it is in the consumer group.
@@ -27,6 +28,17 @@ struct Converted {
     metadata: MemberMetadata,
     /// What it was assigned, and what it may still read.
     owned: Vec<TopicIdPartition>,
+}
+
+/// Why a member may own a partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    /// It reads the partition, and is to go on.
+    Keeps,
+    /// It may still read the partition, and is to give it up.
+    Releases,
+    /// It was assigned the partition, and may not know yet.
+    Awaits,
 }
 
 /// What a member that joins a classic group has to know of it.
@@ -95,8 +107,8 @@ impl GroupCoordinator {
                 self.renew_session(number, member, env.now);
             }
         }
-        let owned = members.iter().map(|member| member.owned.len()).sum::<usize>();
-        let is_unfinished = !was_settled || owned < self.partitions_to_read(number, env.image);
+        let is_covered = self.consumer_group(number).is_some_and(|it| is_covered(it, env.image));
+        let is_unfinished = !was_settled || !is_covered;
         Ok(Upgraded { number, is_unfinished })
     }
 
@@ -108,16 +120,6 @@ impl GroupCoordinator {
         let (number, undo) = self.put_group(id, group);
         self.journal.changed(undo);
         number
-    }
-
-    /// How many partitions the topics have that a group subscribes to.
-    fn partitions_to_read(&self, number: u32, image: &dyn MetadataImage) -> usize {
-        let topics = self.consumer_group(number).into_iter().flat_map(ConsumerGroup::topics);
-        let counts = topics.filter_map(|topic| {
-            let partitions = image.topic_by_name(topic).map(TopicView::partition_count)?;
-            usize::try_from(partitions).ok()
-        });
-        counts.sum()
     }
 
     /// Tells the members that wait in a classic group to join again: it has become a consumer group.
@@ -139,6 +141,38 @@ impl GroupCoordinator {
             self.reply(request, answer);
         }
     }
+
+    /// Gives sessions to the members of a classic group that is back because the log has refused its upgrade. A member whose session
+    /// ended while it waited has none, and was [dismissed](Self::dismiss_waiting_members).
+    pub(in crate::group) fn mend_classic_sessions(&mut self, group: u32, now: Monotonic) {
+        let Some(Group { kind: Kind::Classic(classic), .. }) = self.groups.get_mut(group) else {
+            return;
+        };
+        classic.members.each_seat(|seat, held| {
+            if held.session.is_none() {
+                let key = TimerKey::Classic(ClassicTimer::Session { group, seat });
+                let at = now.saturating_add(held.session_timeout_ms.into());
+                self.timers.set(&mut held.session, key, at);
+            }
+        });
+    }
+}
+
+/// Whether each partition of a group's topics is in the target of a member that subscribes to it. No two targets overlap.
+///
+/// Deviation: Kafka does not ask. If a static member causes the move, an unfinished assignment stays the target.
+fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
+    let topics = group.topics().filter_map(|name| image.topic_by_name(name));
+    let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
+    let read = group.members().flat_map(|(_, member)| {
+        member.target().iter().filter(|it| {
+            image.topic_by_id(it.topic_id).is_some_and(|topic| {
+                (0..topic.partition_count()).contains(&it.partition)
+                    && group.reads(member.metadata(), topic.name())
+            })
+        })
+    });
+    read.count() == partitions.sum::<usize>()
 }
 
 /// Takes the requests that wait in a group, with their answers.
@@ -165,7 +199,10 @@ fn break_off(
 /// The members by id. `None` if what one of them says cannot be read, or if its assignor has said more than the coordinator can keep.
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Converted>> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
-    let members = group.members.iter().map(|(_, seat, member)| {
+    let mut seats: Vec<_> = group.members.iter().collect();
+    seats.sort_unstable_by_key(|&(_, seat, _)| &seat.id);
+    let mut claimed = Vec::new();
+    let members = seats.into_iter().enumerate().map(|(place, (_, seat, member))| {
         let first = member.protocols.first().map(|protocol| &protocol.metadata);
         let subscription = Subscription::decode(member.metadata(protocol).or(first)?).ok()?;
         let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
@@ -185,14 +222,18 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Conver
             assignor: None,
             classic: Some(Arc::new(classic)),
         };
-        let owned = owned(member, &subscription, image)?;
-        Some(Converted { id: (&*seat.id).into(), metadata, owned })
+        let claims = claims(member, &subscription, image)?;
+        claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, place, claim)));
+        Some(Converted { id: (&*seat.id).into(), metadata, owned: Vec::new() })
     });
     let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
-    members.sort_unstable_by(|one, other| one.id.cmp(&other.id));
-    let mut taken = BTreeSet::new();
-    for member in &mut members {
-        member.owned.retain(|&partition| taken.insert(partition));
+    claimed.sort_unstable();
+    for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
+        // The first member owns the partition, unless it has to wait until another one lets go.
+        let is_held = rivals.iter().any(|&(.., claim)| claim == Claim::Releases);
+        let &(partition, place, _) =
+            rivals.iter().find(|&&(.., claim)| !is_held || claim != Claim::Awaits)?;
+        members.get_mut(place)?.owned.push(partition);
     }
     Some(members)
 }
@@ -201,26 +242,29 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Conver
 ///
 /// Deviation: a member that was not told its assignment yet goes on with what it had. Kafka takes that for free, and gives it to the
 /// new member at once.
-fn owned(
+fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
     image: &dyn MetadataImage,
-) -> Option<Vec<TopicIdPartition>> {
-    let mut owned = Vec::new();
-    let told = member.told.as_ref().filter(|told| **told != member.assignment);
-    for bytes in [Some(&member.assignment), told].into_iter().flatten() {
-        if !bytes.is_empty() {
-            let assignment = Assignment::decode(bytes).ok()?;
-            if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-                return None;
-            }
-            owned.extend(known_partitions(&assignment.partitions, image));
-        }
+) -> Option<Vec<(TopicIdPartition, Claim)>> {
+    let assigned = partitions_in(&member.assignment, image)?;
+    let read = match &member.told {
+        Some(told) => partitions_in(told, image)?,
+        None => known_partitions(&subscription.owned, image),
+    };
+    let read = read.into_iter().map(|partition| {
+        let is_assigned = assigned.binary_search(&partition).is_ok();
+        (partition, if is_assigned { Claim::Keeps } else { Claim::Releases })
+    });
+    Some(read.chain(assigned.iter().map(|&partition| (partition, Claim::Awaits))).collect())
+}
+
+/// The partitions of an assignment, in order. `None` if it cannot be read, or has user data.
+fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdPartition>> {
+    if bytes.is_empty() {
+        return Some(Vec::new());
     }
-    if member.told.is_none() {
-        owned.extend(known_partitions(&subscription.owned, image));
-    }
-    owned.sort_unstable();
-    owned.dedup();
-    Some(owned)
+    let assignment = Assignment::decode(bytes).ok()?;
+    let is_plain = assignment.user_data.is_none_or(<[u8]>::is_empty);
+    is_plain.then(|| known_partitions(&assignment.partitions, image))
 }

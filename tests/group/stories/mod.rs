@@ -4,3 +4,5 @@ mod batches;
 mod costs;
 mod host;
 mod loads;
+mod timers;
+mod upgrades;
