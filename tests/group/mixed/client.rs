@@ -73,6 +73,10 @@ pub(crate) struct Client {
     pub(crate) leads: Option<i64>,
     /// It comes back to a group whose leader may have counted on it to give something up and to join again.
     pub(crate) is_back: bool,
+    /// It has changed its topics, and was not assigned for them yet.
+    pub(crate) has_other_topics: bool,
+    /// It comes back to a classic group with other topics, as a static member. Kafka does not rebalance for that, so it joins twice.
+    pub(crate) joins_twice: bool,
     /// It has left for good.
     pub(crate) is_retired: bool,
     /// The topics that it has joined with.
@@ -145,7 +149,9 @@ impl Client {
     ) {
         match answer.result {
             Ok(()) => {
-                self.is_back = self.epoch == 0 && made.is_none() && answer.leader.is_some();
+                self.is_back = self.epoch == 0
+                    && (made.is_none() || self.joins_twice)
+                    && answer.leader.is_some();
                 self.epoch = answer.generation;
                 self.member_id = answer.member_id.as_deref().unwrap_or_default().to_owned();
                 let is_leader = answer.leader == answer.member_id;
@@ -195,6 +201,7 @@ impl Client {
         self.take_up();
         // What it has given up can go to another member now.
         let joins = gives_up || std::mem::take(&mut self.is_back);
+        self.has_other_topics &= joins;
         self.phase = if joins { Phase::Out } else { Phase::Synced };
     }
 

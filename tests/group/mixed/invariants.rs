@@ -104,6 +104,43 @@ proptest! {
     }
 }
 
+/// What the protocols leave to clients. Random operations come upon each once in hundreds of cases.
+#[test]
+fn they_hold_in_rare_cases() {
+    use Op::{
+        Act, Beat, Leave, Move, Pass, Replicated, Restart, Roll, Settle, Subscribe, Topic, Written,
+    };
+    let cases: [&[Op]; 3] = [
+        // A member says what it owns before it has taken up its partitions, and the answer is lost.
+        &[
+            Act(6),
+            Written,
+            Replicated,
+            Act(5),
+            Beat(6),
+            Pass(100),
+            Move(7_146_809_324_806_154_662),
+            Beat(6),
+        ],
+        // A static leader comes back with version 8 of JoinGroup, and a topic grows.
+        &[
+            Subscribe(0, 26),
+            Roll(254, 252, 14_979_678_459_839_948_491),
+            Settle,
+            Pass(10_587),
+            Act(1),
+            Settle,
+            Restart(1, 253),
+            Topic(191),
+        ],
+        // A static member of a classic group comes back with one more topic.
+        &[Restart(6, 0), Settle, Settle, Settle, Leave(5), Subscribe(5, 4)],
+    ];
+    for operations in cases {
+        run(operations, Fault::None, MigrationPolicy::Bidirectional, 1);
+    }
+}
+
 /// Tests of the tests: each of these faults breaks an invariant.
 #[test]
 fn planted_faults_are_found() {

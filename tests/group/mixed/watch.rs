@@ -3,7 +3,7 @@
 use crate::mixed::client::Partitions;
 use crate::mixed::seen::Seen;
 use kafka_coordination::group::{
-    ConsumerGroupState, GroupCoordinator, InspectedConsumerMember, MemberState,
+    ConsumerGroupState, GroupCoordinator, InspectedConsumerMember, MemberState, MigrationPolicy,
 };
 use kafka_coordination::metadata::ClusterImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,10 +54,45 @@ fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes
     assert!(!waits || member.classic.is_some(), "GM-13: {member:?}");
 }
 
+/// Each group has the type that its members call for.
+pub(crate) fn types(groups: &BTreeMap<String, Seen>, policy: MigrationPolicy) {
+    let downgrades = matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade);
+    for group in groups.values() {
+        if let Seen::Consumer(_, members) = group {
+            let has_consumer = members.iter().any(|member| member.classic.is_none());
+            assert!(has_consumer || members.is_empty() || !downgrades, "GM-7: {group:?}");
+        }
+    }
+}
+
+/// A move keeps the members of the classic protocol, and no others.
+fn moved(before: &Seen, after: &Seen) {
+    match (before, after) {
+        (Seen::Classic(group), Seen::Consumer(_, members)) => {
+            for (id, member) in &group.members {
+                let is_kept = members.iter().any(|it| {
+                    let is_replaced = it.classic.is_none() && it.instance_id.is_some();
+                    it.instance_id.as_deref() == member.instance.as_deref()
+                        && (*it.member_id == **id || is_replaced)
+                });
+                assert!(is_kept, "GM-4: {before:?}\n{after:?}");
+            }
+        }
+        (Seen::Consumer(_, members), Seen::Classic(_)) => {
+            for member in members {
+                let is_kept = after.has(&member.member_id);
+                assert_eq!(is_kept, member.classic.is_some(), "GM-4, GM-8: {before:?}\n{after:?}");
+            }
+        }
+        _ => {}
+    }
+}
+
 /// What holds between the groups before a call and after it.
 pub(crate) fn step(before: &BTreeMap<String, Seen>, after: &BTreeMap<String, Seen>) {
     for (id, before) in before {
         let Some(after) = after.get(id) else { continue };
+        moved(before, after);
         let ((epoch, members), (next, left)) = (before.progress(), after.progress());
         if members > 0 && left > 0 {
             assert!(next >= epoch, "GN-6, GM-6: {before:?}\n{after:?}");

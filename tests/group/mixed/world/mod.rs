@@ -1,6 +1,7 @@
 //! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another broker.
 
 mod requests;
+mod rest;
 
 use crate::mixed::client::{Client, SUBSCRIPTIONS, Speaks, matching};
 use crate::mixed::seen::{Record, Seen, compacted, compare, groups, replayed};
@@ -11,9 +12,7 @@ use kafka_coordination::group::{
 };
 use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
-use kafka_coordination::{
-    ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId, TopicIdPartition,
-};
+use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A fault that the watch has to find.
@@ -71,6 +70,7 @@ pub(crate) const GROUPS: [&str; 2] = ["a", "b"];
 pub(crate) const CLIENTS: usize = 7;
 const SPEAKS: [Speaks; 4] =
     [Speaks::Cooperative, Speaks::Eager, Speaks::Consumer, Speaks::Cooperative];
+const JOIN_VERSIONS: [i16; CLIENTS] = [9, 8, 9, 3, 9, 9, 5];
 const NAMES: [&str; 3] = ["a", "ab", "b"];
 const SESSION_MS: i32 = 12_000;
 const REBALANCE_MS: i32 = 9_000;
@@ -218,6 +218,7 @@ impl World {
     fn check(&mut self, after: &BTreeMap<String, Seen>) {
         let has_writes = self.out.is_some() || self.replicated < self.log.len();
         watch::state(&mut self.coordinator, &self.image, has_writes);
+        watch::types(after, self.policy);
         let mut logged = self.logged.clone();
         let on_the_way: Vec<Record> = { self.out.iter() }
             .flat_map(GroupWrite::records)
@@ -273,7 +274,14 @@ impl World {
             }
             GroupAnswer::Join(answer) => {
                 let made = self.made.get(group_of(number)).copied().flatten();
+                let leader = answer.leader.as_ref().zip(groups.get(group_of(number)));
+                let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
                 client.join_answered(answer, made, &self.image);
+                // Before version 9 a static leader that comes back is not told that it leads, and no real client watches the topics
+                // then (KAFKA-13435). This one does.
+                if names_former_id && JOIN_VERSIONS[number] < 9 && instance_of(number).is_some() {
+                    client.leads = Some(made.unwrap_or(-1));
+                }
             }
             GroupAnswer::Sync(Ok(answer)) => client.sync_answered(&answer.assignment, &self.image),
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
@@ -327,7 +335,7 @@ impl World {
             Op::Subscribe(number, to) => {
                 let client = &mut self.clients[client(number)];
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
-                client.says_all = true;
+                (client.says_all, client.has_other_topics) = (true, true);
             }
             Op::Nonsense(number, kind) => self.nonsense(client(number), kind),
             Op::Pass(ms) => self.pass(ms.into()),
@@ -527,66 +535,5 @@ impl World {
     pub(crate) fn go_on(&mut self, number: usize) {
         self.act(number);
         self.catch_up();
-    }
-
-    /// All clients run, and nothing fails.
-    pub(crate) fn settle(&mut self, rounds: usize) {
-        for _ in 0..rounds {
-            for number in 0..CLIENTS {
-                self.act(number);
-                self.catch_up();
-                while !self.resolutions.is_empty() {
-                    self.resolve(true);
-                    self.catch_up();
-                }
-            }
-            self.pass(1_500);
-        }
-    }
-
-    /// GN-2, GM-2: a group at rest reads all, each partition once.
-    pub(crate) fn come_to_rest(&mut self) {
-        self.skew = 0;
-        for client in &mut self.clients {
-            client.waits_for = None;
-            client.says_all = true;
-        }
-        self.settle(30);
-        let groups = groups(&mut self.coordinator, &self.image);
-        for &id in self.served {
-            let members: Vec<&Client> = { self.clients.iter().enumerate() }
-                .filter(|(number, client)| {
-                    let group = groups.get(id);
-                    group_of(*number) == id && group.is_some_and(|it| it.has(&client.member_id))
-                })
-                .map(|(_, client)| client)
-                .collect();
-            let is_mixed = self.policy == MigrationPolicy::Bidirectional
-                && !self.clients.iter().any(|client| client.is_retired);
-            assert!(
-                !is_mixed || members.len() > 1,
-                "GM-2: {id} has {members:?}: {:?}",
-                groups.get(id)
-            );
-            for topic in self.image.topics() {
-                let name = topic.name().to_owned();
-                let has_reader = members.iter().any(|it| it.topics(&self.image).contains(&name));
-                for partition in 0..topic.partition_count() {
-                    let partition = TopicIdPartition::new(topic.id(), partition);
-                    let readers =
-                        members.iter().filter(|client| client.reads.contains(&partition)).count();
-                    assert_eq!(
-                        readers,
-                        usize::from(has_reader),
-                        "GN-2, GM-2: {id} {name} {partition:?}\n{members:#?}\n{:?}",
-                        groups.get(id)
-                    );
-                }
-            }
-        }
-        let records = self.log.len();
-        self.settle(1);
-        assert_eq!(self.log.len(), records, "GN-11: {:?}", &self.log[records..]);
-        assert!(self.asked.is_empty(), "GM-11: {:?} at the end", self.asked);
     }
 }

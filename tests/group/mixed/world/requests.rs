@@ -1,6 +1,9 @@
 //! What clients and administrators ask, sense and nonsense.
 
-use super::{CLIENTS, Fault, Op, REBALANCE_MS, SESSION_MS, SPEAKS, World, group_of, instance_of};
+use super::{
+    CLIENTS, Fault, JOIN_VERSIONS, Op, REBALANCE_MS, SESSION_MS, SPEAKS, World, group_of,
+    instance_of,
+};
 use crate::mixed::client::{Phase, SUBSCRIPTIONS, Speaks, lead};
 use crate::mixed::seen::groups;
 use kafka_coordination::group::{
@@ -25,7 +28,8 @@ impl World {
         let joins = epoch == 0;
         let says_all = joins || client.says_all;
         let mut reads: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
-        for partition in client.reads.iter().filter(|_| !joins) {
+        // What it leaves out is free at once, so it names what it is about to take up too.
+        for partition in client.holds().filter(|_| !joins) {
             reads.entry(partition.topic_id).or_default().push(partition.partition);
         }
         let reads: Vec<(TopicId, &[i32])> = reads.iter().map(|(id, it)| (*id, &**it)).collect();
@@ -54,13 +58,18 @@ impl World {
         if client.speaks == Speaks::Eager {
             client.reads.clear();
         }
-        client.said = client.topics(&self.image);
+        let topics = client.topics(&self.image);
+        client.has_other_topics |= client.said != topics;
+        client.said = topics;
+        let is_classic =
+            self.coordinator.inspect().classic().any(|it| it.group_id == group_of(number));
+        client.joins_twice = is_classic && client.has_other_topics && instance_of(number).is_some();
         let client = client.clone();
         let metadata = client.classic_subscription(&self.image);
         let protocols = [("sticky", &metadata), ("range", &metadata)];
         let protocols = protocols.map(|(name, metadata)| GroupProtocol { name, metadata });
         let join = JoinGroup {
-            version: [9, 8, 9, 3, 9, 9, 5][number],
+            version: JOIN_VERSIONS[number],
             group_id: group_of(number),
             member_id: &client.member_id,
             instance_id: instance_of(number),
