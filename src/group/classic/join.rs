@@ -106,6 +106,7 @@ impl GroupCoordinator {
         if found.is_some() || join.member_id.is_empty() {
             check_first_protocols(join)?;
         }
+        // Deviation: Kafka forgets an empty group of another type here, in memory only.
         if !join.member_id.is_empty() {
             return Err(ClassicGroupError::UnknownMember);
         }
@@ -325,6 +326,8 @@ impl Turn<'_> {
     }
 
     /// Gives a static member another id, and with it the last place. Its former id is fenced, and so is all that waits under it.
+    ///
+    /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id, and then rebalances.
     fn rename(&mut self, seat: u32, id: &Arc<str>) -> Option<u32> {
         let held = self.group.members.seat(seat)?;
         let (former_id, session_ms) = (held.id.clone(), held.session_timeout_ms);

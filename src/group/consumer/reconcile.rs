@@ -17,6 +17,8 @@ pub struct MemberTarget<'a> {
     /// The epoch for which the target assignment was made.
     pub epoch: i32,
     /// The member's part of the target, in order.
+    ///
+    /// Deviation: it is found by the member's id. Kafka looks for it by instance id, and finds none if that is new.
     pub partitions: &'a [TopicIdPartition],
     /// Whether this request has changed what the member subscribes to.
     pub has_new_subscription: bool,

@@ -74,6 +74,8 @@ impl GroupCoordinator {
 }
 
 /// What an assignor is told of a group. Members are in the order of their ids, and so are topics.
+///
+/// Deviation: whether members subscribe to the same is found out anew each time. Kafka may say what held before an expression changed.
 struct Input<'g> {
     topics: Vec<TopicSpec>,
     /// Lists of topics by their places. Members that subscribe to the same have the same list.
