@@ -1,39 +1,158 @@
-//! Evens out the members of one topic.
+//! Evens out the subscribers of one topic. The *size* of a member is how many partitions it has, over all topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::mem;
 
-fn size(sizes: &[u32], member: u32) -> i64 {
-    sizes.get(member as usize).copied().unwrap_or_default().into()
+use super::buckets::Buckets;
+use super::owners::NOBODY;
+use super::subscribers::MemberSet;
+
+/// Hands out and moves partitions, topic by topic, and keeps count of the members' sizes.
+pub(super) struct Balancer<'a> {
+    sizes: Sizes,
+    /// The subscribers of the topic at hand, by size.
+    line: Vec<u32>,
+    stacks: Stacks,
+    /// The last set that was measured, until a size changes. Topics that follow each other often have the same subscribers.
+    measured: Option<(MemberSet<'a>, Spread)>,
 }
 
-/// Members by what they have in all, and by number.
-pub(super) fn line_up(subscribers: &[u32], sizes: &[u32]) -> Vec<u32> {
-    let mut line = subscribers.to_vec();
-    line.sort_by_key(|&member| (size(sizes, member), member));
-    line
-}
-
-/// The low end of a line: hands out its members level by level, the least first and each once a level.
-pub(super) struct Level {
-    end: usize,
-    next: usize,
-    size: i64,
-}
-
-impl Level {
-    pub(super) fn new(line: &[u32], sizes: &[u32]) -> Self {
-        let least = line.first().map_or(0, |&member| size(sizes, member));
-        Self { end: 0, next: 0, size: least - 1 }
+impl<'a> Balancer<'a> {
+    pub(super) fn new(sizes: Vec<usize>) -> Self {
+        Self { sizes: Sizes(sizes), line: Vec::new(), stacks: Stacks::default(), measured: None }
     }
 
-    /// Who is to get the next partition.
-    pub(super) fn take(&mut self, line: &[u32], sizes: &[u32]) -> Option<u32> {
+    pub(super) fn into_sizes(self) -> Vec<usize> {
+        self.sizes.0
+    }
+
+    /// Gives each free partition of a topic to the smallest subscriber.
+    pub(super) fn give_out(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) {
+        if !owners.contains(&NOBODY) {
+            return;
+        }
+        let spread = self.spread(subscribers);
+        self.sizes.line_up(subscribers, spread, &mut self.line);
+        let mut takers = Takers::new(spread);
+        for owner in owners.iter_mut().filter(|owner| **owner == NOBODY) {
+            let Some(taker) = takers.next(&self.line, &self.sizes) else { break };
+            self.sizes.transfer(owner, taker);
+        }
+        self.measured = None;
+    }
+
+    /// Moves partitions of a topic from large subscribers to small ones, until they differ by one or the large ones have nothing
+    /// of the topic left. Returns whether any moved.
+    pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
+        let spread = self.spread(subscribers);
+        // Something moves exactly if an owner is two or more above the smallest subscriber.
+        let can_give = |size| size > spread.least + 1;
+        if !can_give(spread.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
+            return false;
+        }
+        self.sizes.line_up(subscribers, spread, &mut self.line);
+        self.stacks.fill(self.sizes.0.len(), &self.line, owners);
+        let (mut givers, mut takers) = (Givers::new(&self.line), Takers::new(spread));
+        while let Some(giver) = givers.next(&self.line, &self.sizes)
+            && givers.level > takers.goal
+        {
+            let Some(owner) = self.stacks.pop(giver).and_then(|top| owners.get_mut(top)) else {
+                givers.exclude(&mut self.line);
+                continue;
+            };
+            match takers.next(&self.line, &self.sizes) {
+                Some(taker) if givers.level > takers.goal => self.sizes.transfer(owner, taker),
+                _ => break,
+            }
+        }
+        self.measured = None;
+        true
+    }
+
+    fn spread(&mut self, members: MemberSet<'a>) -> Spread {
+        match self.measured {
+            Some((measured, spread)) if measured == members => spread,
+            _ => self.measured.insert((members, self.sizes.spread(members))).1,
+        }
+    }
+}
+
+/// The least and the greatest size in a set of members.
+#[derive(Clone, Copy)]
+struct Spread {
+    least: usize,
+    most: usize,
+}
+
+/// The size of each member.
+struct Sizes(Vec<usize>);
+
+impl Sizes {
+    fn of(&self, member: u32) -> usize {
+        self.0.get(member as usize).copied().unwrap_or_default()
+    }
+
+    /// Moves a partition from its owner, if it has one, to `taker`.
+    fn transfer(&mut self, owner: &mut u32, taker: u32) {
+        if let Some(size) = self.0.get_mut(mem::replace(owner, taker) as usize) {
+            *size -= 1;
+        }
+        if let Some(size) = self.0.get_mut(taker as usize) {
+            *size += 1;
+        }
+    }
+
+    fn spread(&self, members: MemberSet<'_>) -> Spread {
+        let sizes = members.iter().map(|member| self.of(member));
+        let (least, most) =
+            sizes.fold((usize::MAX, 0), |(least, most), size| (least.min(size), most.max(size)));
+        Spread { least: least.min(most), most }
+    }
+
+    /// Sorts members by size, and those of one size by place.
+    fn line_up(&self, members: MemberSet<'_>, spread: Spread, line: &mut Vec<u32>) {
+        let level = |member| self.of(member) - spread.least;
+        let levels = spread.most - spread.least + 1;
+        // Counting pays only if many members share a level. The loops use `for_each`, which runs through a set word by word.
+        if levels > members.len() / 8 {
+            line.clear();
+            line.reserve(members.len());
+            members.iter().for_each(|member| line.push(member));
+            line.sort_by_key(|&member| self.of(member));
+            return;
+        }
+        let mut lengths = vec![0; levels];
+        members.iter().for_each(|member| {
+            if let Some(length) = lengths.get_mut(level(member)) {
+                *length += 1;
+            }
+        });
+        let mut sorted = Buckets::new(lengths);
+        members.iter().for_each(|member| sorted.push(level(member), member));
+        *line = sorted.items;
+    }
+}
+
+/// The low end of a line. Names the members that get a partition: level by level from the lowest, each member once a level.
+struct Takers {
+    end: usize,
+    next: usize,
+    /// The size to which the members before `end` are being raised.
+    goal: usize,
+}
+
+impl Takers {
+    fn new(spread: Spread) -> Self {
+        Self { end: 0, next: 0, goal: spread.least }
+    }
+
+    fn next(&mut self, line: &[u32], sizes: &Sizes) -> Option<u32> {
         if self.next >= self.end {
-            self.size += 1;
-            while line.get(self.end).is_some_and(|&member| size(sizes, member) == self.size) {
+            while line.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal) {
                 self.end += 1;
             }
+            self.goal += 1;
             self.next = 0;
         }
         self.next += 1;
@@ -41,103 +160,79 @@ impl Level {
     }
 }
 
-/// The high end of a line: names who is to give the next partition, the greatest first.
-struct Top {
+/// The high end of a line. Names the members that give a partition: level by level from the highest.
+struct Givers {
     start: usize,
     end: usize,
-    /// One more than the place of the next one.
-    next: usize,
-    level: i64,
+    /// The place of the member that was named last.
+    last: usize,
+    /// The size from which the members in `start..end` are being lowered.
+    level: usize,
 }
 
-impl Top {
-    fn new(line: &[u32], sizes: &[u32]) -> Self {
-        let most = line.last().map_or(0, |&member| size(sizes, member));
-        Self { start: line.len(), end: line.len(), next: line.len(), level: most + 1 }
+impl Givers {
+    fn new(line: &[u32]) -> Self {
+        Self { start: line.len(), end: line.len(), last: line.len(), level: 0 }
     }
 
-    fn give(&mut self, line: &[u32], sizes: &[u32]) -> Option<u32> {
-        if self.next <= self.start {
-            let before = |start: usize| {
-                let member = start.checked_sub(1).and_then(|before| line.get(before));
-                member.map(|&member| size(sizes, member))
+    fn next(&mut self, line: &[u32], sizes: &Sizes) -> Option<u32> {
+        if self.last <= self.start {
+            let before = |start: usize| Some(sizes.of(*line.get(start.checked_sub(1)?)?));
+            self.level = if self.start < self.end {
+                self.level.checked_sub(1)?
+            } else {
+                before(self.start)?
             };
-            match before(self.start) {
-                Some(level) if self.end <= self.start => self.level = level,
-                _ => self.level -= 1,
-            }
             while before(self.start) == Some(self.level) {
                 self.start -= 1;
             }
-            self.next = self.end;
+            self.last = self.end;
         }
-        self.next = self.next.checked_sub(1)?;
-        line.get(self.next).copied()
+        self.last = self.last.checked_sub(1)?;
+        line.get(self.last).copied()
     }
 
-    /// Whoever was named last has nothing to give.
+    /// Drops the member that was named last, which has nothing to give.
     fn exclude(&mut self, line: &mut [u32]) {
-        if self.end > 0 && self.next < line.len() {
-            self.end -= 1;
-            line.swap(self.next, self.end);
+        if let Some([named, .., highest]) = line.get_mut(self.last..self.end) {
+            mem::swap(named, highest);
         }
+        self.end -= 1;
     }
 }
 
-/// Moves partitions of a topic from members that have much to members that have little, over all topics, until they differ by
-/// one or nobody can give. Returns whether any moved.
-pub(super) fn balance(subscribers: &[u32], owners: &mut [u32], sizes: &mut [u32]) -> bool {
-    let all = subscribers.iter().map(|&member| size(sizes, member));
-    let (least, most) =
-        all.fold((i64::MAX, 0), |(least, most), size| (least.min(size), most.max(size)));
-    if most <= least.saturating_add(1) {
-        return false;
-    }
-    let mut line = line_up(subscribers, sizes);
-    // What each has of the topic, by owner; the highest partition is given first. What a member receives now is not listed.
-    let mut held: Vec<(u32, usize)> = owners.iter().copied().zip(0..).collect();
-    held.sort_unstable();
-    let range = |member: u32| {
-        let start = held.partition_point(|&(owner, _)| owner < member);
-        (start, held.partition_point(|&(owner, _)| owner <= member))
-    };
-    let mut popped = vec![0; subscribers.len()];
-    let mut pop = |member: u32| {
-        let popped = popped.get_mut(subscribers.binary_search(&member).ok()?)?;
-        let (start, end) = range(member);
-        let next = end.checked_sub(*popped + 1).filter(|next| *next >= start)?;
-        *popped += 1;
-        held.get(next).map(|&(_, partition)| partition)
-    };
+/// What each subscriber can give of one topic, as linked lists with the highest partition on top. A partition that a member
+/// receives is not put on its stack.
+#[derive(Default)]
+struct Stacks {
+    /// By member.
+    tops: Vec<u32>,
+    /// By partition.
+    below: Vec<u32>,
+}
 
-    let (mut top, mut least) = (Top::new(&line, sizes), Level::new(&line, sizes));
-    let mut has_moved = false;
-    while top.level - least.size > 1 {
-        let Some(mut giver) = top.give(&line, sizes) else { break };
-        let partition = loop {
-            if let Some(partition) = pop(giver) {
-                break Some(partition);
-            }
-            top.exclude(&mut line);
-            match top.give(&line, sizes) {
-                Some(next) => giver = next,
-                None => break None,
-            }
-        };
-        let Some(partition) = partition else { break };
-        let Some(taker) = least.take(&line, sizes) else { break };
-        if top.level - least.size <= 1 {
-            break;
-        }
-        if let Some(owner) = owners.get_mut(partition) {
-            *owner = taker;
-        }
-        for (member, by) in [(giver, -1_i32), (taker, 1)] {
-            if let Some(size) = sizes.get_mut(member as usize) {
-                *size = size.saturating_add_signed(by);
+impl Stacks {
+    /// No partition.
+    const BOTTOM: u32 = u32::MAX;
+
+    /// Stacks up the partitions of a topic, in a group of so many `members`.
+    fn fill(&mut self, members: usize, subscribers: &[u32], owners: &[u32]) {
+        self.tops.resize(members, Self::BOTTOM);
+        for &member in subscribers {
+            if let Some(top) = self.tops.get_mut(member as usize) {
+                *top = Self::BOTTOM;
             }
         }
-        has_moved = true;
+        self.below.clear();
+        self.below.extend(owners.iter().zip(0..).map(|(&owner, partition)| {
+            let top = self.tops.get_mut(owner as usize);
+            top.map_or(Self::BOTTOM, |top| mem::replace(top, partition))
+        }));
     }
-    has_moved
+
+    fn pop(&mut self, member: u32) -> Option<usize> {
+        let top = self.tops.get_mut(member as usize)?;
+        let below = *self.below.get(*top as usize)?;
+        Some(mem::replace(top, below) as usize)
+    }
 }

@@ -1,13 +1,13 @@
 //! The uniform assignor for members whose topics may differ.
 
-use alloc::vec;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
+use core::cmp::Ordering;
 use uuid::Uuid;
 
-use super::balance::{Level, balance, line_up};
-use super::owners::{NOBODY, Owners, Subscribers};
-use super::{AssignorError, GroupAssignment, GroupSpec};
+use super::balance::Balancer;
+use super::owners::{Owners, claim};
+use super::subscribers::{MemberSet, Subscribers};
+use super::{AssignorError, GroupAssignment, GroupSpec, TopicSpec};
 use crate::topic::TopicId;
 
 /// How often all topics are balanced. Long chains of half-shared subscriptions may stay uneven by two then; the next assignment
@@ -15,82 +15,82 @@ use crate::topic::TopicId;
 const ROUNDS: usize = 16;
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
-    let mut owners = Owners::new(group, group.members)?;
-    let subscribers = Subscribers::new(group, (0..).take(group.members.len()));
-    let mut sizes = vec![0_u32; group.members.len()];
-    keep(group, &mut owners, &mut sizes);
+    let subscribers = Subscribers::new(group)?;
+    let mut owners = Owners::new(group.topics, subscribers.counts());
+    let sizes = keep(group, &subscribers, &mut owners);
+    let has_free = sizes.iter().sum::<usize>() < owners.len();
+    let mut balancer = Balancer::new(sizes);
 
-    let order = topic_order(group, &subscribers);
-    for &topic in &order {
-        if !owners.of_topic(topic).contains(&NOBODY) {
-            continue;
+    let mut topics = Vec::with_capacity(group.topics.len());
+    for ((spec, subscribers), owners) in
+        group.topics.iter().zip(subscribers.by_topic()).zip(owners.by_topic())
+    {
+        if subscribers.len() > 0 {
+            topics.push(Topic { spec, subscribers, owners });
         }
-        let line = line_up(subscribers.of_topic(topic), &sizes);
-        let mut least = Level::new(&line, &sizes);
-        for owner in owners.of_topic(topic).iter_mut().filter(|owner| **owner == NOBODY) {
-            let Some(member) = least.take(&line, &sizes) else { break };
-            *owner = member;
-            if let Some(size) = sizes.get_mut(member as usize) {
-                *size += 1;
-            }
+    }
+    topics.sort_by(Topic::compare);
+    if has_free {
+        for topic in &mut topics {
+            balancer.give_out(topic.subscribers, topic.owners);
         }
     }
 
-    let shared = order.into_iter().filter(|&topic| subscribers.of_topic(topic).len() > 1);
-    let shared: Vec<u32> = shared.collect();
     // The topic that was changed last: when it is reached again, nothing has moved since.
     let mut last = None;
     'rounds: for _ in 0..ROUNDS {
-        for &topic in &shared {
-            if last == Some(topic) {
+        for (place, topic) in topics.iter_mut().enumerate() {
+            if last == Some(place) {
                 break 'rounds;
             }
-            let has_moved =
-                balance(subscribers.of_topic(topic), owners.of_topic(topic), &mut sizes);
-            if has_moved || last.is_none() {
-                last = Some(topic);
+            if balancer.balance(topic.subscribers, topic.owners) || last.is_none() {
+                last = Some(place);
             }
         }
     }
-    Ok(owners.into_assignment(group.members.len()))
+    let sizes = balancer.into_sizes();
+    Ok(owners.into_assignment(sizes))
 }
 
-/// Members keep what they own of the topics that they subscribe to.
-fn keep(group: &GroupSpec<'_>, owners: &mut Owners, sizes: &mut [u32]) {
-    for ((number, member), size) in (0..).zip(group.members).zip(sizes) {
+/// Members keep what they own of the topics that they subscribe to. Returns how many partitions each has.
+fn keep(group: &GroupSpec<'_>, subscribers: &Subscribers, owners: &mut Owners) -> Vec<usize> {
+    let cursors = subscribers.by_topic().map(MemberSet::cursor);
+    let mut topics: Vec<_> = cursors.zip(owners.by_topic()).collect();
+    let sizes = group.members.iter().zip(0..).map(|(member, number)| {
+        let mut size = 0;
         for &(topic, partitions) in member.owned {
-            if !member.topics.contains(&topic) {
-                continue;
-            }
-            for &partition in partitions {
-                match owners.owner(topic, partition) {
-                    Some(owner) if *owner == NOBODY => {
-                        *owner = number;
-                        *size += 1;
-                    }
-                    _ => {}
-                }
+            if let Some((subscribers, owners)) = topics.get_mut(topic as usize)
+                && subscribers.seek(number)
+            {
+                size += partitions
+                    .iter()
+                    .filter_map(|&partition| claim(owners, partition, number))
+                    .count();
             }
         }
-    }
+        size
+    });
+    sizes.collect()
 }
 
-/// The topics that have subscribers: those first of which each gets most, then those with fewer subscribers, then by id.
-fn topic_order(group: &GroupSpec<'_>, subscribers: &Subscribers) -> Vec<u32> {
-    let topics = (0..).zip(group.topics);
-    let mut topics: Vec<_> = topics
-        .map(|(topic, spec)| {
-            let count = subscribers.of_topic(topic).len() as u64;
-            (topic, u64::from(spec.partitions.unwrap_or_default()), count, as_java(spec.id))
-        })
-        .filter(|&(_, _, count, _)| count > 0)
-        .collect();
-    topics.sort_by(|&(_, partitions, count, id), &(_, other_partitions, other_count, other_id)| {
-        let ratio = Reverse(u128::from(partitions) * u128::from(other_count));
-        let other_ratio = Reverse(u128::from(other_partitions) * u128::from(count));
-        ratio.cmp(&other_ratio).then(count.cmp(&other_count)).then(id.cmp(&other_id))
-    });
-    topics.into_iter().map(|(topic, ..)| topic).collect()
+/// A topic that has subscribers.
+struct Topic<'a> {
+    spec: &'a TopicSpec,
+    subscribers: MemberSet<'a>,
+    owners: &'a mut [u32],
+}
+
+impl Topic<'_> {
+    /// Topics with more partitions for each subscriber come first, then those with fewer subscribers, then those with lower ids.
+    fn compare(&self, other: &Self) -> Ordering {
+        let counts = |topic: &Self| (topic.owners.len() as u64, topic.subscribers.len() as u64);
+        let (partitions, subscribers) = counts(self);
+        let (other_partitions, other_subscribers) = counts(other);
+        (other_partitions * subscribers)
+            .cmp(&(partitions * other_subscribers))
+            .then(subscribers.cmp(&other_subscribers))
+            .then_with(|| as_java(self.spec.id).cmp(&as_java(other.spec.id)))
+    }
 }
 
 /// An id as Java compares it: two signed halves.

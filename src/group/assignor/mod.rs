@@ -35,9 +35,11 @@
 //! by id make it the same on every broker.
 
 mod balance;
+mod buckets;
 mod mixed;
 mod owners;
 mod range;
+mod subscribers;
 mod uniform;
 
 use alloc::vec::Vec;
@@ -65,8 +67,8 @@ pub struct MemberSpec<'a> {
     pub instance_id: Option<&'a str>,
     /// What it subscribes to, each topic once.
     pub topics: &'a [u32],
-    /// What the last assignment gave it, by topic: not what it reads at this moment. Partitions that do not exist any more, or
-    /// that a member before it owns, are passed over.
+    /// What the last assignment gave it, by topic: not what it reads at this moment. Partitions that do not exist any more, that
+    /// a member before it owns, or that it has listed already are passed over.
     pub owned: &'a [(u32, &'a [i32])],
 }
 

@@ -2,52 +2,33 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::{AssignorError, GroupAssignment, GroupSpec, MemberSpec};
-use crate::topic::TopicId;
+use super::buckets::Buckets;
+use super::{GroupAssignment, TopicSpec};
 
 /// No member.
 pub(super) const NOBODY: u32 = u32::MAX;
 
 /// The owner of each partition of the topics that members subscribe to, by the member's place.
 pub(super) struct Owners {
-    /// Where the partitions of a topic begin, and one place more, where those of the last one end.
-    starts: Vec<usize>,
+    /// Where the partitions of each topic are in `owners`.
+    topics: Vec<Range<usize>>,
     owners: Vec<u32>,
 }
 
 impl Owners {
-    /// Nobody owns anything.
-    ///
-    /// # Errors
-    /// [`AssignorError::UnknownTopic`], if one of these members subscribes to it.
-    pub(super) fn new(
-        group: &GroupSpec<'_>,
-        members: &[MemberSpec<'_>],
-    ) -> Result<Self, AssignorError> {
-        let mut is_subscribed = vec![false; group.topics.len()];
-        for &topic in members.iter().flat_map(|member| member.topics) {
-            let is_subscribed = is_subscribed.get_mut(topic as usize);
-            if is_subscribed.as_deref() == Some(&true) {
-                continue;
-            }
-            let known = group.topics.get(topic as usize);
-            let id = known.map_or(TopicId::ZERO, |topic| topic.id);
-            known.and_then(|topic| topic.partitions).ok_or(AssignorError::UnknownTopic { id })?;
-            if let Some(is_subscribed) = is_subscribed {
-                *is_subscribed = true;
-            }
-        }
-        let mut starts = Vec::with_capacity(group.topics.len() + 1);
+    /// All partitions are free. `subscribers` has a count for each topic; a topic without subscribers has no partitions here.
+    pub(super) fn new(topics: &[TopicSpec], subscribers: &[u32]) -> Self {
         let mut end = 0;
-        for (topic, is_subscribed) in group.topics.iter().zip(is_subscribed) {
-            starts.push(end);
-            if is_subscribed {
+        let topics = topics.iter().zip(subscribers).map(|(topic, &subscribers)| {
+            let start = end;
+            if subscribers > 0 {
                 end += topic.partitions.unwrap_or_default() as usize;
             }
-        }
-        starts.push(end);
-        Ok(Self { starts, owners: vec![NOBODY; end] })
+            start..end
+        });
+        Self { topics: topics.collect(), owners: vec![NOBODY; end] }
     }
 
     /// How many partitions there are.
@@ -55,90 +36,39 @@ impl Owners {
         self.owners.len()
     }
 
-    /// The owners of a topic's partitions, by partition.
-    pub(super) fn of_topic(&mut self, topic: u32) -> &mut [u32] {
-        let bounds = self.starts.get(topic as usize..).and_then(<[usize]>::first_chunk);
-        let range = bounds.map(|&[start, end]| start..end);
-        range.and_then(|range| self.owners.get_mut(range)).unwrap_or_default()
+    /// The owners of each topic's partitions, by partition.
+    pub(super) fn by_topic(&mut self) -> impl Iterator<Item = &mut [u32]> {
+        let mut rest = self.owners.as_mut_slice();
+        self.topics.iter().map(move |range| rest.split_off_mut(..range.len()).unwrap_or_default())
     }
 
-    pub(super) fn owner(&mut self, topic: u32, partition: i32) -> Option<&mut u32> {
-        self.of_topic(topic).get_mut(usize::try_from(partition).ok()?)
+    /// The owners of all partitions, by topic and partition.
+    pub(super) fn all(&mut self) -> &mut [u32] {
+        &mut self.owners
     }
 
-    /// Each topic that has partitions, with their owners.
-    pub(super) fn topics(&self) -> impl Iterator<Item = (u32, &[u32])> {
-        let bounds = self.starts.iter().zip(self.starts.iter().skip(1));
-        let topics = bounds.map(|(&start, &end)| self.owners.get(start..end).unwrap_or_default());
-        (0..).zip(topics)
+    /// Where a topic starts in [`Self::all`], and the owners of its partitions.
+    pub(super) fn of_topic(&mut self, topic: u32) -> Option<(usize, &mut [u32])> {
+        let range = self.topics.get(topic as usize)?.clone();
+        Some((range.start, self.owners.get_mut(range)?))
     }
 
-    /// The part of each member.
-    pub(super) fn into_assignment(self, members: usize) -> GroupAssignment {
-        let mut sizes = vec![0; members];
-        for &owner in &self.owners {
-            if let Some(size) = sizes.get_mut(owner as usize) {
-                *size += 1;
+    /// Sorts the partitions by member. `sizes` says how many each member owns.
+    pub(super) fn into_assignment(self, sizes: Vec<usize>) -> GroupAssignment {
+        let mut parts = Buckets::new(sizes);
+        for (topic, range) in (0..).zip(self.topics) {
+            for (partition, &owner) in (0..).zip(self.owners.get(range).unwrap_or_default()) {
+                parts.push(owner as usize, (topic, partition));
             }
         }
-        // Where the next partition of each member goes; in the end, where its part ends.
-        let mut end = 0;
-        for size in &mut sizes {
-            end += core::mem::replace(size, end);
-        }
-        let mut partitions = vec![(0, 0); end];
-        for (topic, owners) in self.topics() {
-            for (partition, &owner) in (0..).zip(owners) {
-                let Some(next) = sizes.get_mut(owner as usize) else { continue };
-                if let Some(place) = partitions.get_mut(*next) {
-                    *place = (topic, partition);
-                }
-                *next += 1;
-            }
-        }
-        GroupAssignment { partitions, ends: sizes }
+        GroupAssignment { partitions: parts.items, ends: parts.ends }
     }
 }
 
-/// The subscribers of each topic, in an order of members.
-pub(super) struct Subscribers {
-    ends: Vec<usize>,
-    members: Vec<u32>,
-}
-
-impl Subscribers {
-    pub(super) fn new(group: &GroupSpec<'_>, order: impl Iterator<Item = u32> + Clone) -> Self {
-        let topics_of = |member: u32| {
-            let member = group.members.get(member as usize);
-            member.map(|member| member.topics).unwrap_or_default()
-        };
-        let mut ends = vec![0; group.topics.len()];
-        for &topic in order.clone().flat_map(topics_of) {
-            if let Some(count) = ends.get_mut(topic as usize) {
-                *count += 1;
-            }
-        }
-        let mut end = 0;
-        for count in &mut ends {
-            end += core::mem::replace(count, end);
-        }
-        let mut members = vec![NOBODY; end];
-        for member in order {
-            for &topic in topics_of(member) {
-                let Some(next) = ends.get_mut(topic as usize) else { continue };
-                if let Some(place) = members.get_mut(*next) {
-                    *place = member;
-                }
-                *next += 1;
-            }
-        }
-        Self { ends, members }
-    }
-
-    pub(super) fn of_topic(&self, topic: u32) -> &[u32] {
-        let topic = topic as usize;
-        let start = topic.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
-        let end = self.ends.get(topic).copied().unwrap_or_default();
-        self.members.get(start.unwrap_or_default()..end).unwrap_or_default()
-    }
+/// Gives a member a partition of the topic with these `owners`. Returns the partition, or `None` if it is taken or does not exist.
+pub(super) fn claim(owners: &mut [u32], partition: i32, member: u32) -> Option<usize> {
+    // A negative number becomes too large for any topic.
+    let partition = partition.cast_unsigned() as usize;
+    *owners.get_mut(partition).filter(|owner| **owner == NOBODY)? = member;
+    Some(partition)
 }

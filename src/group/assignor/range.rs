@@ -1,32 +1,60 @@
 //! The range assignor.
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use super::owners::{Owners, Subscribers};
+use super::owners::Owners;
+use super::subscribers::count_subscribers;
 use super::{AssignorError, GroupAssignment, GroupSpec, MemberSpec};
 use crate::group::name_order::compare_names;
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
-    let mut owners = Owners::new(group, group.members)?;
+    let subscribers = count_subscribers(group.topics, group.members)?;
+    let mut owners = Owners::new(group.topics, &subscribers);
     let mut order: Vec<(u32, &MemberSpec<'_>)> = (0..).zip(group.members).collect();
     order.sort_by(|(_, one), (_, other)| compare(one, other));
-    let subscribers = Subscribers::new(group, order.iter().map(|&(place, _)| place));
-    for topic in (0..).take(group.topics.len()) {
-        let members = subscribers.of_topic(topic);
-        let mut rest = owners.of_topic(topic);
-        let (each, more) = match members.len() {
-            0 => continue,
-            count => (rest.len() / count, rest.len() % count),
-        };
-        for (rank, &member) in members.iter().enumerate() {
-            let size = each + usize::from(rank < more);
-            let (range, behind) = rest.split_at_mut(size.min(rest.len()));
-            range.fill(member);
-            rest = behind;
+    let mut cuts: Vec<Cut<'_>> = owners
+        .by_topic()
+        .zip(subscribers)
+        .map(|(rest, subscribers)| Cut::new(rest, subscribers))
+        .collect();
+    let mut sizes = vec![0; group.members.len()];
+    for (number, member) in order {
+        let Some(size) = sizes.get_mut(number as usize) else { continue };
+        for &topic in member.topics {
+            if let Some(range) = cuts.get_mut(topic as usize).and_then(Cut::next_range) {
+                range.fill(number);
+                *size += range.len();
+            }
         }
     }
-    Ok(owners.into_assignment(group.members.len()))
+    Ok(owners.into_assignment(sizes))
+}
+
+/// Cuts a topic into one range for each subscriber.
+struct Cut<'a> {
+    /// The owners of the partitions that are left.
+    rest: &'a mut [u32],
+    share: usize,
+    /// How many of the next ranges get one partition more than the share.
+    extra: usize,
+}
+
+impl<'a> Cut<'a> {
+    fn new(owners: &'a mut [u32], subscribers: u32) -> Self {
+        let ranges = subscribers.max(1) as usize;
+        Self { share: owners.len() / ranges, extra: owners.len() % ranges, rest: owners }
+    }
+
+    fn next_range(&mut self) -> Option<&'a mut [u32]> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let size = self.share + usize::from(self.extra > 0);
+        self.extra = self.extra.saturating_sub(1);
+        self.rest.split_off_mut(..size)
+    }
 }
 
 /// Static members come first, by instance id; the others by member id. As Java compares text.

@@ -1,82 +1,74 @@
 //! The uniform assignor for members with the same topics.
 
+use alloc::vec;
 use alloc::vec::Vec;
+use core::iter;
 
-use super::owners::{NOBODY, Owners};
+use super::owners::{NOBODY, Owners, claim};
+use super::subscribers::count_subscribers;
 use super::{AssignorError, GroupAssignment, GroupSpec};
-
-/// A partition that is free.
-type Free = (u32, i32);
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
     let members = group.members;
-    let first = members.get(..1).unwrap_or_default();
-    let mut owners = Owners::new(group, first)?;
-    if members.is_empty() {
-        return Ok(owners.into_assignment(0));
-    }
-    claim(group, &mut owners);
-
-    // What nobody owns, in order; behind it comes what members have to give.
-    let mut pool: Vec<Free> = Vec::new();
-    for (topic, owners) in owners.topics() {
-        let free = (0..).zip(owners).filter(|&(_, &owner)| owner == NOBODY);
-        pool.extend(free.map(|(partition, _)| (topic, partition)));
-    }
+    let Some(first) = members.get(..1) else { return Ok(GroupAssignment::default()) };
+    let mut owners = Owners::new(group.topics, &count_subscribers(group.topics, first)?);
     let share = owners.len() / members.len();
     // So many members get one partition more.
     let mut extra = owners.len() % members.len();
-    let mut waiting: Vec<(u32, usize)> = Vec::new();
-    for (number, member) in (0_u32..).zip(members) {
-        let mut has_extra = extra > 0;
-        let mut room = share + usize::from(has_extra);
-        for &(topic, partitions) in member.owned {
-            for &partition in partitions {
-                let Some(owner) = owners.owner(topic, partition) else { continue };
-                if *owner != number {
-                    continue;
-                }
-                if room > 0 {
-                    room -= 1;
-                } else {
-                    *owner = NOBODY;
-                    pool.push((topic, partition));
-                }
-            }
-        }
-        // A member that does not need the extra place leaves it to a later one that may use it already, unless only as many
+    let mut sizes = vec![share; members.len()];
+    let mut surplus = Vec::new();
+    let mut waiting = Vec::new();
+    for ((number, member), size) in (0..).zip(members).zip(&mut sizes) {
+        let most = share + usize::from(extra > 0);
+        let owned = keep(&mut owners, number, member.owned, most, &mut surplus);
+        // A member that does not need an extra place leaves it to a later one that may use it already, unless only as many
         // members are left as there are places.
-        if room > 0 && has_extra && members.len() - number as usize > extra {
-            room -= 1;
-            has_extra = false;
+        if extra > 0 && (owned > share || members.len() - number as usize <= extra) {
+            *size += 1;
+            extra -= 1;
         }
-        if room > 0 {
-            waiting.push((number, room));
-        }
-        extra -= usize::from(has_extra);
-    }
-
-    let mut pool = pool.into_iter();
-    for (member, room) in waiting {
-        for (topic, partition) in pool.by_ref().take(room) {
-            if let Some(owner) = owners.owner(topic, partition) {
-                *owner = member;
-            }
+        if owned < *size {
+            waiting.push((number, *size - owned));
         }
     }
-    Ok(owners.into_assignment(members.len()))
+    fill(owners.all(), &waiting, &surplus);
+    Ok(owners.into_assignment(sizes))
 }
 
-/// Notes what members own already. Of two that claim a partition the first one has it.
-pub(super) fn claim(group: &GroupSpec<'_>, owners: &mut Owners) {
-    for (number, member) in (0..).zip(group.members) {
-        for &(topic, partitions) in member.owned {
-            for &partition in partitions {
-                match owners.owner(topic, partition) {
-                    Some(owner) if *owner == NOBODY => *owner = number,
-                    _ => {}
-                }
+/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The places of the others go to `surplus`.
+fn keep(
+    owners: &mut Owners,
+    member: u32,
+    owned: &[(u32, &[i32])],
+    most: usize,
+    surplus: &mut Vec<usize>,
+) -> usize {
+    let mut room = most;
+    for &(topic, partitions) in owned {
+        let Some((start, owners)) = owners.of_topic(topic) else { continue };
+        for &partition in partitions {
+            let Some(partition) = claim(owners, partition, member) else { continue };
+            match room {
+                0 => surplus.push(start + partition),
+                _ => room -= 1,
             }
+        }
+    }
+    most - room
+}
+
+/// Gives each waiting member as many partitions as it has room for: first the free ones in order, then the surplus of others.
+fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
+    let room: usize = waiting.iter().map(|&(_, room)| room).sum();
+    let mut takers = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
+    // The count ends the search at the last free partition.
+    let free = owners.iter_mut().filter(|owner| **owner == NOBODY).take(room - surplus.len());
+    for (owner, taker) in free.zip(&mut takers) {
+        *owner = taker;
+    }
+    for (&place, taker) in surplus.iter().zip(takers) {
+        if let Some(owner) = owners.get_mut(place) {
+            *owner = taker;
         }
     }
 }
