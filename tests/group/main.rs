@@ -12,6 +12,7 @@
     reason = "a test has the standard library, may panic, and its numbers are small"
 )]
 
+mod assignors;
 mod classic;
 mod coordinator;
 mod deviations;

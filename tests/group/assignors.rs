@@ -1,0 +1,466 @@
+//! The assignors on random groups: their invariants GA-1 to GA-11, and their answers beside those of a plain model.
+
+mod model;
+
+use kafka_coordination::TopicId;
+use kafka_coordination::group::assignor::Subscriptions::{self, Mixed, Same};
+use kafka_coordination::group::assignor::{
+    Assignor, AssignorError, GroupSpec, MemberSpec, RangeAssignor, TopicSpec, UniformAssignor,
+};
+use proptest::prelude::*;
+use rand_pcg::Pcg64;
+use std::collections::BTreeSet;
+
+const ASSIGNORS: [&dyn Assignor; 2] = [&UniformAssignor, &RangeAssignor];
+
+/// The topics and partitions of one member.
+type Part = Vec<(u32, i32)>;
+
+#[derive(Clone, Debug, Default)]
+struct Member {
+    id: String,
+    instance_id: Option<String>,
+    topics: Vec<u32>,
+    owned: Part,
+}
+
+#[derive(Clone, Debug)]
+struct Group {
+    topics: Vec<TopicSpec>,
+    members: Vec<Member>,
+    subscriptions: Subscriptions,
+}
+
+impl Group {
+    /// Members with these topics that own nothing. Each topic has so many `partitions`.
+    fn new(subscriptions: Subscriptions, partitions: u32, lists: Vec<Vec<u32>>) -> Self {
+        let topics = (0..=*lists.iter().flatten().max().unwrap()).map(|topic| TopicSpec {
+            id: TopicId::from_u128(topic.into()),
+            partitions: Some(partitions),
+        });
+        let topics = topics.collect();
+        let members = lists.into_iter().map(|topics| Member { topics, ..Member::default() });
+        Self { topics, members: members.collect(), subscriptions }
+    }
+
+    fn with_spec<T>(&self, call: impl FnOnce(&GroupSpec<'_>) -> T) -> T {
+        let by_topic = |member: &Member| {
+            let runs = member.owned.chunk_by(|one, next| one.0 == next.0);
+            runs.map(|run| (run[0].0, run.iter().map(|pair| pair.1).collect())).collect()
+        };
+        let owned: Vec<Vec<(u32, Vec<i32>)>> = self.members.iter().map(by_topic).collect();
+        let owned: Vec<Vec<_>> = owned
+            .iter()
+            .map(|runs| runs.iter().map(|(topic, run)| (*topic, run.as_slice())).collect())
+            .collect();
+        let members = self.members.iter().zip(&owned).map(|(member, owned)| MemberSpec {
+            id: &member.id,
+            instance_id: member.instance_id.as_deref(),
+            topics: &member.topics,
+            owned,
+        });
+        let members: Vec<_> = members.collect();
+        call(&GroupSpec {
+            topics: &self.topics,
+            members: &members,
+            subscriptions: self.subscriptions,
+        })
+    }
+
+    fn assign(&self, assignor: &dyn Assignor) -> Result<Vec<Part>, AssignorError> {
+        let answer = self.with_spec(|spec| assignor.assign(spec))?;
+        Ok((0..answer.members()).map(|place| answer.of_member(place).to_vec()).collect())
+    }
+
+    fn uniform(&self) -> Vec<Part> {
+        self.assign(&UniformAssignor).unwrap()
+    }
+
+    fn range(&self) -> Vec<Part> {
+        self.assign(&RangeAssignor).unwrap()
+    }
+
+    /// The topics that have subscribers.
+    fn subscribed(&self) -> BTreeSet<u32> {
+        self.members.iter().flat_map(|member| member.topics.clone()).collect()
+    }
+
+    fn subscribers(&self, topic: u32) -> Vec<usize> {
+        (0..self.members.len())
+            .filter(|&place| self.members[place].topics.contains(&topic))
+            .collect()
+    }
+
+    fn partitions(&self, topic: u32) -> Part {
+        let count = self.topics[topic as usize].partitions.unwrap();
+        (0..count as i32).map(|partition| (topic, partition)).collect()
+    }
+
+    fn all_partitions(&self) -> Part {
+        self.subscribed().into_iter().flat_map(|topic| self.partitions(topic)).collect()
+    }
+
+    fn own(&mut self, parts: Vec<Part>) {
+        for (member, part) in self.members.iter_mut().zip(parts) {
+            member.owned = part;
+        }
+    }
+
+    /// The answer by ids, to compare groups in different orders.
+    fn by_id(&self, assignor: &dyn Assignor) -> BTreeSet<(String, TopicId, i32)> {
+        let mut all = BTreeSet::new();
+        for (member, part) in self.members.iter().zip(self.assign(assignor).unwrap()) {
+            for (topic, partition) in part {
+                all.insert((member.id.clone(), self.topics[topic as usize].id, partition));
+            }
+        }
+        all
+    }
+
+    /// Shuffles the topics of the group, and the topics and partitions of each member.
+    fn shuffle_topics(&mut self, dice: &mut Dice) {
+        let before = self.topics.clone();
+        dice.shuffle(&mut self.topics);
+        for member in &mut self.members {
+            for topic in member.owned.iter_mut().map(|(topic, _)| topic).chain(&mut member.topics) {
+                if let Some(spec) = before.get(*topic as usize) {
+                    *topic = self.topics.iter().position(|other| other == spec).unwrap() as u32;
+                }
+            }
+            dice.shuffle(&mut member.topics);
+            dice.shuffle(&mut member.owned);
+        }
+    }
+}
+
+fn numbers(part: &Part, topic: u32) -> Vec<i32> {
+    part.iter().filter(|pair| pair.0 == topic).map(|pair| pair.1).collect()
+}
+
+#[derive(Debug)]
+struct Dice(Pcg64);
+
+impl Dice {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0.next_u32() as usize % bound
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in 1..items.len() {
+            items.swap(last, self.below(last + 1));
+        }
+    }
+
+    /// A name of its own for each place. UTF-8 and UTF-16 order the letters differently.
+    fn name(&mut self, place: usize) -> String {
+        format!("{}{place}", self.pick(&['a', 'b', '\u{ffff}', '\u{10000}']))
+    }
+
+    /// An id of its own for each place. Either half may be negative in Java.
+    fn topic_id(&mut self, place: usize) -> TopicId {
+        let halves = [0, 1 << 32, 1 << 63];
+        TopicId::from_u128(self.pick(&halves) << 64 | self.pick(&halves) | (place as u128 + 1))
+    }
+
+    /// Some of so many topics, in any order.
+    fn list(&mut self, topics: usize) -> Vec<u32> {
+        let mut list: Vec<u32> = (0..topics as u32).collect();
+        self.shuffle(&mut list);
+        list.truncate(self.below(topics + 2));
+        list
+    }
+
+    fn group(&mut self, subscriptions: Subscriptions) -> Group {
+        let most = self.pick(&[3, 8, 20, 200]);
+        let (members, topics) = (1 + self.below(most), 1 + self.below(7));
+        // Topics often have equally many partitions, so that the later rules of their order decide.
+        let counts = [self.below(4), self.below(40), self.below(members + 10)];
+        let specs = (0..topics).map(|place| TopicSpec {
+            id: self.topic_id(place),
+            partitions: Some(self.pick(&counts) as u32),
+        });
+        let mut group = Group { topics: specs.collect(), members: Vec::new(), subscriptions };
+        let (mut list, run) = (self.list(topics), self.pick(&[1, 1, members.div_ceil(3)]));
+        for place in 0..members {
+            if subscriptions == Mixed && place % run == 0 {
+                list = self.list(topics);
+            }
+            let instance_id = (self.below(3) == 0).then(|| self.name(place));
+            group.members.push(Member {
+                id: self.name(place),
+                instance_id,
+                topics: list.clone(),
+                owned: Vec::new(),
+            });
+        }
+        // In some groups the topics tie on partitions for each subscriber.
+        if subscriptions == Mixed && self.below(4) == 0 {
+            for topic in group.subscribed() {
+                let subscribers = group.subscribers(topic).len() as u32;
+                group.topics[topic as usize].partitions = Some(subscribers);
+            }
+        }
+        match self.below(5) {
+            0 => {}
+            1 | 2 => self.settle_and_change(&mut group),
+            _ => self.scatter(&mut group),
+        }
+        group
+    }
+
+    /// The group has an assignment. Then a member joins, and another may leave.
+    fn settle_and_change(&mut self, group: &mut Group) {
+        let new = group.members.pop().unwrap();
+        group.own(model::uniform(group).parts);
+        if !group.members.is_empty() && self.below(2) == 0 {
+            group.members.remove(self.below(group.members.len()));
+        }
+        group.members.insert(self.below(group.members.len() + 1), new);
+    }
+
+    /// Members own partitions in any order: also twice, of topics that they do not read, and such as do not exist.
+    fn scatter(&mut self, group: &mut Group) {
+        let mut all = group.all_partitions();
+        for (topic, spec) in (0..).zip(&group.topics) {
+            let end = spec.partitions.unwrap() as i32;
+            all.extend([i32::MIN, -1, 0, end, i32::MAX].map(|partition| (topic, partition)));
+        }
+        all.extend([(group.topics.len() as u32, 0), (u32::MAX, 0)]);
+        self.shuffle(&mut all);
+        let mut owners: Vec<usize> = (0..group.members.len()).collect();
+        self.shuffle(&mut owners);
+        owners.truncate(1 + self.below(owners.len()));
+        for partition in all {
+            for _ in 0..self.pick(&[0, 1, 1, 1, 2]) {
+                group.members[self.pick(&owners)].owned.push(partition);
+            }
+        }
+    }
+}
+
+fn dice() -> impl Strategy<Value = Dice> {
+    any::<u128>().no_shrink().prop_map(|seed| Dice(Pcg64::new(seed, 0)))
+}
+
+fn groups(subscriptions: Subscriptions) -> impl Strategy<Value = Group> {
+    dice().prop_map(move |mut dice| dice.group(subscriptions))
+}
+
+fn all_groups() -> impl Strategy<Value = Group> {
+    prop_oneof![groups(Same), groups(Mixed)]
+}
+
+proptest! {
+    #[test]
+    fn uniform_equals_the_model_for_the_same_topics(group in groups(Same)) {
+        prop_assert_eq!(group.uniform(), model::uniform(&group).parts);
+    }
+
+    #[test]
+    fn uniform_equals_the_model_for_mixed_topics(group in groups(Mixed)) {
+        prop_assert_eq!(group.uniform(), model::uniform(&group).parts);
+    }
+
+    #[test]
+    fn range_equals_the_model(group in all_groups()) {
+        prop_assert_eq!(group.range(), model::range(&group));
+    }
+
+    #[test]
+    fn the_first_subscription_to_a_missing_topic_is_the_error(
+        mut group in all_groups(),
+        mut dice in dice(),
+    ) {
+        let before = ASSIGNORS.map(|assignor| group.assign(assignor));
+        let deleted = dice.below(group.topics.len());
+        group.topics[deleted].partitions = None;
+        group.topics.truncate(group.topics.len() - dice.below(2));
+        let mut subscriptions = group.members.iter().flat_map(|member| &member.topics);
+        let missing = subscriptions.find_map(|&topic| match group.topics.get(topic as usize) {
+            Some(spec) => spec.partitions.is_none().then_some(spec.id),
+            None => Some(TopicId::ZERO),
+        });
+        for (assignor, before) in ASSIGNORS.into_iter().zip(before) {
+            let expected = missing.map_or(before, |id| Err(AssignorError::UnknownTopic { id }));
+            prop_assert_eq!(group.assign(assignor), expected);
+        }
+    }
+
+    #[test]
+    fn ga_1_each_partition_goes_to_one_subscriber(mut group in all_groups(), repeats: bool) {
+        if repeats {
+            group.members[0].topics.extend_from_within(..);
+        }
+        for parts in [group.uniform(), group.range()] {
+            let mut all = parts.concat();
+            all.sort_unstable();
+            prop_assert_eq!(all, group.all_partitions());
+            for (member, part) in group.members.iter().zip(parts) {
+                prop_assert!(part.iter().all(|(topic, _)| member.topics.contains(topic)));
+            }
+        }
+    }
+
+    #[test]
+    fn ga_2_sizes_differ_by_one_at_most(group in groups(Same)) {
+        let sizes: BTreeSet<usize> = group.uniform().iter().map(Vec::len).collect();
+        prop_assert!(sizes.last().unwrap() - sizes.first().unwrap() <= 1);
+    }
+
+    #[test]
+    fn ga_3_as_few_partitions_move_as_balance_permits(group in groups(Same)) {
+        let (partitions, members) = (group.all_partitions().len(), group.members.len());
+        let (share, extra) = (partitions / members, partitions % members);
+        let (owned, _) = model::owned_and_free(&group);
+        let within: usize = owned.iter().map(|part| part.len().min(share)).sum();
+        let above = owned.iter().filter(|part| part.len() > share).count();
+        let kept = owned.iter().zip(group.uniform()).map(|(before, now)| {
+            before.iter().filter(|partition| now.contains(partition)).count()
+        });
+        prop_assert_eq!(kept.sum::<usize>(), within + above.min(extra));
+    }
+
+    #[test]
+    fn ga_4_uniform_keeps_its_own_answer_in_any_order(mut group in all_groups(), mut dice in dice()) {
+        prop_assume!(model::uniform(&group).is_finished);
+        let before = group.by_id(&UniformAssignor);
+        group.own(group.uniform());
+        group.shuffle_topics(&mut dice);
+        dice.shuffle(&mut group.members);
+        prop_assert_eq!(group.by_id(&UniformAssignor), before);
+    }
+
+    #[test]
+    fn ga_5_no_owner_is_two_above_another_subscriber(group in groups(Mixed)) {
+        prop_assume!(model::uniform(&group).is_finished);
+        let parts = group.uniform();
+        for topic in group.subscribed() {
+            let least = group.subscribers(topic).iter().map(|&place| parts[place].len()).min();
+            for part in parts.iter().filter(|part| !numbers(part, topic).is_empty()) {
+                prop_assert!(part.len() <= least.unwrap() + 1);
+            }
+        }
+    }
+
+    #[test]
+    fn ga_6_ranges_are_consecutive_and_even_with_the_longer_first(group in all_groups()) {
+        let parts = group.range();
+        for topic in group.subscribed() {
+            let order = model::range_order(&group, topic);
+            let ranges: Vec<_> = order.iter().map(|&place| numbers(&parts[place], topic)).collect();
+            prop_assert_eq!(ranges.concat(), numbers(&group.partitions(topic), topic));
+            prop_assert!(ranges.iter().rev().is_sorted_by_key(Vec::len));
+            prop_assert!(ranges[0].len() <= ranges.last().unwrap().len() + 1);
+        }
+    }
+
+    #[test]
+    fn ga_7_range_cuts_equal_topics_alike(mut group in groups(Same), partitions in 0..100_u32) {
+        for topic in &mut group.topics {
+            topic.partitions = Some(partitions);
+        }
+        for (member, part) in group.members.iter().zip(group.range()) {
+            for pair in member.topics.windows(2) {
+                prop_assert_eq!(numbers(&part, pair[0]), numbers(&part, pair[1]));
+            }
+        }
+    }
+
+    #[test]
+    fn ga_8_no_order_matters_for_range(mut group in all_groups(), mut dice in dice()) {
+        let before = group.by_id(&RangeAssignor);
+        group.shuffle_topics(&mut dice);
+        dice.shuffle(&mut group.members);
+        prop_assert_eq!(group.by_id(&RangeAssignor), before);
+    }
+
+    #[test]
+    fn ga_9_only_the_order_of_members_matters_for_mixed_topics(
+        mut group in groups(Mixed),
+        mut dice in dice(),
+    ) {
+        let before = group.by_id(&UniformAssignor);
+        group.shuffle_topics(&mut dice);
+        prop_assert_eq!(group.by_id(&UniformAssignor), before);
+    }
+
+    #[test]
+    fn ga_9_topic_ids_do_not_matter_for_the_same_topics(mut group in groups(Same), mut dice in dice()) {
+        let before = group.uniform();
+        for (place, topic) in group.topics.iter_mut().enumerate() {
+            topic.id = dice.topic_id(place);
+        }
+        prop_assert_eq!(group.uniform(), before);
+    }
+
+    #[test]
+    fn ga_10_member_ids_do_not_matter_for_uniform(mut group in all_groups(), mut dice in dice()) {
+        let before = group.uniform();
+        for (place, member) in group.members.iter_mut().rev().enumerate() {
+            member.id = dice.name(place);
+            member.instance_id = (dice.below(2) == 0).then(|| dice.name(place));
+        }
+        prop_assert_eq!(group.uniform(), before);
+    }
+
+    #[test]
+    fn ga_11_memory_is_bounded_by_the_size_of_the_group(mut group in all_groups()) {
+        // A topic without subscribers costs nothing for its partitions.
+        group.topics.push(TopicSpec { id: TopicId::ZERO, partitions: Some(1_000_000) });
+        assert_memory_is_bounded(&group);
+    }
+}
+
+fn assert_memory_is_bounded(group: &Group) {
+    let subscriptions: usize = group.members.iter().map(|member| member.topics.len()).sum();
+    let size =
+        group.members.len() + group.topics.len() + group.all_partitions().len() + subscriptions;
+    for assignor in ASSIGNORS {
+        let used = group
+            .with_spec(|spec| allocation_counter::measure(|| drop(assignor.assign(spec).unwrap())));
+        assert!(used.bytes_max <= 160 * size as u64, "{used:?} for {size}");
+        assert!(used.bytes_total <= 320 * size as u64, "{used:?} for {size}");
+    }
+}
+
+/// Each member shares a topic with the next. The first member also has a topic of its own, and owns all that it can.
+fn chain(members: u32, partitions: u32) -> Group {
+    let lists = (0..members).map(|place| vec![place, place + 1]);
+    let mut group = Group::new(Mixed, partitions, lists.collect());
+    group.members[0].owned = [group.partitions(0), group.partitions(1)].concat();
+    group
+}
+
+/// Even one bit for each pair of member and topic would be too much here.
+#[test]
+fn ga_11_memory_does_not_grow_with_members_times_topics() {
+    assert_memory_is_bounded(&chain(20_000, 3));
+}
+
+#[test]
+fn ga_11_balancing_ends_after_sixteen_rounds() {
+    let group = chain(25, 500);
+    let expected = model::uniform(&group);
+    assert!(!expected.is_finished);
+    assert_eq!(group.uniform(), expected.parts);
+}
+
+#[test]
+fn a_partition_that_a_member_lists_twice_counts_once() {
+    let mut group = Group::new(Same, 4, vec![vec![0]; 2]);
+    group.members[0].owned = vec![(0, 3), (0, 3)];
+    assert_eq!(group.uniform(), [[(0, 0), (0, 3)], [(0, 1), (0, 2)]]);
+}
+
+#[test]
+fn a_group_without_members_gets_an_empty_answer() {
+    for subscriptions in [Same, Mixed] {
+        let mut group = Group::new(subscriptions, 4, vec![vec![0]]);
+        group.members.clear();
+        assert!(group.uniform().is_empty() && group.range().is_empty());
+    }
+}

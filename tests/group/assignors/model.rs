@@ -1,0 +1,166 @@
+//! Kafka's assignors step by step, on plain lists and without shortcuts.
+
+use kafka_coordination::group::assignor::Subscriptions;
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+use super::{Group, Part, numbers};
+
+pub(super) struct Answer {
+    pub(super) parts: Vec<Part>,
+    /// False if the rounds of balancing ran out.
+    pub(super) is_finished: bool,
+}
+
+/// What each member owns, and the rest. A partition belongs to the first subscriber that lists it.
+pub(super) fn owned_and_free(group: &Group) -> (Vec<Part>, Part) {
+    let mut free = BTreeSet::from_iter(group.all_partitions());
+    let owned = group.members.iter().map(|member| {
+        let listed = member.owned.iter().copied();
+        listed.filter(|pair| member.topics.contains(&pair.0) && free.remove(pair)).collect()
+    });
+    (owned.collect(), free.into_iter().collect())
+}
+
+pub(super) fn uniform(group: &Group) -> Answer {
+    let mut answer = match group.subscriptions {
+        Subscriptions::Same => Answer { parts: same(group), is_finished: true },
+        Subscriptions::Mixed => mixed(group),
+    };
+    for part in &mut answer.parts {
+        part.sort_unstable();
+    }
+    answer
+}
+
+fn same(group: &Group) -> Vec<Part> {
+    let (mut parts, mut pool) = owned_and_free(group);
+    let (partitions, members) = (group.all_partitions().len(), parts.len().max(1));
+    let (share, mut extra) = (partitions / members, partitions % members);
+    let mut rooms = Vec::new();
+    for (place, part) in parts.iter_mut().enumerate() {
+        let mut has_extra = extra > 0;
+        let mut room = share + usize::from(has_extra);
+        pool.extend(part.split_off(room.min(part.len())));
+        room -= part.len();
+        if room > 0 && has_extra && members - place > extra {
+            room -= 1;
+            has_extra = false;
+        }
+        rooms.push(room);
+        extra -= usize::from(has_extra);
+    }
+    for (part, room) in parts.iter_mut().zip(rooms) {
+        part.extend(pool.drain(..room));
+    }
+    parts
+}
+
+fn mixed(group: &Group) -> Answer {
+    let (mut parts, free) = owned_and_free(group);
+    let key = |topic: u32| {
+        let (spec, subscribers) = (group.topics[topic as usize], group.subscribers(topic).len());
+        let ratio = f64::from(spec.partitions.unwrap()) / f64::from(subscribers as u32);
+        let (high, low) = Uuid::from(spec.id).as_u64_pair();
+        (-ratio, subscribers, high as i64, low as i64)
+    };
+    let mut topics = Vec::from_iter(group.subscribed());
+    topics.sort_by(|&one, &other| key(one).partial_cmp(&key(other)).unwrap());
+    for &topic in &topics {
+        let line = line_up(group, topic, &parts);
+        for partition in numbers(&free, topic) {
+            let least = *line.iter().min_by_key(|&&member| parts[member].len()).unwrap();
+            parts[least].push((topic, partition));
+        }
+    }
+    topics.retain(|&topic| group.subscribers(topic).len() > 1);
+    let mut last = None;
+    for topic in topics.repeat(16) {
+        if last == Some(topic) {
+            return Answer { parts, is_finished: true };
+        }
+        let before = parts.clone();
+        balance(topic, line_up(group, topic, &parts), &mut parts);
+        if parts != before || last.is_none() {
+            last = Some(topic);
+        }
+    }
+    Answer { parts, is_finished: topics.is_empty() }
+}
+
+fn line_up(group: &Group, topic: u32, parts: &[Part]) -> Vec<usize> {
+    let mut line = group.subscribers(topic);
+    line.sort_by_key(|&member| (parts[member].len(), member));
+    line
+}
+
+fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
+    let size = |part: &Part| part.len() as i64;
+    let (least, most) = (size(&parts[line[0]]), size(&parts[line[line.len() - 1]]));
+    if most - least <= 1 {
+        return;
+    }
+    let mut stacks: Vec<_> =
+        parts.iter().map(|part| BTreeSet::from_iter(numbers(part, topic))).collect();
+    let (mut low, mut low_end, mut low_next) = (least - 1, 0, 0);
+    let (mut high, mut high_start, mut high_end) = (most + 1, line.len(), line.len());
+    let mut high_next = line.len() as isize - 1;
+    while high - low > 1 {
+        let (giver, partition) = loop {
+            if high_next < high_start as isize {
+                if high_end <= high_start && high_start > 0 {
+                    high = size(&parts[line[high_start - 1]]);
+                } else {
+                    high -= 1;
+                }
+                while high_start > 0 && size(&parts[line[high_start - 1]]) == high {
+                    high_start -= 1;
+                }
+                high_next = high_end as isize - 1;
+            }
+            let Ok(place) = usize::try_from(high_next) else { return };
+            high_next -= 1;
+            if let Some(partition) = stacks[line[place]].pop_last() {
+                break (line[place], partition);
+            }
+            line.swap(place, high_end - 1);
+            high_end -= 1;
+        };
+        if low_next >= low_end {
+            low += 1;
+            while low_end < line.len() && size(&parts[line[low_end]]) == low {
+                low_end += 1;
+            }
+            low_next = 0;
+        }
+        let taker = line[low_next];
+        low_next += 1;
+        if high - low > 1 {
+            parts[giver].retain(|&pair| pair != (topic, partition));
+            parts[taker].push((topic, partition));
+        }
+    }
+}
+
+/// The subscribers of a topic: static members by instance id, then the others by member id.
+pub(super) fn range_order(group: &Group, topic: u32) -> Vec<usize> {
+    let mut order = group.subscribers(topic);
+    order.sort_by_cached_key(|&place| {
+        let member = &group.members[place];
+        let name = member.instance_id.as_ref().unwrap_or(&member.id);
+        (member.instance_id.is_none(), name.encode_utf16().collect::<Vec<_>>())
+    });
+    order
+}
+
+pub(super) fn range(group: &Group) -> Vec<Part> {
+    let mut parts = vec![Part::new(); group.members.len()];
+    for topic in group.subscribed() {
+        let (order, mut rest) = (range_order(group, topic), group.partitions(topic));
+        let (share, extra) = (rest.len() / order.len(), rest.len() % order.len());
+        for (rank, member) in order.into_iter().enumerate() {
+            parts[member].extend(rest.drain(..share + usize::from(rank < extra)));
+        }
+    }
+    parts
+}
