@@ -159,7 +159,7 @@ impl<U, T> Journal<U, T> {
         if self.writes.len() > self.in_log + usize::from(self.is_out)
             && let Some(last) = self.writes.back_mut()
             && (kind, last.kind) == (GroupWriteKind::Plain, GroupWriteKind::Plain)
-            && last.records.bytes() + self.draft.bytes() <= self.max_batch_bytes
+            && last.records.batch_bytes_with(&self.draft) <= self.max_batch_bytes
         {
             last.records.append(&mut self.draft);
             last.end += length;

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use crate::codec::HEADER as BATCH_HEADER;
 use crate::group_record::{
     GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, TextTooLong,
 };
@@ -163,6 +164,14 @@ impl Records {
     /// How many records there are.
     pub(super) const fn len(&self) -> usize {
         self.count
+    }
+
+    /// At most how many bytes a record batch has with these records and others.
+    pub(super) const fn batch_bytes_with(&self, others: &Self) -> usize {
+        // Three lengths and an offset as varints, and a byte each for attributes, timestamp and headers.
+        const FRAMING: usize = 4 * 5 + 3;
+        let count = self.count + others.count;
+        BATCH_HEADER + self.bytes() + others.bytes() + count * (FRAMING - HEADER)
     }
 
     /// How many bytes they have.

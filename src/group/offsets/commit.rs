@@ -6,12 +6,17 @@ use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
 use super::store::OffsetStore;
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
+use crate::group::journal::WriteFailure;
 use crate::group::write::Records;
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
 /// About how many bytes the record of an offset has, without the names of group and topic.
 const RECORD_BYTES: usize = 80;
+
+/// What a commit is answered whose batch no log takes. Each record repeats names that the request has once, so that this has to be
+/// found out before all are made.
+const TOO_LARGE: OffsetsError = OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
 /// What a commit has done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +56,7 @@ impl OffsetStore {
         let number = found.unwrap_or_else(|| self.entry(group_id));
         self.set_known(number, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
-        let mut place = 0;
+        let (mut place, mut room) = (0, self.names_max_bytes);
         for run in commit.offsets.chunk_by(is_alike) {
             let [first, others @ ..] = run else { continue };
             place += run.len();
@@ -64,6 +69,8 @@ impl OffsetStore {
             let value = value_of(first, time, expire_time);
             let numbers = |it| value_of(it, time, expire_time).numbers(it.partition);
             let written = permit.partition(first).and_then(|()| {
+                let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
+                room = room.checked_sub(names).ok_or(TOO_LARGE)?;
                 records.put_offsets(&key, &value, others.iter().map(numbers))?;
                 others.iter().try_for_each(|offset| permit.partition(offset))
             });

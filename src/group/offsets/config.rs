@@ -47,6 +47,9 @@ impl OffsetsConfig {
     }
 
     /// The most bytes of one write, the log's `max.message.bytes`: several decisions share a write up to this size. By default 1048588.
+    ///
+    /// The records of one request stay together, and the log may refuse them. A commit whose names alone exceed both this size and the
+    /// default is refused without a write, with the same code.
     #[must_use]
     pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
         self.batch_max_bytes = bytes;

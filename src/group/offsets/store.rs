@@ -116,6 +116,8 @@ const SOON: i64 = i64::MIN;
 pub(in crate::group) struct OffsetStore {
     pub(super) retention_ms: i64,
     pub(super) metadata_max: usize,
+    /// The most bytes that the names in the records of one commit may have.
+    pub(super) names_max_bytes: usize,
     pub(super) groups: Registry<Group, [u8]>,
     topics: Registry<Topic, [u8]>,
     pub(super) details: Details,
@@ -138,6 +140,7 @@ impl OffsetStore {
         Self {
             retention_ms: config.retention_ms,
             metadata_max: config.metadata_max,
+            names_max_bytes: config.batch_max_bytes.max(OffsetsConfig::default().batch_max_bytes),
             groups: Registry::new(seed),
             topics: Registry::new(seed),
             details: Details::new(seed),

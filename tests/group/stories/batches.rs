@@ -36,3 +36,15 @@ fn a_sweep_forgets_more_groups_than_a_batch_holds() {
         assert_eq!(host.listed(), 0, "with {offsets} offsets each");
     }
 }
+
+#[test]
+fn gathered_commits_leave_room_for_the_framing_of_their_batch() {
+    let mut host = host();
+    let group_id = "g".repeat(100);
+    for length in 1..100 {
+        host.call(|it, env| {
+            (0..50).for_each(|partition| commit(&group_id[..length], [partition])(it, env));
+        });
+        assert_eq!(host.log.len(), 50 * length);
+    }
+}

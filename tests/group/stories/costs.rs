@@ -48,3 +48,13 @@ fn a_long_filter_is_not_read_again_for_each_group() {
     let filter = GroupFilter { states: &names, types: &names };
     assert_eq!(host.groups.list(&filter).unwrap().count(), 20_000);
 }
+
+#[test]
+fn a_long_group_id_is_not_copied_for_more_partitions_than_a_batch_holds() {
+    let mut host = Host::new(GroupConfig::default());
+    let group_id = "g".repeat(32_000);
+    let commit = commit(&group_id, [0; 1_000]);
+    let bytes = allocation_counter::measure(|| _ = host.call(commit)).bytes_max;
+    assert!(bytes < 2 << 20, "{bytes} bytes");
+    assert_eq!(host.listed(), 0);
+}
