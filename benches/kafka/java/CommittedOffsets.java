@@ -7,14 +7,13 @@ import org.apache.kafka.common.message.OffsetCommitRequestData;
 import org.apache.kafka.common.message.OffsetCommitRequestData.OffsetCommitRequestPartition;
 import org.apache.kafka.common.message.OffsetCommitRequestData.OffsetCommitRequestTopic;
 import org.apache.kafka.common.message.OffsetCommitResponseData;
-import org.apache.kafka.coordinator.common.runtime.CoordinatorMetadataImage;
 import org.openjdk.jmh.annotations.Benchmark;
 import org.openjdk.jmh.annotations.Param;
 import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Commits of clients that are no members, for a thousand groups. */
+/** Commits of consumers that are alone in their groups, for a thousand groups. */
 @State(Scope.Thread)
 public class CommittedOffsets {
     private static final int GROUPS = 1_000;
@@ -24,16 +23,21 @@ public class CommittedOffsets {
     @Param("1")
     public int size;
 
-    private final GroupHost host = new GroupHost();
+    private final ConsumerGroups consumers = new ConsumerGroups();
+    private final GroupHost host = consumers.host;
     private final Visits visits = new Visits();
     private OffsetCommitRequestData[] commits;
 
     @Setup
     public void fill() {
-        host.loaded(CoordinatorMetadataImage.EMPTY);
+        consumers.size = GROUPS;
+        consumers.fill();
         commits = new OffsetCommitRequestData[GROUPS];
         for (int group = 0; group < GROUPS; group++) {
-            commits[group] = commit(String.format("group-%07d", group), size);
+            var member = consumers.heartbeats[group];
+            commits[group] = commit(member.groupId(), size)
+                .setMemberId(member.memberId())
+                .setGenerationIdOrMemberEpoch(member.memberEpoch());
         }
     }
 

@@ -25,9 +25,9 @@ public class ConsumerGroups {
     @Param("1000")
     public int size;
 
-    private final GroupHost host = new GroupHost();
+    final GroupHost host = new GroupHost();
     private final Visits visits = new Visits();
-    private ConsumerGroupHeartbeatRequestData[] heartbeats;
+    ConsumerGroupHeartbeatRequestData[] heartbeats;
 
     @Setup
     public void fill() {
