@@ -535,6 +535,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn names_of_any_length_differ_in_any_byte() {
+        for length in 0..80 {
+            let name = vec![b'a'; length];
+            assert!(is_same_name(&name, &name.clone()));
+            assert!(!is_same_name(&name, &vec![b'a'; length + 1]));
+            for place in 0..length {
+                let mut other = name.clone();
+                other[place] = b'b';
+                assert!(!is_same_name(&name, &other), "byte {place} of {length}");
+            }
+        }
+    }
+
     impl Named for String {
         fn name(&self) -> &str {
             self

@@ -2,12 +2,13 @@
 //!
 //! Changes take effect when they are decided, before the log has them. Each leaves an entry that can take it back. An entry is
 //! kept until the log has replicated the write that it belongs to; if the log refuses the write, it is taken back with all that
-//! was decided after it, the newest first.
+//! was decided after it, the newest first. The store of offsets keeps such entries itself: a write has their range.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use thiserror::Error;
 
+use super::offsets::OffsetChanges;
 use super::queue::Enqueue as _;
 use super::timers::Due;
 use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records};
@@ -63,6 +64,22 @@ struct Pending {
     decisions: u32,
     /// How many entries of `undo` belong to it.
     changes: usize,
+    offsets: Option<OffsetChanges>,
+}
+
+impl Pending {
+    fn add_changes(&mut self, changes: usize, offsets: Option<OffsetChanges>) {
+        self.changes += changes;
+        self.offsets = OffsetChanges::join(self.offsets, offsets);
+    }
+}
+
+/// What has to be taken back before anything else is done.
+#[derive(Debug)]
+pub(crate) struct Undone<U> {
+    /// The newest first.
+    pub(crate) changes: Vec<U>,
+    pub(crate) offsets: Option<OffsetChanges>,
 }
 
 /// A decision that has just ended.
@@ -87,9 +104,10 @@ struct Waiting<T> {
 #[derive(Clone, Debug)]
 pub(crate) struct Journal<U, T> {
     max_batch_bytes: usize,
-    /// The records of the decision that is being made, and how many entries of `undo` are its own.
+    /// The records of the decision that is being made, how many entries of `undo` are its own, and its changes of offsets.
     draft: Records,
     draft_changes: usize,
+    draft_offsets: Option<OffsetChanges>,
     /// First those that the log has, then the one that is out, then those that are gathered.
     writes: VecDeque<Pending>,
     /// How many of `writes` the log has.
@@ -112,6 +130,7 @@ impl<U, T> Journal<U, T> {
             max_batch_bytes,
             draft: Records::default(),
             draft_changes: 0,
+            draft_offsets: None,
             writes: VecDeque::new(),
             in_log: 0,
             is_out: false,
@@ -136,6 +155,12 @@ impl<U, T> Journal<U, T> {
         self.draft_changes += 1;
     }
 
+    /// The same for changes of offsets.
+    #[inline]
+    pub(crate) fn offsets_changed(&mut self, changes: Option<OffsetChanges>) {
+        self.draft_offsets = OffsetChanges::join(self.draft_offsets, changes);
+    }
+
     /// Ends a decision. Its records go to the log.
     #[inline(always)]
     pub(crate) fn decided(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Decision {
@@ -151,10 +176,15 @@ impl<U, T> Journal<U, T> {
         self.waiting.enqueue(Waiting { write, has_records, due, then });
     }
 
+    #[inline]
+    fn take_changes(&mut self) -> (usize, Option<OffsetChanges>) {
+        (core::mem::take(&mut self.draft_changes), self.draft_offsets.take())
+    }
+
     /// Moves the draft into the last write if that has room, else into a new one. Returns the number of the write.
     #[inline(always)]
     fn gather(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> u64 {
-        let changes = core::mem::take(&mut self.draft_changes);
+        let (changes, offsets) = self.take_changes();
         let length = i64::try_from(self.draft.len()).unwrap_or(i64::MAX).max(1);
         if self.writes.len() > self.in_log + usize::from(self.is_out)
             && let Some(last) = self.writes.back_mut()
@@ -164,7 +194,7 @@ impl<U, T> Journal<U, T> {
             last.records.append(&mut self.draft);
             last.end += length;
             last.decisions += 1;
-            last.changes += changes;
+            last.add_changes(changes, offsets);
             return last.number;
         }
         self.begun += 1;
@@ -177,6 +207,7 @@ impl<U, T> Journal<U, T> {
             end: length,
             decisions: 1,
             changes,
+            offsets,
         });
         number
     }
@@ -185,10 +216,10 @@ impl<U, T> Journal<U, T> {
     /// the number of the write that it waits for.
     #[inline(never)]
     fn end_unwritten(&mut self) -> u64 {
-        let changes = core::mem::take(&mut self.draft_changes);
+        let (changes, offsets) = self.take_changes();
         let may_fail = self.writes.len() > self.in_log;
         match self.writes.back_mut() {
-            Some(last) if may_fail => last.changes += changes,
+            Some(last) if may_fail => last.add_changes(changes, offsets),
             _ => self.undo.truncate(self.undo.len() - changes),
         }
         self.writes.back().map_or(self.finished, |last| last.number)
@@ -200,11 +231,11 @@ impl<U, T> Journal<U, T> {
         self.undo.range_mut(others..)
     }
 
-    /// Drops what the decision that is being made has written. Returns the changes to take back, in this order.
-    pub(crate) fn abandon(&mut self) -> Vec<U> {
+    /// Drops what the decision that is being made has written.
+    pub(crate) fn abandon(&mut self) -> Undone<U> {
         self.draft.clear();
-        let changes = core::mem::take(&mut self.draft_changes);
-        self.undo.drain(self.undo.len() - changes..).rev().collect()
+        let (changes, offsets) = self.take_changes();
+        self.undo_last(changes, offsets)
     }
 
     /// Whether [`poll_write`](Self::poll_write) returns something.
@@ -235,10 +266,15 @@ impl<U, T> Journal<U, T> {
         }
     }
 
-    /// The log has refused a write. Returns the changes to take back, in this order, before anything else is done.
-    pub(crate) fn refused(&mut self, write: GroupWriteId, code: ErrorCode) -> Vec<U> {
-        let Some(refused) = self.come_back(write) else { return Vec::new() };
+    /// The log has refused a write.
+    pub(crate) fn refused(&mut self, write: GroupWriteId, code: ErrorCode) -> Undone<U> {
+        let Some(refused) = self.come_back(write) else { return self.undo_last(0, None) };
         let (number, decisions) = (refused.number, refused.decisions);
+        let offsets = self
+            .writes
+            .range(self.in_log..)
+            .map(|write| write.offsets)
+            .fold(None, OffsetChanges::join);
         let changes: usize = self.writes.drain(self.in_log..).map(|write| write.changes).sum();
         let from = self.waiting.partition_point(|waiting| waiting.write < number);
         self.failed.extend(self.waiting.drain(from..).map(|waiting| {
@@ -250,7 +286,11 @@ impl<U, T> Journal<U, T> {
             };
             (waiting.then, failure)
         }));
-        self.undo.drain(self.undo.len() - changes..).rev().collect()
+        self.undo_last(changes, offsets)
+    }
+
+    fn undo_last(&mut self, changes: usize, offsets: Option<OffsetChanges>) -> Undone<U> {
+        Undone { changes: self.undo.drain(self.undo.len() - changes..).rev().collect(), offsets }
     }
 
     /// Takes the result of the write that is out. `None` for any other id.
@@ -274,17 +314,16 @@ impl<U, T> Journal<U, T> {
         self.in_log > 0 && self.writes.front().is_some_and(|write| write.end <= self.replicated)
     }
 
-    /// Lets go of the oldest write, which is replicated. `keep` gets its changes, which are final now, the oldest first.
+    /// Lets go of the oldest write, which is replicated: its changes are final. Returns those of offsets.
     #[inline]
-    pub(crate) fn finish(&mut self, mut keep: impl FnMut(U)) {
-        let Some(Pending { number, changes, .. }) = self.writes.pop_front() else { return };
+    pub(crate) fn finish(&mut self) -> Option<OffsetChanges> {
+        let Pending { number, changes, offsets, .. } = self.writes.pop_front()?;
         self.in_log -= 1;
         self.finished = number;
-        // Mostly there is one: no range is worth its while.
-        for _ in 0..changes {
-            let Some(change) = self.undo.pop_front() else { break };
-            keep(change);
+        if changes > 0 {
+            self.undo.drain(..changes);
         }
+        offsets
     }
 
     /// When somebody will have waited for too long.
@@ -325,6 +364,7 @@ impl<U, T> Journal<U, T> {
         self.writes.is_empty()
             && self.draft.is_empty()
             && self.draft_changes == 0
+            && self.draft_offsets.is_none()
             && self.waiting.is_empty()
             && self.failed.is_empty()
     }
@@ -382,7 +422,7 @@ mod tests {
 
     #[test]
     fn decisions_gather_while_a_write_is_out_and_wait_for_replication() {
-        let mut journal = Texts::new(100);
+        let mut journal = Texts::new(1_000);
         decide(&mut journal, "a", true);
         let first = journal.poll_write().unwrap();
         decide(&mut journal, "b", true);
@@ -396,16 +436,15 @@ mod tests {
         journal.replicated(7);
         assert_eq!((ended(&mut journal), journal.can_finish()), (Vec::new(), false));
         journal.replicated(8);
-        let mut kept = Vec::new();
-        while journal.can_finish() {
-            journal.finish(|change| kept.push(change));
-        }
-        assert_eq!((ended(&mut journal), kept), (alloc::vec![("a", Ok(()))], alloc::vec!["a"]));
+        assert!(journal.can_finish());
+        journal.finish();
+        assert_eq!(ended(&mut journal), [("a", Ok(()))]);
+        assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["b", "c"]);
     }
 
     #[test]
     fn a_refused_write_takes_back_what_came_after_it() {
-        let mut journal = Texts::new(100);
+        let mut journal = Texts::new(1_000);
         decide(&mut journal, "a", true);
         let first = journal.poll_write().unwrap();
         journal.written(first.id(), 0);
@@ -413,7 +452,10 @@ mod tests {
         let second = journal.poll_write().unwrap();
         decide(&mut journal, "c", false);
         decide(&mut journal, "d", true);
-        assert_eq!(journal.refused(second.id(), ErrorCode::MessageTooLarge), ["d", "c", "b"]);
+        assert_eq!(
+            journal.refused(second.id(), ErrorCode::MessageTooLarge).changes,
+            ["d", "c", "b"]
+        );
         let others = Err(WriteFailure::RefusedWithOthers);
         let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
         assert_eq!(ended(&mut journal), [("b", alone), ("c", others), ("d", others)]);
@@ -424,13 +466,13 @@ mod tests {
 
     #[test]
     fn a_decision_that_is_abandoned_leaves_nothing() {
-        let mut journal = Texts::new(100);
+        let mut journal = Texts::new(1_000);
         decide(&mut journal, "a", true);
         for change in ["b", "c"] {
             journal.records().put(|key| key.push(7), |_| {});
             journal.changed(change);
         }
-        assert_eq!(journal.abandon(), ["c", "b"]);
+        assert_eq!(journal.abandon().changes, ["c", "b"]);
         decide(&mut journal, "d", true);
         let write = journal.poll_write().unwrap();
         let keys: Vec<_> = write.records().map(|(key, _)| key).collect();
@@ -440,7 +482,7 @@ mod tests {
 
     #[test]
     fn nothing_is_waited_for_if_nothing_is_on_its_way() {
-        let mut journal = Texts::new(100);
+        let mut journal = Texts::new(1_000);
         decide(&mut journal, "a", false);
         assert_eq!(ended(&mut journal), [("a", Ok(()))]);
         assert_eq!(journal.changes().count(), 0);
@@ -448,7 +490,7 @@ mod tests {
 
     #[test]
     fn who_waits_for_too_long_hears_of_it_and_nothing_is_taken_back() {
-        let mut journal = Texts::new(100);
+        let mut journal = Texts::new(1_000);
         decide(&mut journal, "a", true);
         assert_eq!(journal.next_due().map(Due::at), Some(Monotonic::from_millis(5)));
         journal.time_out();

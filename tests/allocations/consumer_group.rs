@@ -48,7 +48,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         instance_id: Some("i"),
         rack_id: Some("r"),
         rebalance_timeout_ms: 300_000,
-        topics: Some(&["orders"]),
+        topics: Some(&["refunds", "orders", "refunds"]),
         expression: Some(TopicExpression { text: "", compiles: true }),
         assignor: Some("uniform"),
         owned: Some(&[]),

@@ -79,7 +79,7 @@ fn refused_writes_leave_no_memory_behind() {
 
 /// 20 partitions of one topic in each group, without metadata.
 #[test]
-fn an_offset_takes_less_than_50_bytes() {
+fn an_offset_takes_at_most_48_bytes() {
     let parts: Vec<_> = (0..20)
         .map(|partition| OffsetToCommit {
             topic: "orders",
@@ -106,6 +106,5 @@ fn an_offset_takes_less_than_50_bytes() {
             }
         }
     });
-    let bytes = memory.bytes_current / 200_000;
-    assert!(bytes < 50, "{bytes}");
+    assert!(memory.bytes_current <= 48 * 200_000, "{memory:?}");
 }

@@ -1,6 +1,6 @@
 //! The invariants of the [module's page](kafka_coordination::group::offsets), by their numbers.
 //!
-//! GO-19 is in `group_record.rs`, and GO-20 in the benchmark `group`, which has an axis for it.
+//! GO-19 is in `group_record.rs`, and GO-20 in `group/stories/replicated.rs`.
 
 use crate::host::{Fault, Host};
 use crate::operation::{cases, operations};

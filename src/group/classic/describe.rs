@@ -84,7 +84,7 @@ impl GroupCoordinator {
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
         self.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
         match self.replicated_group(group_id) {
-            Some(ReplicatedGroup::Classic(_, group)) => Ok(ClassicGroupView(group)),
+            Some(ReplicatedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
             _ => Err(ClassicGroupError::NoSuchGroup),
         }
     }

@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::group::{ConsumerGroup, Member};
 use super::request::ConsumerGroupError;
-use crate::group::coordinator::{GroupCoordinator, ReplicatedGroup};
+use crate::group::coordinator::{GroupCoordinator, Kind, ReplicatedGroup};
 use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -138,7 +138,9 @@ impl GroupCoordinator {
     ) -> Result<ConsumerGroupDescription, ConsumerGroupError> {
         self.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
         match self.replicated_group(group_id) {
-            Some(ReplicatedGroup::Consumer(_, group)) => Ok(self.description(&group, image)),
+            Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) => {
+                Ok(self.description(&group.before(&later), image))
+            }
             _ => Err(ConsumerGroupError::NoGroup),
         }
     }

@@ -8,6 +8,7 @@ use super::group::{Change, ConsumerGroup, Member, MemberMetadata};
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat};
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
+use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
 use crate::slab::is_same_name;
 use crate::topic::TopicName;
@@ -135,10 +136,20 @@ fn are_others(known: &[TopicName], said: &[&str]) -> bool {
     if is_same {
         return false;
     }
-    let mut said: Vec<&str> = said.into();
-    said.sort_unstable_by(|one, other| crate::group::name_order::compare_names(one, other));
-    said.dedup();
-    !known.iter().map(TopicName::as_str).eq(said)
+    // A client may name them in any order, and more than once. Only very many take memory.
+    let (mut few, mut many) = ([false; 256], Vec::new());
+    let is_said = few.get_mut(..known.len()).unwrap_or_else(|| {
+        many.resize(known.len(), false);
+        &mut many
+    });
+    for name in said {
+        let place = known.binary_search_by(|known| compare_names(known, name));
+        let Some(is_said) = place.ok().and_then(|place| is_said.get_mut(place)) else {
+            return true;
+        };
+        *is_said = true;
+    }
+    is_said.contains(&false)
 }
 
 impl MemberMetadata {

@@ -34,7 +34,7 @@ pub use request::{
 
 pub(super) use apply::ConsumerUndo;
 pub(super) use config::ConsumerConfig;
-pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Member, MemberMetadata};
+pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberMetadata};
 pub(super) use heartbeat::draw_member_id;
 pub(super) use members::Sender;
 pub(super) use records::sorted_topics;

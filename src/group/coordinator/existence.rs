@@ -1,18 +1,15 @@
 //! Which groups there are: lists, deletions, and groups that nobody needs.
 
-use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use thiserror::Error;
 
 use super::{
-    ForeignGroup, ForeignKind, Group, GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv, Kind,
-    Then,
+    ForeignKind, Group, GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv, Kind,
+    ReplicatedGroup, Then,
 };
 use crate::error_code::ErrorCode;
-use crate::group::classic::ClassicGroup;
-use crate::group::consumer::ConsumerGroup;
 use crate::group::offsets::InspectOffsets;
 use crate::group_record::GroupRecord;
 use crate::request_id::RequestId;
@@ -66,6 +63,8 @@ pub struct GroupStats {
     pub epochs: u64,
     /// How often the topics of a consumer group were compared with those that it was assigned.
     pub comparisons: u64,
+    /// Records of the log that could not be read, and were left out.
+    pub skipped_records: u64,
 }
 
 /// Why a group is not deleted.
@@ -97,45 +96,23 @@ impl DeleteGroupError {
     }
 }
 
-/// A group with its id as far as the log is replicated. A classic group that exists is shown as it is now.
-#[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant, reason = "it lives for the length of an answer")]
-pub(in crate::group) enum ReplicatedGroup<'a> {
-    Classic(&'a str, &'a ClassicGroup),
-    Consumer(&'a str, Cow<'a, ConsumerGroup>),
-    Foreign(&'a str, &'a ForeignGroup),
-}
-
 impl<'a> ReplicatedGroup<'a> {
-    pub(super) fn of(group: &'a Group) -> Self {
-        match &group.kind {
-            Kind::Classic(classic) => Self::Classic(&group.id, classic),
-            Kind::Consumer(consumer) => Self::Consumer(&group.id, Cow::Borrowed(consumer)),
-            Kind::Foreign(foreign) => Self::Foreign(&group.id, foreign),
-        }
-    }
-
-    pub(super) const fn id(&self) -> &'a str {
-        match self {
-            Self::Classic(id, _) | Self::Consumer(id, _) | Self::Foreign(id, _) => id,
-        }
-    }
-
     fn listed(&self) -> ListedGroup<'a> {
-        match self {
-            Self::Classic(group_id, classic) => ListedGroup {
+        let group_id = self.id;
+        match self.kind {
+            Kind::Classic(classic) => ListedGroup {
                 group_id,
                 protocol_type: classic.protocol_type.as_deref().unwrap_or_default(),
                 state: classic.state.name(),
                 group_type: "classic",
             },
-            Self::Consumer(group_id, consumer) => ListedGroup {
+            Kind::Consumer(consumer) => ListedGroup {
                 group_id,
                 protocol_type: "consumer",
-                state: consumer.state().name(),
+                state: consumer.before(&self.later).state().name(),
                 group_type: "consumer",
             },
-            Self::Foreign(group_id, foreign) => ListedGroup {
+            Kind::Foreign(foreign) => ListedGroup {
                 group_id,
                 protocol_type: foreign.kind.name(),
                 state: foreign.state(),
@@ -159,21 +136,9 @@ impl GroupCoordinator {
         filter: &'a GroupFilter<'a>,
     ) -> Result<impl Iterator<Item = ListedGroup<'a>>, ErrorCode> {
         self.serve()?;
-        let mut changed = BTreeMap::new();
-        for change in self.journal.changes().rev() {
-            let Some(number) = change.group() else { continue };
-            let now = || self.groups.get(number).map(ReplicatedGroup::of);
-            let group = changed.entry(number).or_insert_with(now);
-            *group = change.before(group.take());
-        }
-        let unchanged: Vec<_> = { self.groups.numbered() }
-            .filter(|(number, _)| !changed.contains_key(number))
-            .map(|(_, group)| ReplicatedGroup::of(group))
-            .collect();
-        let groups = unchanged.into_iter().chain(changed.into_values().flatten());
         // A filter may be long, and there are few states and types.
         let mut verdicts = BTreeMap::new();
-        Ok(groups.map(|group| group.listed()).filter(move |group| {
+        Ok(self.replicated_groups().map(|group| group.listed()).filter(move |group| {
             *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))
         }))
     }
@@ -191,24 +156,6 @@ impl GroupCoordinator {
             members: stats.members + members as u64,
             ..stats
         })
-    }
-
-    /// The group with this id, as far as the log is replicated. O(1), and O(changes that are not replicated).
-    pub(in crate::group) fn replicated_group(&self, group_id: &str) -> Option<ReplicatedGroup<'_>> {
-        let number = self.groups.find(group_id);
-        let live = number.and_then(|number| Some((number, self.groups.get(number)?)));
-        let mut found = live.map(|(number, group)| (number, ReplicatedGroup::of(group)));
-        for change in self.journal.changes().rev() {
-            let Some(number) = change.group() else { continue };
-            if found.as_ref().is_some_and(|(found, _)| *found == number) {
-                let before = change.before(found.take().map(|(_, group)| group));
-                found = before.filter(|group| group.id() == group_id).map(|group| (number, group));
-            } else if found.is_none() {
-                let before = change.before(None).filter(|group| group.id() == group_id);
-                found = before.map(|group| (number, group));
-            }
-        }
-        found.map(|(_, group)| group)
     }
 
     /// `DeleteGroups`: forgets groups without members. Each id is answered once, when that is

@@ -14,9 +14,13 @@ impl GroupCoordinator {
     /// Whatever compaction leaves of a log is fine: old records, tombstones or none, and a log that is compacted while it is read.
     ///
     /// # Errors
-    /// [`GroupRecordError`]. Nothing changed; go on with the next record. Deviation: after a damaged record Kafka serves no group of
-    /// the partition.
+    /// [`GroupRecordError`]. Nothing changed; go on with the next record. [`stats`](Self::stats) says how many were left out.
+    /// Deviation: after a damaged record Kafka serves no group of the partition.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
+        self.take_record(key, value).inspect_err(|_| self.stats.skipped_records += 1)
+    }
+
+    fn take_record(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
         let value = value.map(Bytes::copy_from_slice);
         let record = match GroupRecord::decode(key, value.as_deref()) {
             Ok(record) => record,

@@ -7,6 +7,7 @@ mod existence;
 mod foreign;
 mod load;
 mod offsets;
+mod replicated;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -19,17 +20,17 @@ pub use effect::{GroupAnswer, GroupEffect};
 pub use env::GroupEnv;
 #[doc(hidden)]
 pub use existence::InspectGroups;
-pub(super) use existence::ReplicatedGroup;
 pub use existence::{DeleteGroupError, GroupFilter, GroupStats, ListedGroup};
 pub(super) use foreign::{ForeignGroup, ForeignKind};
+pub(super) use replicated::ReplicatedGroup;
 
 use load::Loading;
 
 use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
 use super::consumer::{ConsumerGroup, ConsumerThen, ConsumerUndo, GroupSettings, MemberTimer};
 use super::inline_text::InlineText;
-use super::journal::{Decision, Journal};
-use super::offsets::{OffsetChanges, OffsetStore};
+use super::journal::{Decision, Journal, Undone};
+use super::offsets::OffsetStore;
 use super::regex::NewTopics;
 use super::subscriptions::Subscriptions;
 use super::timers::{Due, Timer, Timers};
@@ -90,29 +91,15 @@ pub(super) enum Undo {
         before: Option<Box<Group>>,
     },
     Consumer(ConsumerUndo),
-    Offsets(OffsetChanges),
 }
 
 impl Undo {
-    /// The number of the group that it changes, if it is not about offsets.
-    const fn group(&self) -> Option<u32> {
+    /// The number of the group that it changes.
+    const fn group(&self) -> u32 {
         match self {
             Self::Group { number, .. } | Self::Consumer(ConsumerUndo { group: number, .. }) => {
-                Some(*number)
+                *number
             }
-            Self::Offsets(_) => None,
-        }
-    }
-
-    /// The group as it was before the change.
-    fn before<'a>(&'a self, group: Option<ReplicatedGroup<'a>>) -> Option<ReplicatedGroup<'a>> {
-        match (self, group) {
-            (Self::Group { before, .. }, _) => before.as_deref().map(ReplicatedGroup::of),
-            (Self::Consumer(undo), Some(ReplicatedGroup::Consumer(id, mut group))) => {
-                group.to_mut().take_back(undo.former.clone());
-                Some(ReplicatedGroup::Consumer(id, group))
-            }
-            (Self::Consumer(_) | Self::Offsets(_), group) => group,
         }
     }
 }
@@ -335,10 +322,8 @@ impl GroupCoordinator {
     #[cold]
     fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
         let refused = self.journal.refused(write, code);
-        let changed = refused.iter().filter_map(Undo::group).collect();
-        for undo in refused {
-            self.take_back(undo);
-        }
+        let changed = refused.changes.iter().map(Undo::group).collect();
+        self.take_back_all(refused);
         self.follow_failures(env);
         self.lost.clear();
         self.mend_timers(changed, env.now);
@@ -355,11 +340,9 @@ impl GroupCoordinator {
     #[inline]
     fn finish_writes(&mut self, env: &mut GroupEnv<'_>) {
         while self.journal.can_finish() {
-            self.journal.finish(|undo| {
-                if let Undo::Offsets(changes) = undo {
-                    self.offsets.keep(changes);
-                }
-            });
+            if let Some(changes) = self.journal.finish() {
+                self.offsets.keep(changes);
+            }
         }
         self.follow_up(env);
     }
@@ -515,10 +498,18 @@ impl GroupCoordinator {
 
     /// Drops what the decision that is being made has written, and takes back what it has changed.
     pub(super) fn abandon(&mut self) {
-        for undo in self.journal.abandon() {
+        let undone = self.journal.abandon();
+        self.take_back_all(undone);
+        self.lost.clear();
+    }
+
+    fn take_back_all(&mut self, undone: Undone<Undo>) {
+        if let Some(changes) = undone.offsets {
+            self.offsets.take_back(changes);
+        }
+        for undo in undone.changes {
             self.take_back(undo);
         }
-        self.lost.clear();
     }
 
     fn take_back(&mut self, undo: Undo) {
@@ -536,7 +527,6 @@ impl GroupCoordinator {
                 }
             }
             Undo::Consumer(undo) => self.take_back_consumer(undo),
-            Undo::Offsets(changes) => self.offsets.take_back(changes),
         }
     }
 

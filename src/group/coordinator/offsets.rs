@@ -3,8 +3,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::existence::ReplicatedGroup;
-use super::{ForeignGroup, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
+use super::replicated::ReplicatedGroup;
+use super::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::{ConsumerGroup, assignment_epoch};
 use crate::group::offsets::{
@@ -63,7 +63,7 @@ impl GroupCoordinator {
             Some(group) => offsets.find_with_hint(commit.group_id.into(), &mut group.offsets_hint),
             None => offsets.find(commit.group_id.into()),
         };
-        let group = group.map(|group| group.kind.as_ref());
+        let group = group.map(|group| &group.kind);
         let producer_id = producer.map(|producer| producer.id);
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
             offsets.commit(commit, stored, producer_id, view, env.time, journal.records())
@@ -113,7 +113,8 @@ impl GroupCoordinator {
 
     /// `OffsetFetch`, for one group. O(partitions).
     ///
-    /// Without `require_stable` it is answered at once with what is replicated. Else the answer waits for all that was written before.
+    /// Without `require_stable` it is answered at once with what is replicated, after a look at each change of members that is not.
+    /// Else the answer waits for all that was written before.
     pub fn fetch_offsets(
         &mut self,
         request: RequestId,
@@ -129,9 +130,16 @@ impl GroupCoordinator {
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let fetched = served.and_then(|()| {
             let member_id = fetch.member_id.unwrap_or_default();
-            with_view(group.as_ref().map(ReplicatedGroup::kind), member_id, None, |view| {
-                self.offsets.fetch(fetch, view)
-            })
+            let Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) = &group else {
+                let kind = group.as_ref().map(|group| group.kind);
+                return with_view(kind, member_id, None, |view| self.offsets.fetch(fetch, view));
+            };
+            // A fetch depends on nothing but its member, so that no more of the group is taken back.
+            let member = group.member_before(member_id, later).map(|(epoch, is_classic)| {
+                MemberView { epoch, is_classic, assignment_epoch: &|_| None }
+            });
+            let view = ConsumerView { empty_since: None, topics: Topics::Unknown, member };
+            self.offsets.fetch(fetch, Some(&GroupView::Consumer(view)))
         });
         let waits = fetch.require_stable && fetched.is_ok();
         let answer = GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched));
@@ -154,7 +162,7 @@ impl GroupCoordinator {
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let number = self.groups.find(group_id);
         let Self { groups, offsets, journal, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(|it| it.kind.as_ref());
+        let group = number.and_then(|number| groups.get(number)).map(|it| &it.kind);
         let deleted = served.and_then(|()| {
             with_view(group, "", None, |view| {
                 offsets.delete(group_id, partitions, view, journal.records())
@@ -195,7 +203,9 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), crate::group_record::GroupRecordError> {
-        self.replay_offset(&GroupRecord::decode(key, value)?, Some(producer_id));
+        let record =
+            GroupRecord::decode(key, value).inspect_err(|_| self.stats.skipped_records += 1)?;
+        self.replay_offset(&record, Some(producer_id));
         Ok(())
     }
 
@@ -251,7 +261,7 @@ impl GroupCoordinator {
             }
             let Self { groups, offsets, .. } = self;
             let Some(group) = groups.get(number) else { continue };
-            with_view(Some(group.kind.as_ref()), "", None, |view| {
+            with_view(Some(&group.kind), "", None, |view| {
                 if let Some(view) = view {
                     offsets.emptied((*group.id).into(), view);
                 }
@@ -288,13 +298,13 @@ impl GroupCoordinator {
 
     fn expire(&mut self, id: Text<'_>, env: &mut GroupEnv<'_>) {
         let number = id.as_str().and_then(|id| self.groups.find(id));
-        let group = number.and_then(|number| self.groups.get(number)).map(|it| it.kind.as_ref());
+        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
         if group.is_none() && !self.offsets.knows(id) {
             // It has gone since it was empty.
             return self.offsets.forget(id);
         }
         // Whether a group of another kind may go is for its own coordinator to say.
-        let may_go = !matches!(group, Some(KindRef::Foreign(_)));
+        let may_go = !matches!(group, Some(Kind::Foreign(_)));
         let doomed = with_view(group, "", None, |view| {
             self.offsets.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
         });
@@ -310,7 +320,7 @@ impl GroupCoordinator {
             return;
         }
         let Self { groups, offsets, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(|it| it.kind.as_ref());
+        let group = number.and_then(|number| groups.get(number)).map(|it| &it.kind);
         with_view(group, "", None, |view| {
             offsets.swept(id, view.unwrap_or(&GroupView::SIMPLE));
         });
@@ -341,9 +351,7 @@ impl GroupCoordinator {
 
     #[inline]
     fn offsets_changed(&mut self, start: OffsetChanges) {
-        if let Some(changes) = self.offsets.since(start) {
-            self.journal.changed(Undo::Offsets(changes));
-        }
+        self.journal.offsets_changed(self.offsets.since(start));
     }
 
     #[inline(always)]
@@ -364,48 +372,21 @@ impl GroupCoordinator {
     }
 }
 
-/// A group of any kind, as it is now or as far as it is replicated.
-#[derive(Clone, Copy)]
-enum KindRef<'a> {
-    Classic(&'a ClassicGroup),
-    Consumer(&'a ConsumerGroup),
-    Foreign(&'a ForeignGroup),
-}
-
-impl Kind {
-    fn as_ref(&self) -> KindRef<'_> {
-        match self {
-            Self::Classic(group) => KindRef::Classic(group),
-            Self::Consumer(group) => KindRef::Consumer(group),
-            Self::Foreign(group) => KindRef::Foreign(group),
-        }
-    }
-}
-
-impl ReplicatedGroup<'_> {
-    fn kind(&self) -> KindRef<'_> {
-        match self {
-            Self::Classic(_, group) => KindRef::Classic(group),
-            Self::Consumer(_, group) => KindRef::Consumer(group),
-            Self::Foreign(_, group) => KindRef::Foreign(group),
-        }
-    }
-}
-
 /// Calls `with` with a group as its offsets see it, and the member that a request names.
 fn with_view<R>(
-    group: Option<KindRef<'_>>,
+    group: Option<&Kind>,
     member_id: &str,
     instance_id: Option<&str>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     match group {
         None => with(None),
-        Some(KindRef::Classic(group)) => with_classic(group, member_id, instance_id, with),
-        Some(KindRef::Consumer(group)) => with_consumer(group, member_id, with),
-        Some(KindRef::Foreign(group)) if group.is_share() => with(Some(&GroupView::Share)),
-        Some(KindRef::Foreign(group)) => {
-            // Its members and their topics are not known here: none may commit, and nothing expires.
+        Some(Kind::Classic(group)) => with_classic(group, member_id, instance_id, with),
+        Some(Kind::Consumer(group)) => with_consumer(group, member_id, with),
+        Some(Kind::Foreign(group)) if group.is_share() => with(Some(&GroupView::Share)),
+        Some(Kind::Foreign(group)) => {
+            // Deviation: the members of a streams group and their topics are not known here. None may commit, and no offset
+            // expires or is deleted by itself.
             let empty_since = group.is_empty().then_some(Timestamp::default());
             let view = ConsumerView { empty_since, topics: Topics::Unknown, member: None };
             with(Some(&GroupView::Consumer(view)))

@@ -16,7 +16,8 @@ const RECORD_BYTES: usize = 80;
 
 /// What a commit is answered whose batch no log takes. Each record repeats names that the request has once, so that this has to be
 /// found out before all are made.
-const TOO_LARGE: OffsetsError = OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
+const TOO_LARGE: OffsetsError =
+    OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
 /// What a commit has done.
 #[derive(Clone, Debug, PartialEq, Eq)]

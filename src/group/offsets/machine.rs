@@ -46,13 +46,6 @@ pub enum OffsetsEffect {
     },
 }
 
-/// Takes one change back.
-#[derive(Clone, Debug)]
-enum Undo {
-    Offsets(OffsetChanges),
-    Deleted(Box<str>),
-}
-
 /// Who waits for a decision to be replicated.
 #[derive(Clone, Debug)]
 struct Then {
@@ -68,7 +61,8 @@ pub struct Offsets {
     config: OffsetsConfig,
     status: Status,
     store: OffsetStore,
-    journal: Journal<Undo, Then>,
+    /// Beside offsets it takes back the deletion of groups, by their ids.
+    journal: Journal<Box<str>, Then>,
     effects: VecDeque<OffsetsEffect>,
 }
 
@@ -350,7 +344,7 @@ impl Offsets {
             for key in own_keys {
                 records.put_tombstone(|out| out.extend_from_slice(key));
             }
-            self.journal.changed(Undo::Deleted(group_id.into()));
+            self.journal.changed(group_id.into());
         } else {
             // Kafka writes it for groups that were in no record, too.
             let group = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
@@ -393,14 +387,13 @@ impl Offsets {
 
     #[cold]
     fn refused(&mut self, write: GroupWriteId, code: ErrorCode) {
-        for undo in self.journal.refused(write, code) {
-            match undo {
-                Undo::Offsets(changes) => self.store.take_back(changes),
-                Undo::Deleted(group_id) => {
-                    self.effects.enqueue(OffsetsEffect::RestoreGroup { group_id });
-                }
-            }
+        let undone = self.journal.refused(write, code);
+        if let Some(changes) = undone.offsets {
+            self.store.take_back(changes);
         }
+        let restored =
+            undone.changes.into_iter().map(|group_id| OffsetsEffect::RestoreGroup { group_id });
+        self.effects.extend(restored);
         self.follow_failures();
     }
 
@@ -415,11 +408,9 @@ impl Offsets {
     #[inline]
     fn finish_writes(&mut self) {
         while self.journal.can_finish() {
-            self.journal.finish(|undo| {
-                if let Undo::Offsets(changes) = undo {
-                    self.store.keep(changes);
-                }
-            });
+            if let Some(changes) = self.journal.finish() {
+                self.store.keep(changes);
+            }
         }
         self.follow_up();
     }
@@ -440,9 +431,7 @@ impl Offsets {
 
     /// Notes what the decision that is being made has changed.
     fn changed(&mut self, start: OffsetChanges) {
-        if let Some(changes) = self.store.since(start) {
-            self.journal.changed(Undo::Offsets(changes));
-        }
+        self.journal.offsets_changed(self.store.since(start));
     }
 
     /// Ends a decision. Its request is answered when all that was written so far is replicated.

@@ -1,7 +1,10 @@
 //! A coordinator with a log that refuses batches beyond its limit, as Kafka's does.
 
 use bytes::Bytes;
-use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, FetchOffsets, FetchedOffsets, OffsetToCommit, OffsetsAnswer,
+    OffsetsError,
+};
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
 use kafka_coordination::group::{
     ConsumerGroupDescription, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
@@ -117,6 +120,23 @@ impl Host {
 
     pub(super) fn beat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) -> Vec<GroupAnswer> {
         self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
+    }
+
+    /// Fetches all replicated offsets of a group, maybe as a member in an epoch. Returns their partitions.
+    pub(super) fn fetch(
+        &mut self,
+        group_id: &str,
+        member: Option<(&str, i32)>,
+    ) -> Result<Vec<i32>, OffsetsError> {
+        let (member_id, epoch) = member.map_or((None, -1), |(id, epoch)| (Some(id), epoch));
+        let fetch =
+            FetchOffsets { group_id, member_id, epoch, require_stable: false, partitions: None };
+        let answer = self.call(|it, env| it.fetch_offsets(REQUEST, &fetch, env)).pop();
+        let Some(GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched))) = answer else {
+            panic!("{answer:?}")
+        };
+        let FetchedOffsets::All(all) = fetched? else { panic!("all were asked for") };
+        Ok(all.iter().map(|&(_, partition, _)| partition).collect())
     }
 
     /// The id of a static member, and its generation or epoch.

@@ -22,6 +22,7 @@ fn a_damaged_record_changes_nothing() {
         host.log.push((key.clone(), Some([&[0, 99], &value[2..]].concat())));
     }
     assert_eq!(host.reload(), 3 * records.len());
+    assert_eq!(host.groups.stats().skipped_records, 3 * records.len() as u64);
     assert_eq!((host.group(), host.groups.inspect().offsets(), host.listed()), before);
 }
 

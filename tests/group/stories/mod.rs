@@ -4,5 +4,7 @@ mod batches;
 mod costs;
 mod host;
 mod loads;
+mod names;
+mod replicated;
 mod timers;
 mod upgrades;

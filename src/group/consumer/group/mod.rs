@@ -1,11 +1,15 @@
 //! A consumer group: what its records say, and what follows from them.
 
+mod changes;
+
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub(in crate::group) use changes::{Change, Former};
+
 use super::assignment::{CurrentAssignment, MemberState};
-use super::index::{Expression, Index, Resolution};
+use super::index::{Expression, Index};
 use crate::group::classic::Protocol;
 use crate::group::counts::Counts;
 use crate::group::group_metadata::GroupMetadata;
@@ -179,68 +183,6 @@ impl Member {
             is_away: is_member && self.is_away(),
             settled: is_settled.then_some(assignment.epoch),
         }
-    }
-}
-
-/// What stands in a record of the group, or a tombstone in place of it.
-#[derive(Clone, Debug)]
-pub(in crate::group) enum Change<'a> {
-    /// The group's epoch, with the hash of what it subscribes to.
-    Epoch(Option<(i32, MetadataHash)>),
-    /// Whether the log has a record from before Kafka 4.1.
-    Legacy(bool),
-    /// The epoch that the target assignment was made for, and when.
-    Assigned(Option<(i32, Timestamp)>),
-    Expression(&'a str, Option<Resolution>),
-    Metadata(&'a str, Option<Box<MemberMetadata>>),
-    Target(&'a str, Option<SharedList<TopicIdPartition>>),
-    Assignment(&'a str, Option<CurrentAssignment>),
-}
-
-/// What a change has replaced.
-#[derive(Clone, Debug)]
-pub(in crate::group) enum Former {
-    Epoch {
-        epoch: i32,
-        metadata_hash: MetadataHash,
-        has_epoch: bool,
-    },
-    Legacy(bool),
-    Assigned(i32, Timestamp),
-    Expression(Box<str>, Option<Resolution>),
-    /// The member with this number is new.
-    NoMember(u32),
-    Member(u32, MemberField),
-    /// The last thing that the log held under the member's id.
-    LastOfMember(u32, Box<Member>, MemberField),
-}
-
-/// One of the three records of a member.
-#[derive(Clone, Debug)]
-pub(in crate::group) enum MemberField {
-    Metadata(Option<Box<MemberMetadata>>),
-    Target(Option<SharedList<TopicIdPartition>>),
-    Held(Option<Held>),
-}
-
-impl Change<'_> {
-    pub(super) const fn is_tombstone(&self) -> bool {
-        matches!(
-            self,
-            Self::Epoch(None)
-                | Self::Legacy(false)
-                | Self::Assigned(None)
-                | Self::Expression(_, None)
-                | Self::Metadata(_, None)
-                | Self::Target(_, None)
-                | Self::Assignment(_, None)
-        )
-    }
-}
-
-impl MemberField {
-    const fn is_none(&self) -> bool {
-        matches!(self, Self::Metadata(None) | Self::Target(None) | Self::Held(None))
     }
 }
 
@@ -434,152 +376,5 @@ impl ConsumerGroup {
     pub(in crate::group) fn matches(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
         let expression = self.index.expressions.get(member.expression()?)?;
         expression.resolution.as_ref().map(|resolution| &*resolution.topics)
-    }
-
-    /// Changes the group as a record says. Returns what was there before, or `None` if nothing changed. O(size of the record), and
-    /// O(members) for one that joins or leaves.
-    pub(in crate::group) fn apply(&mut self, change: Change<'_>) -> Option<Former> {
-        match change {
-            Change::Epoch(change) => {
-                let (epoch, metadata_hash) = (self.epoch(), self.metadata.metadata_hash());
-                let former = Former::Epoch { epoch, metadata_hash, has_epoch: self.has_epoch };
-                self.has_epoch = change.is_some();
-                let (epoch, hash) = change.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
-                self.metadata.load(epoch, hash);
-                Some(former)
-            }
-            Change::Legacy(is_present) => {
-                Some(Former::Legacy(core::mem::replace(&mut self.has_legacy_record, is_present)))
-            }
-            Change::Assigned(change) => {
-                let former = Former::Assigned(self.assignment_epoch, self.assignment_time);
-                (self.assignment_epoch, self.assignment_time) =
-                    change.unwrap_or_else(|| (FIRST_EPOCH, Timestamp::default()));
-                Some(former)
-            }
-            Change::Expression(text, resolution) => {
-                let former = self.index.resolve(text, resolution);
-                Some(Former::Expression(text.into(), former))
-            }
-            Change::Metadata(id, metadata) => {
-                self.change_member(id, |_| MemberField::Metadata(metadata))
-            }
-            Change::Target(id, target) => self.change_member(id, |_| MemberField::Target(target)),
-            Change::Assignment(id, assignment) => self.change_member(id, |member| {
-                let (before, earlier) = (member.assignment().epoch, member.earlier_epoch());
-                MemberField::Held(assignment.map(|assignment| Held {
-                    earlier_epoch: if assignment.epoch == before { earlier } else { Some(before) },
-                    assignment,
-                }))
-            }),
-        }
-    }
-
-    /// Takes back the last change that was not taken back.
-    pub(in crate::group) fn take_back(&mut self, former: Former) {
-        match former {
-            Former::Epoch { epoch, metadata_hash, has_epoch } => {
-                self.metadata.load(epoch, metadata_hash);
-                self.has_epoch = has_epoch;
-            }
-            Former::Legacy(is_present) => self.has_legacy_record = is_present,
-            Former::Assigned(epoch, time) => {
-                (self.assignment_epoch, self.assignment_time) = (epoch, time);
-            }
-            Former::Expression(text, resolution) => _ = self.index.resolve(&text, resolution),
-            Former::NoMember(number) => {
-                for field in [
-                    MemberField::Metadata(None),
-                    MemberField::Target(None),
-                    MemberField::Held(None),
-                ] {
-                    self.exchange(number, field);
-                }
-                self.members.remove(number);
-            }
-            Former::Member(number, field) => _ = self.exchange(number, field),
-            Former::LastOfMember(number, member, field) => {
-                self.members.put_back(number, *member);
-                self.exchange(number, field);
-            }
-        }
-    }
-
-    fn change_member(
-        &mut self,
-        id: &str,
-        change: impl FnOnce(&Member) -> MemberField,
-    ) -> Option<Former> {
-        let Some(number) = self.members.find(id) else {
-            let member = Member::new(id);
-            let field = change(&member);
-            if field.is_none() {
-                return None;
-            }
-            let number = self.members.find_or_insert(id, || member);
-            self.exchange(number, field);
-            return Some(Former::NoMember(number));
-        };
-        let field = change(self.members.get(number)?);
-        let former = self.exchange(number, field)?;
-        let is_left =
-            self.members.get(number).is_some_and(|it| it.is_member() || it.target.is_some());
-        if is_left {
-            return Some(Former::Member(number, former));
-        }
-        let member = self.members.remove(number)?;
-        Some(Former::LastOfMember(number, Box::new(member), former))
-    }
-
-    /// Puts a value in the place of a member's present one, which is returned, and lets all that follows from it follow.
-    fn exchange(&mut self, number: u32, field: MemberField) -> Option<MemberField> {
-        let member = self.members.get_mut(number)?;
-        let before = member.standing();
-        let former = match field {
-            MemberField::Target(target) => {
-                return Some(MemberField::Target(core::mem::replace(&mut member.target, target)));
-            }
-            MemberField::Metadata(metadata) => {
-                let has_metadata = core::mem::replace(&mut member.has_metadata, metadata.is_some());
-                let metadata = metadata.map_or_else(MemberMetadata::new, |metadata| *metadata);
-                let former = core::mem::replace(&mut member.metadata, metadata);
-                self.index.metadata_changed(number, &former, &member.metadata);
-                MemberField::Metadata(has_metadata.then(|| Box::new(former)))
-            }
-            MemberField::Held(held) => {
-                let former = core::mem::replace(&mut member.held, held);
-                let owned = former.as_ref().map_or(&NOTHING_OWNED, |held| &held.assignment);
-                self.index.assignment_changed(owned, member.assignment());
-                MemberField::Held(former)
-            }
-        };
-        self.follow_member(number, before);
-        Some(former)
-    }
-
-    /// Whether it is a member, and how far it has come.
-    fn follow_member(&mut self, number: u32, before: Standing) {
-        let Some(member) = self.members.get(number) else { return };
-        let now = member.standing();
-        if before.settled != now.settled {
-            if let Some(epoch) = before.settled {
-                self.settled.remove(&epoch);
-            }
-            if let Some(epoch) = now.settled {
-                self.settled.add(epoch);
-            }
-        }
-        self.away += usize::from(now.is_away);
-        self.away -= usize::from(before.is_away);
-        if before.is_member == now.is_member {
-            return;
-        }
-        let id_of = |number: u32| self.members.get(number).map_or("", Member::id);
-        let place = self.order.partition_point(|&other| id_of(other) < member.id());
-        if now.is_member {
-            self.order.insert(place, number);
-        } else if place < self.order.len() {
-            self.order.remove(place);
-        }
     }
 }
