@@ -120,11 +120,15 @@ impl Host {
         }
     }
 
-    /// Lets the time of the next sweep come. What is kept does not get older.
-    pub(crate) fn sweep(&mut self) {
-        let next = self.groups.next_deadline().expect("there is always another sweep");
-        self.now = next.as_millis();
+    /// Lets time pass and does what is due. What is kept does not get older.
+    pub(crate) fn pass(&mut self, ms: i64) {
+        self.now += ms;
         self.call(GroupCoordinator::handle_timeout, |_| {});
+    }
+
+    /// How long it is until the next deadline, in milliseconds.
+    pub(crate) fn time_left(&self) -> Option<i64> {
+        self.groups.next_deadline().map(|deadline| deadline.as_millis() - self.now)
     }
 
     fn heartbeat(&mut self, group_id: &str, member_id: &str) {

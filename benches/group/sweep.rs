@@ -15,6 +15,9 @@ use crate::ratio::{is_measuring, paired};
 
 const OFFSETS_A_GROUP: usize = 20;
 
+/// From one sweep to the next.
+const INTERVAL_MS: i64 = 600_000;
+
 pub(crate) fn bench(criterion: &mut Criterion) {
     for offsets in [20_000, 400_000, 2_000_000, 20_000_000] {
         let name = format!("sweep/{offsets}");
@@ -35,8 +38,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let floor = || {
             let is_due = |&(due, _): &(i64, usize)| due <= black_box(0);
             assert!(!due.first().is_some_and(is_due), "nothing is due");
-            next = black_box(next + 600_000);
+            next = black_box(next + INTERVAL_MS);
         };
-        paired(criterion, &name, floor, || host.sweep());
+        paired(criterion, &name, floor, || host.pass(INTERVAL_MS));
+        assert_eq!(host.time_left(), Some(INTERVAL_MS), "it has swept");
     }
 }
