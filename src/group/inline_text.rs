@@ -5,6 +5,12 @@ use arrayvec::ArrayString;
 use core::fmt;
 use core::ops::Deref;
 
+/// What a client calls itself.
+pub(super) type ClientId = InlineText<40>;
+
+/// Where a client connects from. A slash and any IPv4 address fit.
+pub(super) type ClientHost = InlineText<16>;
+
 /// A text that lies in its holder if it has at most `N` bytes. Among many groups, each further piece of memory that a request reads
 /// is a cache miss.
 #[derive(Clone, PartialEq, Eq)]

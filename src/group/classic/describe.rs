@@ -142,7 +142,7 @@ impl InspectGroups<'_> {
             let Kind::Classic(classic) = &group.kind else { return None };
             Some(InspectedClassicGroup {
                 group_id: &group.id,
-                born: group.born.into(),
+                born: group.born,
                 state: classic.state,
                 changed: classic.changed,
                 generation: classic.generation,

@@ -117,6 +117,7 @@ impl ClassicGroup {
         matches!(self.state, ClassicGroupState::Empty)
     }
 
+    #[inline]
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
         self.protocol_type.as_deref().is_some_and(|own| is_same_name(own, protocol_type))
     }
@@ -208,7 +209,7 @@ impl GroupCoordinator {
     }
 
     /// Which kind of group a classic member speaks to. O(1).
-    #[inline]
+    #[inline(always)]
     pub(super) fn addressed(&self, group_id: &str) -> Addressed {
         let found = self.groups.find(group_id);
         let Some((number, group)) = found.and_then(|it| Some((it, self.groups.get(it)?))) else {

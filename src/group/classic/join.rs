@@ -114,7 +114,7 @@ impl GroupCoordinator {
             self.bury(number);
         }
         let group = ClassicGroup::new(self.config.offsets.hash_seed, env.time);
-        let (number, undo) = self.put_group(join.group_id, Kind::Classic(Box::new(group)));
+        let (number, undo) = self.put_group(join.group_id, Kind::Classic(group));
         self.journal.changed(undo);
         if let Some(mut turn) = self.classic(number, env) {
             turn.write_group();
@@ -177,7 +177,9 @@ impl Turn<'_> {
     ) -> Result<Option<ClassicThen>, ClassicGroupError> {
         let named = Some(join.member_id).filter(|id| !id.is_empty());
         let seat = named.and_then(|id| self.group.members.find(id));
-        self.make_room(seat, join)?;
+        if self.group.members.len() >= self.config.group_max_size {
+            self.make_room(seat, join)?;
+        }
         if self.group.state == ClassicGroupState::Empty {
             check_first_protocols(join)?;
         } else if !self.group.has_protocol_type(join.protocol_type)
@@ -208,6 +210,7 @@ impl Turn<'_> {
     }
 
     /// Refuses a client for whom the group is too full, and forgets it.
+    #[cold]
     fn make_room(
         &mut self,
         named: Option<u32>,

@@ -12,6 +12,7 @@ use super::error::ClassicGroupError;
 use super::longest::Longest;
 use super::protocols::{Protocol, ProtocolCounts, is_same_list};
 use super::request::{GroupProtocol, JoinGroup};
+use crate::group::inline_text::{ClientHost, ClientId};
 use crate::group::timers::Timer;
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
@@ -37,8 +38,8 @@ impl Parked {
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Member {
     pub(in crate::group) instance_id: Option<Arc<str>>,
-    pub(in crate::group) client_id: Box<str>,
-    pub(in crate::group) client_host: Box<str>,
+    pub(in crate::group) client_id: ClientId,
+    pub(in crate::group) client_host: ClientHost,
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) protocols: Vec<Protocol>,
     /// What it has to do in this generation, or had to do in the last one.

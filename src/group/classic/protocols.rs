@@ -25,6 +25,7 @@ pub(in crate::group) fn is_same_list(held: &[Protocol], listed: &[GroupProtocol<
         && held.iter().zip(listed).all(|(held, listed)| held.metadata == listed.metadata)
 }
 
+#[inline]
 fn have_same_names(held: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
     held.len() == listed.len()
         && held.iter().zip(listed).all(|(held, listed)| is_same_name(&*held.name, listed.name))

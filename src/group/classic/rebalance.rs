@@ -43,7 +43,7 @@ impl ClassicGroup {
         self.joined_as(member_id, self.leader_id(), with_members)
     }
 
-    #[inline]
+    #[inline(always)]
     fn joined_as(
         &self,
         member_id: Option<Arc<str>>,
@@ -73,7 +73,7 @@ impl ClassicGroup {
 }
 
 impl Turn<'_> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn answer_join(&mut self, parked: Parked, answer: JoinAnswer) {
         if !parked.is_answered {
             let answer = GroupAnswer::Join(answer);

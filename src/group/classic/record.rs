@@ -1,6 +1,5 @@
 //! The log of classic groups: a group is written as a whole when a generation has its assignments, and when nobody is left.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -28,7 +27,7 @@ impl Turn<'_> {
         self.write(|member| &member.next_assignment);
     }
 
-    fn write(&mut self, assignment: fn(&Member) -> &Bytes) {
+    fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
         let mut members = Vec::with_capacity(group.members.len());
@@ -72,7 +71,7 @@ impl GroupCoordinator {
     ) {
         if let Some((record, bytes)) = record {
             let group = load(record, bytes, self.config.offsets.hash_seed);
-            self.put_group(group_id, Kind::Classic(Box::new(group)));
+            self.put_group(group_id, Kind::Classic(group));
         } else if let Some(number) = self.groups.find(group_id) {
             self.remove_group(number);
         }

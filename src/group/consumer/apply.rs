@@ -77,8 +77,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    pub(in crate::group) fn new_consumer_group(&self) -> Box<ConsumerGroup> {
-        Box::new(ConsumerGroup::new(self.config.offsets.hash_seed))
+    pub(in crate::group) fn new_consumer_group(&self) -> ConsumerGroup {
+        ConsumerGroup::new(self.config.offsets.hash_seed)
     }
 
     /// The log was read: members have their time-outs from now on, and each group compares its topics with the cluster's at its next

@@ -71,7 +71,7 @@ impl GroupCoordinator {
             Some(number) if !is_present && is_it => _ = self.remove_group(number),
             _ if is_present && !is_it => {
                 let group = ForeignGroup { kind, members: BTreeSet::new() };
-                self.put_group(id, Kind::Foreign(Box::new(group)));
+                self.put_group(id, Kind::Foreign(group));
             }
             _ => {}
         }

@@ -42,13 +42,13 @@ use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
 use crate::time::Monotonic;
 
-/// A group, whatever its kind. In a cache line of its own: among many groups, a look-up reads no second one.
+/// A group, whatever its kind. What a heartbeat reads of it lies together, right in the table: the id, and the start of `kind`.
 #[derive(Clone, Debug)]
-#[repr(align(64))]
+#[repr(C)]
 pub(super) struct Group {
-    pub(super) id: InlineText<32>,
+    pub(super) id: InlineText<40>,
     /// Tells it from a later group of the same name: results of writes are for the one that asked for them.
-    pub(super) born: u32,
+    pub(super) born: u64,
     /// The number that its offsets had in their store at its last commit. It saves a look-up, and is checked before each use.
     offsets_hint: u32,
     pub(super) kind: Kind,
@@ -58,7 +58,7 @@ pub(super) struct Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupKey {
     pub(super) number: u32,
-    pub(super) born: u32,
+    pub(super) born: u64,
 }
 
 impl Named for Group {
@@ -69,10 +69,11 @@ impl Named for Group {
 
 /// What kind of group it is.
 #[derive(Clone, Debug)]
+#[repr(u8)]
 pub(super) enum Kind {
-    Classic(Box<ClassicGroup>),
-    Consumer(Box<ConsumerGroup>),
-    Foreign(Box<ForeignGroup>),
+    Classic(ClassicGroup),
+    Consumer(ConsumerGroup),
+    Foreign(ForeignGroup),
 }
 
 /// Whom a timer concerns.
@@ -206,8 +207,8 @@ pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     status: Status,
     pub(super) groups: Registry<Group>,
-    /// How many groups there have been. It wraps: no write is on its way while 2^32 groups come and go.
-    born: u32,
+    /// How many groups there have been.
+    born: u64,
     pub(super) journal: Journal<Undo, Then>,
     pub(super) timers: Timers<TimerKey>,
     pub(super) effects: VecDeque<GroupEffect>,
@@ -472,7 +473,7 @@ impl GroupCoordinator {
     /// Makes a group of this kind, in place of the one that has the id. Returns its number, and what takes that back: a live
     /// change hands it to the [journal](Journal::changed), a load drops it.
     pub(super) fn put_group(&mut self, id: &str, kind: Kind) -> (u32, Undo) {
-        self.born = self.born.wrapping_add(1);
+        self.born += 1;
         let group = Group { id: id.into(), born: self.born, offsets_hint: 0, kind };
         let found =
             self.groups.find(id).and_then(|number| Some((number, self.groups.get_mut(number)?)));

@@ -247,7 +247,7 @@ impl GroupCoordinator {
     /// Makes a group that exists only because offsets were committed in its name.
     fn put_simple_group(&mut self, id: &str, time: Timestamp) -> Undo {
         let group = ClassicGroup::new(self.config.offsets.hash_seed, time);
-        self.put_group(id, Kind::Classic(Box::new(group))).1
+        self.put_group(id, Kind::Classic(group)).1
     }
 
     /// Lets sweeps look at groups that have become empty.

@@ -129,7 +129,7 @@ impl GroupCoordinator {
         Change::Legacy(false).put(&id, records);
         Change::Epoch(None).put(&id, records);
 
-        let (number, undo) = self.put_group(&id, Kind::Classic(Box::new(classic)));
+        let (number, undo) = self.put_group(&id, Kind::Classic(classic));
         self.journal.changed(undo);
         if let Some(mut turn) = self.classic(number, env) {
             turn.write_group();

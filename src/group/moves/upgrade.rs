@@ -214,8 +214,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Conver
         let metadata = MemberMetadata {
             instance_id: member.instance_id.as_deref().map(Box::from),
             rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),
-            client_id: (*member.client_id).into(),
-            client_host: (*member.client_host).into(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
             topics: sorted_topics(topics.collect()),
             expression: Some(Box::default()),
             rebalance_timeout_ms: member.rebalance_timeout_ms,

@@ -13,7 +13,7 @@ use super::index::{Expression, Index};
 use crate::group::classic::Protocol;
 use crate::group::counts::Counts;
 use crate::group::group_metadata::GroupMetadata;
-use crate::group::inline_text::InlineText;
+use crate::group::inline_text::{ClientHost, ClientId, InlineText};
 use crate::group::shared_list::SharedList;
 use crate::group::timers::Timer;
 use crate::group::topic_hash::MetadataHash;
@@ -31,8 +31,8 @@ pub(super) const AWAY: i32 = -2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub(in crate::group) struct MemberMetadata {
-    pub(in crate::group) client_id: InlineText<40>,
-    pub(in crate::group) client_host: InlineText<16>,
+    pub(in crate::group) client_id: ClientId,
+    pub(in crate::group) client_host: ClientHost,
     /// What a member of the classic protocol has beyond the rest.
     pub(in crate::group) classic: Option<Arc<ClassicMetadata>>,
     pub(in crate::group) instance_id: Option<Box<str>>,
