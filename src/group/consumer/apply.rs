@@ -104,8 +104,6 @@ impl GroupCoordinator {
         let Some(Group { kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number) else {
             return;
         };
-        // Its topics may be others again. The next heartbeat finds out, once for all changes.
-        group.metadata.request_refresh();
         let restored = match former {
             Former::NoMember(member) => {
                 if let Some(timers) = group.timers_mut(member) {
@@ -123,10 +121,19 @@ impl GroupCoordinator {
     }
 
     /// Lets changes of the cluster's topics find the group by what it subscribes to now. O(topics of the group) if they are others, so
-    /// this is done when their hash is needed and not for each record.
+    /// this is done once for a request and not for each record.
     pub(super) fn follow_topics(&mut self, number: u32) {
         if self.consumer_group_mut(number).is_some_and(ConsumerGroup::takes_other_topics) {
             self.follow_subscription(number);
+        }
+    }
+
+    /// The same after changes were taken back.
+    pub(in crate::group) fn roll_back_topics(&mut self, number: u32) {
+        if let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
+            && group.takes_other_topics()
+        {
+            self.subscriptions.roll_back(id, group.topics());
         }
     }
 

@@ -283,6 +283,7 @@ impl GroupCoordinator {
                 update.has_new_expression = change.is_new;
                 update.bumps |= change.has_other_topics;
             }
+            self.follow_topics(number);
         }
         let group = self.consumer_group(number).ok_or(no_group)?;
         update.member = group.find(member_id).ok_or(ConsumerGroupError::NoMember)?;

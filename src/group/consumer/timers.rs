@@ -128,14 +128,11 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member goes.
+    /// A member goes. If the log refuses that, it [gets](Self::mend_timers) these timers anew. Those of the classic protocol follow
+    /// from no record: they stay set, go with the member and come back with it.
     pub(super) fn cancel_timers(&mut self, group: u32, member: u32) {
-        let Self { groups, timers, .. } = self;
-        if let Some(group) = groups.get_mut(group)
-            && let Kind::Consumer(group) = &mut group.kind
-            && let Some(held) = group.timers_mut(member)
-        {
-            held.cancel(timers);
+        for lapse in [Lapse::Session, Lapse::Rebalance] {
+            self.cancel_timer(MemberTimer { group, member, lapse });
         }
     }
 
@@ -224,8 +221,12 @@ impl GroupCoordinator {
         timer: MemberTimer,
         env: &mut GroupEnv<'_>,
     ) {
-        self.cancel_timer(timer);
         let MemberTimer { group: number, member, lapse } = timer;
+        match lapse {
+            Lapse::Session | Lapse::Rebalance => self.cancel_timer(timer),
+            // For a refusal that comes when the removal has timed out.
+            Lapse::Join | Lapse::Sync => self.set_timer(timer, env.now.saturating_add(RETRY_MS)),
+        }
         let Some(group) = self.consumer_group(number) else { return };
         let Some(entry) = group.member(member) else { return };
         let epoch = match lapse {
@@ -269,7 +270,7 @@ impl GroupCoordinator {
     ) {
         match then {
             ConsumerThen::TimerEnded(ended) => {
-                // A removal that is only late stands. A member that has the id by now has joined again.
+                // After a time-out the member is still gone: one that has its id has joined again.
                 if let Err(WriteFailure::Refused(_) | WriteFailure::RefusedWithOthers) = result {
                     self.set_again(&ended, env.now);
                 }

@@ -259,6 +259,7 @@ impl GroupCoordinator {
     /// is whatever still comes. Carry the effects out and drop the coordinator.
     pub fn close(&mut self, env: &mut GroupEnv<'_>) {
         self.status = Status::Closed;
+        self.next_sweep = None;
         self.timers.clear();
         self.journal.close();
         self.follow_failures(env);
@@ -323,8 +324,7 @@ impl GroupCoordinator {
     #[cold]
     fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
         let refused = self.journal.refused(write, code);
-        let changed = refused.changes.iter().map(Undo::group).collect();
-        self.take_back_all(refused);
+        let changed = self.take_back_all(refused);
         self.follow_failures(env);
         self.lost.clear();
         self.mend_timers(changed, env.now);
@@ -504,13 +504,19 @@ impl GroupCoordinator {
         self.lost.clear();
     }
 
-    fn take_back_all(&mut self, undone: Undone<Undo>) {
+    /// Returns the numbers of the groups that had changed, with repeats.
+    fn take_back_all(&mut self, undone: Undone<Undo>) -> Vec<u32> {
+        let groups: Vec<u32> = undone.changes.iter().map(Undo::group).collect();
         if let Some(changes) = undone.offsets {
             self.offsets.take_back(changes);
         }
         for undo in undone.changes {
             self.take_back(undo);
         }
+        for &group in &groups {
+            self.roll_back_topics(group);
+        }
+        groups
     }
 
     fn take_back(&mut self, undo: Undo) {

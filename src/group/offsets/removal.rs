@@ -1,6 +1,6 @@
 //! Forgetting offsets: on request, when their time is over, and with their topic.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::error::OffsetsError;
@@ -217,17 +217,17 @@ impl OffsetStore {
     /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a transaction has staged an offset of the
     /// old one. It writes a tombstone for the committed offset and one for each staged one, where one is enough.
     pub(in crate::group) fn of_deleted(&self, topics: &[(&str, TopicId)]) -> Doomed {
-        let topics: BTreeMap<u32, TopicId> = { topics.iter() }
+        let topics: BTreeSet<(u32, TopicId)> = { topics.iter() }
             .filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)))
             .collect();
         if topics.is_empty() {
             return Doomed::default();
         }
-        let deleted = |key: &Key| topics.get(&key.topic).copied();
+        let names: BTreeSet<u32> = topics.iter().map(|&(topic, _)| topic).collect();
         let numbers = self.groups.numbered().map(|(number, _)| number);
         let mut keys: Vec<Key> = numbers
             .flat_map(|number| self.keys_of(number))
-            .filter(|key| deleted(key).is_some())
+            .filter(|key| names.contains(&key.topic))
             .collect();
         keys.retain(|key| {
             let staged = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
@@ -235,7 +235,7 @@ impl OffsetStore {
             let mut ids = self.live(*key).into_iter().chain(staged).map(|slot| {
                 self.details.get(slot.detail).map(|detail| detail.topic_id).unwrap_or_default()
             });
-            ids.all(|id| id.is_zero() || deleted(key) == Some(id))
+            ids.all(|id| id.is_zero() || topics.contains(&(key.topic, id)))
         });
         keys.reverse();
         Doomed { keys, is_last: false }

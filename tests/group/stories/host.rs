@@ -32,6 +32,8 @@ pub(super) struct Host {
     /// The largest batch that the log takes.
     pub(super) max_bytes: usize,
     pub(super) replicates: bool,
+    /// That of classic members.
+    pub(super) rebalance_timeout_ms: i32,
 }
 
 impl Host {
@@ -50,6 +52,7 @@ impl Host {
             log: Vec::new(),
             max_bytes: usize::MAX,
             replicates: true,
+            rebalance_timeout_ms: 60_000,
         };
         host.image.apply(&delta).unwrap();
         host.call(GroupCoordinator::loaded);
@@ -98,6 +101,14 @@ impl Host {
             self.call(GroupCoordinator::handle_timeout);
         }
         self.now = goal;
+    }
+
+    /// The topic "a" gets a third partition.
+    pub(super) fn add_partition(&mut self) {
+        let mut delta = ImageDelta::new(2);
+        delta.add_partition(TopicId::from_u128(1), 2, &[1]);
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
     }
 
     /// A new coordinator reads the log. Returns how many records it has refused.
@@ -173,7 +184,7 @@ impl Host {
             client_id: "c",
             client_host: "h",
             session_timeout_ms: SESSION_MS,
-            rebalance_timeout_ms: 60_000,
+            rebalance_timeout_ms: self.rebalance_timeout_ms,
             protocol_type: "consumer",
             protocols: &[GroupProtocol { name: "sticky", metadata: &metadata.into() }],
         };

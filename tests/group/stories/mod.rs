@@ -7,4 +7,5 @@ mod loads;
 mod names;
 mod replicated;
 mod timers;
+mod topics;
 mod upgrades;

@@ -1,7 +1,8 @@
 //! Each member has a whole session and no more, whatever the log does.
 
-use super::host::{Host, SESSION_MS, joining};
-use kafka_coordination::group::GroupConfig;
+use super::host::{Host, SESSION_MS, commit, joining};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::{GroupConfig, GroupCoordinator, GroupEffect};
 
 #[test]
 fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
@@ -42,4 +43,32 @@ fn time_passes_between_two_sweeps() {
             assert!(it.next_deadline() > Some(env.now));
         });
     }
+}
+
+#[test]
+fn a_closed_coordinator_does_not_sweep() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
+    host.call(commit("g", [0]));
+    host.call(GroupCoordinator::close);
+    host.pass(600_000);
+    assert_eq!((host.log.len(), host.groups.next_deadline()), (1, None));
+}
+
+#[test]
+fn a_member_that_does_not_sync_goes_although_its_removal_is_refused_late() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("m", &["a"]));
+    host.rebalance_timeout_ms = 1_000;
+    host.join("i", &["a"], &[]);
+    host.call(|it, env| {
+        env.now = env.now.saturating_add(1_000);
+        it.handle_timeout(env);
+        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("it stays") };
+        env.now = env.now.saturating_add(5_000);
+        it.handle_timeout(env);
+        it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
+    });
+    assert_eq!(host.group().members.len(), 2);
+    host.pass(7_000);
+    assert_eq!(host.group().members.len(), 1);
 }

@@ -1,0 +1,60 @@
+//! Which changes of topics concern a group.
+
+use super::host::{GROUP, Host, REQUEST, joining};
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig,
+};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
+};
+use kafka_coordination::{Monotonic, Timestamp, TopicId};
+
+#[test]
+fn a_group_keeps_its_epoch_until_a_new_expression_is_resolved() {
+    let mut host = Host::new(GroupConfig::default());
+    let beat = |text| ConsumerHeartbeat {
+        expression: Some(TopicExpression { text, compiles: true }),
+        ..joining("m", &[])
+    };
+    host.beat(&beat("a"));
+    host.call(|it, env| {
+        let resolved =
+            ResolvedExpressions { image_offset: 1, started: env.time, topics: &[("a", &["a"])] };
+        it.resolved(GROUP, Some(&resolved), env);
+    });
+    host.beat(&beat("a"));
+    let epochs = host.groups.stats().epochs;
+    host.beat(&beat("a|b"));
+
+    host.add_partition();
+    host.beat(&beat("a|b"));
+    assert_eq!(host.groups.stats().epochs, epochs, "a topic of the former expression has changed");
+
+    host.max_bytes = 0;
+    host.beat(&ConsumerHeartbeat { rack_id: Some("r"), ..beat("a|b") });
+    host.beat(&beat("a|b"));
+    assert_eq!(host.groups.stats().epochs, epochs, "a write was refused");
+}
+
+#[test]
+fn offsets_go_with_any_deleted_topic_of_their_name() {
+    let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(0));
+    let ids = [1, 2, 3].map(TopicId::from_u128);
+    let offsets = (0..).zip(ids).map(|(partition, topic_id)| OffsetToCommit {
+        topic: "a",
+        topic_id,
+        partition,
+        offset: 1,
+        leader_epoch: None,
+        metadata: "",
+    });
+    let offsets = &offsets.collect::<Vec<_>>();
+    let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+    let commit = CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets };
+    let mut store = Offsets::new(OffsetsConfig::default());
+    store.loaded();
+    store.commit(REQUEST, &commit, None, now, time);
+    store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
+    let left: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
+    assert_eq!(left, [2]);
+}
