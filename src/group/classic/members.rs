@@ -194,7 +194,7 @@ impl Members {
             pending: Order::EMPTY,
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
-            longest: Longest::NONE,
+            longest: Longest::default(),
             joining: 0,
             owing_sync: 0,
         }
@@ -413,19 +413,8 @@ impl Members {
         }
         self.joining -= usize::from(member.join.is_some());
         self.owing_sync -= usize::from(member.owes_sync);
-        self.shorten(member.rebalance_timeout_ms);
+        self.longest.remove(member.rebalance_timeout_ms);
         Some(member)
-    }
-
-    /// A member does not have this rebalance time-out any more. O(members) if it was the last with the longest one.
-    fn shorten(&mut self, ms: i32) {
-        if self.longest.remove(ms) {
-            let mut longest = Longest::NONE;
-            for (_, _, member) in self.iter() {
-                longest.add(member.rebalance_timeout_ms);
-            }
-            self.longest = longest;
-        }
     }
 
     /// Forgets an id, and returns the member that had it. Its timer has to be cancelled before.
@@ -494,8 +483,8 @@ impl Members {
         let member = seat.member.as_deref_mut()?;
         let former_ms = core::mem::replace(&mut member.rebalance_timeout_ms, rebalance_ms);
         if former_ms != rebalance_ms {
+            self.longest.remove(former_ms);
             self.longest.add(rebalance_ms);
-            self.shorten(former_ms);
         }
         Some((former_session_ms, former_ms))
     }
