@@ -148,7 +148,10 @@ where
     elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == number))
 }
 
-/// Lets each member vote for the first of its names that is a candidate.
+/// How many names an election counts as it goes. Votes for further names are listed one by one, and added up at the end.
+const FEW: usize = 8;
+
+/// Lets each member vote for the first of its names that is a candidate. O(names + members × log different votes).
 pub(in crate::group) fn elect<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,
@@ -158,7 +161,7 @@ pub(in crate::group) fn elect<'a>(
         for name in names {
             // What has a vote is a candidate.
             if let Some((_, votes)) =
-                votes.iter_mut().find(|(chosen, _)| is_same_name(*chosen, name))
+                votes.iter_mut().take(FEW).find(|(chosen, _)| is_same_name(*chosen, name))
             {
                 *votes += 1;
                 break;
@@ -169,9 +172,24 @@ pub(in crate::group) fn elect<'a>(
             }
         }
     }
+    if votes.len() > FEW {
+        add_up(&mut votes);
+    }
     // Of equal ones the last would win, but the first has to.
     let first = votes.into_iter().rev().max_by_key(|&(name, votes)| (votes, Reverse(bucket(name))));
     first.map(|(name, _)| name)
+}
+
+/// Gives the first entry of each name all the votes for that name, and its other entries none.
+#[cold]
+fn add_up(votes: &mut [(&str, usize)]) {
+    let mut sums = BTreeMap::<&str, usize>::new();
+    for &(name, count) in &*votes {
+        *sums.entry(name).or_default() += count;
+    }
+    for (name, count) in votes {
+        *count = sums.remove(name).unwrap_or(0);
+    }
 }
 
 /// The place of a name in Java's smallest hash table, whose order decides a tie in Kafka.
@@ -202,6 +220,14 @@ mod tests {
         // Equal buckets: the name with the first vote.
         assert_eq!((bucket("a"), bucket("q")), (1, 1));
         assert_eq!(select_protocol([["q", "a"], ["a", "q"]]), Some("q"));
+    }
+
+    #[test]
+    fn votes_for_many_names_are_counted_like_those_for_few() {
+        let winner = |votes: &'static str| elect(votes.split(' ').map(|name| [name]), |_| true);
+        assert_eq!(winner("b c d e f g h i j k b k j k"), Some("k"));
+        assert_eq!(winner("b c d e f g h i j k k b"), Some("b"));
+        assert_eq!(winner("b c d e f g h i q a a q"), Some("q"));
     }
 
     #[test]
