@@ -79,14 +79,15 @@ impl Replay {
         let mut replay = Self { driver, is_ready: true, timers: Map::new(), groups: Map::new() };
         let expected = deviation(scenario.text("name")?);
         group_records::check(scenario.value("steps")?, false)?;
-        for (number, step) in scenario.list("steps")?.iter().enumerate() {
+        let steps = scenario.list("steps")?;
+        for (number, step) in steps.iter().enumerate() {
             let step = Fields::of(step)?;
             let op = step.text("op")?;
             let result = replay.step(op, &step).and_then(|()| step.all_read());
             let expected = expected.filter(|(expected, _)| *expected == number);
             match (result, expected) {
                 (Err(error), Some((_, part))) if error.starts_with(part) => {
-                    return Ok(Outcome::Deviated);
+                    return Ok(Outcome::Diverged { steps: steps.len() - number });
                 }
                 (Ok(()), Some((_, part))) => {
                     return Err(format!("step {number} ({op}): {part} as in Kafka"));

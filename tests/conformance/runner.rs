@@ -25,6 +25,11 @@ pub(crate) enum Outcome {
     AsKafka,
     /// Everything was as expected, and some of it is marked as a deviation from Kafka.
     Deviated,
+    /// Everything was as in Kafka up to a step that differs on purpose. The vectors have only Kafka's answers from there on.
+    Diverged {
+        /// How many steps are not compared, that one included.
+        steps: usize,
+    },
     /// It is about what this build, without the feature `std`, does not have.
     LeftOut,
 }
@@ -36,6 +41,9 @@ pub(crate) struct Tally {
     failed: usize,
     replayed: usize,
     deviated: usize,
+    /// Deviated scenarios that were not compared to their end, and the steps that this left out.
+    diverged: usize,
+    uncompared: usize,
 }
 
 impl Tally {
@@ -54,6 +62,13 @@ impl fmt::Display for Tally {
             self.deviated,
             self.skipped()
         )?;
+        if self.diverged > 0 {
+            write!(
+                f,
+                "; {} steps of {} scenarios not compared: from a deviation on, the vectors have only Kafka's answers",
+                self.uncompared, self.diverged
+            )?;
+        }
         if self.failed > 0 {
             write!(f, ", FAILED {}", self.failed)?;
         }
@@ -117,7 +132,11 @@ fn replay_file(file: &Path, subject: &Subject, tally: &mut Tally, failures: &mut
             Ok(Outcome::LeftOut) => tally.found -= 1,
             Ok(outcome) => {
                 tally.replayed += 1;
-                tally.deviated += usize::from(matches!(outcome, Outcome::Deviated));
+                tally.deviated += usize::from(!matches!(outcome, Outcome::AsKafka));
+                if let Outcome::Diverged { steps } = outcome {
+                    tally.diverged += 1;
+                    tally.uncompared += steps;
+                }
             }
             Err(difference) => {
                 tally.failed += 1;
