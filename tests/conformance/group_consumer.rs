@@ -1,6 +1,8 @@
 //! Consumer groups: the consumer part of Kafka's `GroupMetadataManager`, driven step by step.
 
+mod config;
 mod one_member;
+mod state;
 mod values;
 
 use crate::fields::{Fields, integer, same};
@@ -8,9 +10,6 @@ use crate::group_records;
 use crate::image::topic_id;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
-use kafka_coordination::group::assignor::{
-    Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions,
-};
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupAnswer, GroupConfig,
     GroupCoordinator, GroupEffect, GroupEnv, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,
@@ -21,9 +20,10 @@ use kafka_coordination::{
     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicIdPartition,
 };
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
 
+pub(crate) use config::Dealer;
+use config::{Asked, config_of};
 use one_member::step_of_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
 
@@ -36,58 +36,6 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         return step_of_one_member(scenario);
     }
     Replay::run(scenario)
-}
-
-/// Deals partitions in ways that hang on no order of Kafka's tables.
-pub(crate) struct Dealer {
-    name: &'static str,
-    /// What it was asked, by all dealers of a coordinator.
-    asked: Asked,
-}
-
-type Asked = Arc<Mutex<Vec<Value>>>;
-
-impl Dealer {
-    /// The default, whose answers nobody looks at.
-    pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
-        Arc::new(Self { name: "block", asked: Asked::default() })
-    }
-}
-
-impl Assignor for Dealer {
-    fn name(&self) -> &str {
-        self.name
-    }
-
-    fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
-        if self.name == "failing" {
-            return Err(AssignorError::Failed { reason: "it always does".into() });
-        }
-        let homogeneous = group.subscriptions == Subscriptions::Same;
-        let asked = json!({"assignor": self.name, "homogeneous": homogeneous});
-        self.asked.lock().expect("nobody has panicked").push(asked);
-        let mut parts = vec![Vec::new(); group.members.len()];
-        let mut dealt = 0;
-        for (place, topic) in (0..).zip(group.topics) {
-            let subscribes =
-                |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&place);
-            let who = group.members.iter().enumerate().filter(subscribes);
-            let who: Vec<usize> = who.map(|(member, _)| member).collect();
-            let count = topic.partitions.unwrap_or_default() as usize;
-            for partition in 0..count {
-                if who.is_empty() {
-                    continue;
-                }
-                let member = match self.name {
-                    "block" => who[partition * who.len() / count],
-                    _ => who[dealt % who.len()],
-                };
-                dealt += 1;
-                parts[member].push((place, i32::try_from(partition).expect("few partitions")));
-            }
-        }
-        Ok(GroupAssignment::new(parts))
-    }
 }
 
 /// A coordinator's log, and what the scenario expects to be so.
@@ -525,82 +473,6 @@ impl Replay {
         let text = text.replace(&hex(drawn.as_bytes()), &hex(DRAWN.as_bytes()));
         serde_json::from_str(&text).expect("names do not matter")
     }
-
-    /// The time-outs of members that can do something.
-    fn actual_deadlines(&mut self) -> BTreeMap<String, i64> {
-        let mut deadlines = BTreeMap::new();
-        for group in self.groups.keys() {
-            for member in self.coordinator.inspect().consumer_members(group) {
-                let timers = [("session", member.session), ("rebalance", member.rebalance)];
-                for (name, at) in timers {
-                    if let Some(at) = at {
-                        let is_drawn = self.drawn.as_deref() == Some(&*member.member_id);
-                        let id = if is_drawn { DRAWN } else { &*member.member_id };
-                        let name = format!("{name}/{group}/{id}");
-                        deadlines.insert(name, at.as_millis());
-                    }
-                }
-            }
-        }
-        deadlines
-    }
-
-    fn compare_deadlines(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        if expect.find("timers").is_some() {
-            for (name, deadline) in expect.object("timers")?.entries() {
-                if deadline.is_null() {
-                    self.deadlines.remove(name);
-                } else {
-                    self.deadlines.insert(name.to_owned(), integer(deadline)?);
-                }
-            }
-        }
-        let mut idle = BTreeSet::new();
-        let mut members = BTreeSet::new();
-        for (group, description) in &self.groups {
-            for (member, value) in description["members"].as_object().into_iter().flatten() {
-                members.insert(format!("session/{group}/{member}"));
-                members.insert(format!("rebalance/{group}/{member}"));
-                if value["member_epoch"] == -2 {
-                    idle.insert(format!("rebalance/{group}/{member}"));
-                }
-            }
-        }
-        let counts = |name: &String| members.contains(name) && !idle.contains(name);
-        let mut expected = self.deadlines.clone();
-        expected.retain(|name, _| counts(name));
-        let mut actual = self.actual_deadlines();
-        actual.retain(|name, _| !idle.contains(name));
-        same("timers", &expected, &actual)
-    }
-
-    fn compare_groups(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        let changed = expect.find("groups").and_then(Value::as_array).into_iter().flatten();
-        for change in changed {
-            let id = change["group_id"].as_str().ok_or("a group without id")?;
-            if change.get("error").is_some() {
-                self.groups.insert(id.to_owned(), Value::Null);
-                continue;
-            }
-            let group = self.groups.entry(id.to_owned()).or_insert(Value::Null);
-            let mut members = group["members"].as_object().cloned().unwrap_or_default();
-            *group = change.clone();
-            for (member, value) in change["members"].as_object().into_iter().flatten() {
-                if value.is_null() {
-                    members.remove(member);
-                } else {
-                    members.insert(member.clone(), value.clone());
-                }
-            }
-            group["members"] = members.into();
-        }
-        for (id, expected) in &self.groups {
-            let actual = self.coordinator.inspect().consumer_group(id, &self.image);
-            let actual = actual.map_or(Value::Null, |group| group_value(id, &group, &self.image));
-            same("group", expected, &self.renamed(&actual))?;
-        }
-        Ok(())
-    }
 }
 
 fn codes_of(answer: &GroupAnswer) -> Vec<i16> {
@@ -617,34 +489,4 @@ fn codes_of(answer: &GroupAnswer) -> Vec<i16> {
         }
         answer => panic!("unexpected {answer:?}"),
     }
-}
-
-fn config_of(settings: &Fields<'_>, asked: &Asked) -> Result<GroupConfig, String> {
-    let setting = |name: &str| settings.find(&format!("group.consumer.{name}")).map(integer);
-    let bounded = |name: &str, value: i32, least: i32, most: i32| -> Result<_, String> {
-        let least = setting(&format!("min.{name}")).transpose()?.unwrap_or(least);
-        let most = setting(&format!("max.{name}")).transpose()?.unwrap_or(most);
-        Ok((setting(name).transpose()?.unwrap_or(value), (least, most)))
-    };
-    let (session, session_bounds) = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
-    let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
-    let (assignment, assignment_bounds) = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
-    let max_size: Option<i32> = setting("max.size").transpose()?;
-    settings.all_read()?;
-    let dealer = |name| {
-        let dealer: Arc<dyn Assignor + Send + Sync> =
-            Arc::new(Dealer { name, asked: asked.clone() });
-        dealer
-    };
-    Ok(GroupConfig::default()
-        .with_hash_seed(3)
-        // Sweeps are steps of their own.
-        .with_retention_check_interval_ms(i64::MAX)
-        .with_batch_max_bytes(usize::MAX)
-        .with_commit_timeout_ms(i32::MAX)
-        .with_consumer_session_timeout_ms(session, session_bounds)
-        .with_consumer_heartbeat_interval_ms(interval, interval_bounds)
-        .with_consumer_assignment_interval_ms(assignment, assignment_bounds)
-        .with_consumer_group_max_size(max_size.map_or(usize::MAX, |size| size as usize))
-        .with_consumer_assignors(["block", "rota", "failing"].map(dealer).into()))
 }

@@ -1,17 +1,19 @@
 //! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`, driven through [`Offsets`] by a host that has the groups
 //! of the vectors.
 
+mod answers;
+mod state;
+
 use crate::fields::{Fields, same};
 use crate::group_views::with_view;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::offsets::{
-    Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, InspectedOffset,
-    OffsetToCommit, OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect,
-    OffsetsError, Producer, RefusedPartitions, TransactionEnd,
+    Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch, Offsets, OffsetsConfig,
+    OffsetsEffect, Producer, TransactionEnd,
 };
 use kafka_coordination::group::{GroupWriteId, GroupWriteKind};
-use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
+use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -492,127 +494,6 @@ impl<'a> Replay<'a> {
         };
         expected.remove(&offset).map(|entry| (offset, entry)).ok_or_else(String::new)
     }
-
-    fn answered(&mut self, request: RequestId, answer: OffsetsAnswer) -> Result<(), String> {
-        let asked = self.asked.remove(&request.0).ok_or("an answer that nobody waits for")?;
-        let error = match &answer {
-            OffsetsAnswer::Commit(Err(error))
-            | OffsetsAnswer::Fetch(Err(error))
-            | OffsetsAnswer::Delete(Err(error))
-            | OffsetsAnswer::DeleteGroup(Err(error)) => Some(error.code()),
-            OffsetsAnswer::EndTransaction(Err(code)) => Some(*code),
-            _ => None,
-        };
-        if asked.expected == "an error" {
-            return same("whether the request has failed", &true, &error.is_some());
-        }
-        let mut actual = match answer {
-            OffsetsAnswer::DeleteGroup(result) => {
-                let code = result.err().as_ref().map_or(ErrorCode::None, OffsetsError::code);
-                let expected = &asked.expected["result"];
-                return same("result", expected, &json!([asked.topics, code.code()]));
-            }
-            _ if error.is_some() => json!({"error": error.map(ErrorCode::name)}),
-            OffsetsAnswer::Commit(Ok(refused)) | OffsetsAnswer::Delete(Ok(refused)) => {
-                json!({"topics": codes(asked.topics, &refused)})
-            }
-            OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) => {
-                let mut offsets = offsets.iter();
-                let topics = with_partitions(asked.topics, |partition| {
-                    offsets.next().map_or(Value::Null, |offset| fetched(partition, offset))
-                });
-                json!({"topics": topics})
-            }
-            OffsetsAnswer::Fetch(Ok(FetchedOffsets::All(offsets))) => {
-                let mut topics: Vec<Value> = Vec::new();
-                for (topic, partition, offset) in &offsets {
-                    let row = fetched(&json!(partition), offset);
-                    match topics.last_mut().filter(|last| last["name"] == **topic) {
-                        Some(last) => last["partitions"].as_array_mut().expect("a list").push(row),
-                        None => topics.push(json!({"name": topic, "partitions": [row]})),
-                    }
-                }
-                json!({"topics": topics})
-            }
-            _ => json!({}),
-        };
-        if asked.op == "end_txn" {
-            return Ok(());
-        }
-        let mut expected = json!({});
-        for name in ["error", "topics"] {
-            if let Some(value) = asked.expected.get(name) {
-                expected[name] = value.clone();
-            }
-        }
-        // Answers to a request for all partitions have no ids: the host fills them in.
-        for topics in [&mut actual["topics"], &mut expected["topics"]] {
-            for topic in topics.as_array_mut().into_iter().flatten() {
-                topic.as_object_mut().expect("an object").remove("id");
-            }
-        }
-        same("answer", &expected, &actual)
-    }
-
-    fn compare_offsets(&mut self, expected: &'a Value) -> Result<(), String> {
-        for (name, columns) in [("offsets", 3), ("staged", 4)] {
-            let known = if columns == 3 { &mut self.committed } else { &mut self.staged };
-            for change in expected[name].as_array().into_iter().flatten() {
-                let change = change.as_array().ok_or("not a list")?;
-                let key = json!(change[..columns]).to_string();
-                if change[columns].is_null() {
-                    known.remove(&key);
-                } else {
-                    known.insert(key, &change[columns]);
-                }
-            }
-        }
-        let offsets = self.machine.inspect();
-        let mut order = BTreeMap::new();
-        let mut shown =
-            |key: String, offset: &InspectedOffset, known: &BTreeMap<String, &Value>| {
-                let record = known.get(&key).map_or(&Value::Null, |value| &value[6]);
-                order.insert(offset.sequence, record.as_i64());
-                (key, shown_value(offset, record))
-            };
-        let key =
-            |offset: &InspectedOffset| json!([*offset.group_id, *offset.topic, offset.partition]);
-        let committed: BTreeMap<_, _> = { offsets.committed.iter() }
-            .map(|offset| shown(key(offset).to_string(), offset, &self.committed))
-            .collect();
-        let staged: BTreeMap<_, _> = { offsets.staged.iter() }
-            .map(|(producer_id, offset)| {
-                let mut key = key(offset);
-                key.as_array_mut().expect("a list").insert(0, json!(producer_id));
-                shown(key.to_string(), offset, &self.staged)
-            })
-            .collect();
-        let values = |known: &BTreeMap<String, &Value>| {
-            known.iter().map(|(key, value)| (key.clone(), (*value).clone())).collect()
-        };
-        same("committed offsets", &values(&self.committed), &committed)?;
-        same("staged offsets", &values(&self.staged), &staged)?;
-        same("order of records", &true, &order.values().is_sorted())
-    }
-}
-
-fn shown_value(offset: &InspectedOffset, record: &Value) -> Value {
-    let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
-    let Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) =
-        GroupRecord::decode(&key, Some(&offset.value))
-    else {
-        return Value::Null;
-    };
-    let OffsetCommitValue { leader_epoch, metadata, commit_time, topic_id, .. } = value;
-    json!([
-        value.offset,
-        leader_epoch.unwrap_or(-1),
-        metadata.to_string(),
-        commit_time.as_millis(),
-        offset.expires.map(Timestamp::as_millis),
-        format!("{:032x}", topic_id.as_u128()),
-        record,
-    ])
 }
 
 /// The host's view of a group; of a simple one it has none.
@@ -667,36 +548,4 @@ fn record_of(record: &Value, producer_id: Option<i64>) -> Result<(i64, Entry), S
     let key = record[1].as_str().ok_or("a record without key")?.to_owned();
     let value = record[2].as_str().map(str::to_owned);
     Ok((offset, Entry::Record { producer_id, key, value }))
-}
-
-/// The topics of a request with other partitions.
-fn with_partitions(topics: &Value, mut partition: impl FnMut(&Value) -> Value) -> Value {
-    let mut topics = topics.clone();
-    for topic in topics.as_array_mut().into_iter().flatten() {
-        for row in topic["partitions"].as_array_mut().into_iter().flatten() {
-            let number = if row.is_array() { row[0].clone() } else { row.clone() };
-            *row = partition(&number);
-        }
-    }
-    topics
-}
-
-fn codes(topics: &Value, refused: &RefusedPartitions) -> Value {
-    let mut places = 0..;
-    with_partitions(topics, |partition| {
-        let place = places.next().unwrap_or_default();
-        json!([partition, refused.code(place).code()])
-    })
-}
-
-fn fetched(partition: &Value, offset: &FetchedOffset) -> Value {
-    match offset {
-        FetchedOffset::None => json!([partition, 0, -1, -1, ""]),
-        FetchedOffset::Unstable => {
-            json!([partition, ErrorCode::UnstableOffsetCommit.code(), -1, -1, ""])
-        }
-        FetchedOffset::Committed { offset, leader_epoch, metadata } => {
-            json!([partition, 0, offset, leader_epoch.unwrap_or(-1), metadata])
-        }
-    }
 }

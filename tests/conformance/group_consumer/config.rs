@@ -1,0 +1,91 @@
+//! The settings of a scenario, and the assignors that the vectors were made with.
+
+use crate::fields::{Fields, integer};
+use kafka_coordination::group::GroupConfig;
+use kafka_coordination::group::assignor::{
+    Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions,
+};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+
+/// Deals partitions in ways that hang on no order of Kafka's tables.
+pub(crate) struct Dealer {
+    name: &'static str,
+    /// What it was asked, by all dealers of a coordinator.
+    asked: Asked,
+}
+
+pub(super) type Asked = Arc<Mutex<Vec<Value>>>;
+
+impl Dealer {
+    /// The default, whose answers nobody looks at.
+    pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
+        Arc::new(Self { name: "block", asked: Asked::default() })
+    }
+}
+
+impl Assignor for Dealer {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
+        if self.name == "failing" {
+            return Err(AssignorError::Failed { reason: "it always does".into() });
+        }
+        let homogeneous = group.subscriptions == Subscriptions::Same;
+        let asked = json!({"assignor": self.name, "homogeneous": homogeneous});
+        self.asked.lock().expect("nobody has panicked").push(asked);
+        let mut parts = vec![Vec::new(); group.members.len()];
+        let mut dealt = 0;
+        for (place, topic) in (0..).zip(group.topics) {
+            let subscribes =
+                |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&place);
+            let who = group.members.iter().enumerate().filter(subscribes);
+            let who: Vec<usize> = who.map(|(member, _)| member).collect();
+            let count = topic.partitions.unwrap_or_default() as usize;
+            for partition in 0..count {
+                if who.is_empty() {
+                    continue;
+                }
+                let member = match self.name {
+                    "block" => who[partition * who.len() / count],
+                    _ => who[dealt % who.len()],
+                };
+                dealt += 1;
+                parts[member].push((place, i32::try_from(partition).expect("few partitions")));
+            }
+        }
+        Ok(GroupAssignment::new(parts))
+    }
+}
+
+pub(super) fn config_of(settings: &Fields<'_>, asked: &Asked) -> Result<GroupConfig, String> {
+    let setting = |name: &str| settings.find(&format!("group.consumer.{name}")).map(integer);
+    let bounded = |name: &str, value: i32, least: i32, most: i32| -> Result<_, String> {
+        let least = setting(&format!("min.{name}")).transpose()?.unwrap_or(least);
+        let most = setting(&format!("max.{name}")).transpose()?.unwrap_or(most);
+        Ok((setting(name).transpose()?.unwrap_or(value), (least, most)))
+    };
+    let (session, session_bounds) = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
+    let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
+    let (assignment, assignment_bounds) = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
+    let max_size: Option<i32> = setting("max.size").transpose()?;
+    settings.all_read()?;
+    let dealer = |name| {
+        let dealer: Arc<dyn Assignor + Send + Sync> =
+            Arc::new(Dealer { name, asked: asked.clone() });
+        dealer
+    };
+    Ok(GroupConfig::default()
+        .with_hash_seed(3)
+        // Sweeps are steps of their own.
+        .with_retention_check_interval_ms(i64::MAX)
+        .with_batch_max_bytes(usize::MAX)
+        .with_commit_timeout_ms(i32::MAX)
+        .with_consumer_session_timeout_ms(session, session_bounds)
+        .with_consumer_heartbeat_interval_ms(interval, interval_bounds)
+        .with_consumer_assignment_interval_ms(assignment, assignment_bounds)
+        .with_consumer_group_max_size(max_size.map_or(usize::MAX, |size| size as usize))
+        .with_consumer_assignors(["block", "rota", "failing"].map(dealer).into()))
+}

@@ -1,0 +1,84 @@
+//! Compares groups and time-outs with what the scenario has said of them so far.
+
+use super::{DRAWN, Replay, group_value};
+use crate::fields::{Fields, integer, same};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Replay {
+    /// The time-outs of members that can do something.
+    pub(super) fn actual_deadlines(&mut self) -> BTreeMap<String, i64> {
+        let mut deadlines = BTreeMap::new();
+        for group in self.groups.keys() {
+            for member in self.coordinator.inspect().consumer_members(group) {
+                let timers = [("session", member.session), ("rebalance", member.rebalance)];
+                for (name, at) in timers {
+                    if let Some(at) = at {
+                        let is_drawn = self.drawn.as_deref() == Some(&*member.member_id);
+                        let id = if is_drawn { DRAWN } else { &*member.member_id };
+                        let name = format!("{name}/{group}/{id}");
+                        deadlines.insert(name, at.as_millis());
+                    }
+                }
+            }
+        }
+        deadlines
+    }
+
+    pub(super) fn compare_deadlines(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+        if expect.find("timers").is_some() {
+            for (name, deadline) in expect.object("timers")?.entries() {
+                if deadline.is_null() {
+                    self.deadlines.remove(name);
+                } else {
+                    self.deadlines.insert(name.to_owned(), integer(deadline)?);
+                }
+            }
+        }
+        let mut idle = BTreeSet::new();
+        let mut members = BTreeSet::new();
+        for (group, description) in &self.groups {
+            for (member, value) in description["members"].as_object().into_iter().flatten() {
+                members.insert(format!("session/{group}/{member}"));
+                members.insert(format!("rebalance/{group}/{member}"));
+                if value["member_epoch"] == -2 {
+                    idle.insert(format!("rebalance/{group}/{member}"));
+                }
+            }
+        }
+        let counts = |name: &String| members.contains(name) && !idle.contains(name);
+        let mut expected = self.deadlines.clone();
+        expected.retain(|name, _| counts(name));
+        let mut actual = self.actual_deadlines();
+        actual.retain(|name, _| !idle.contains(name));
+        same("timers", &expected, &actual)
+    }
+
+    pub(super) fn compare_groups(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+        let changed = expect.find("groups").and_then(Value::as_array).into_iter().flatten();
+        for change in changed {
+            let id = change["group_id"].as_str().ok_or("a group without id")?;
+            if change.get("error").is_some() {
+                self.groups.insert(id.to_owned(), Value::Null);
+                continue;
+            }
+            let group = self.groups.entry(id.to_owned()).or_insert(Value::Null);
+            let mut members = group["members"].as_object().cloned().unwrap_or_default();
+            *group = change.clone();
+            for (member, value) in change["members"].as_object().into_iter().flatten() {
+                if value.is_null() {
+                    members.remove(member);
+                } else {
+                    members.insert(member.clone(), value.clone());
+                }
+            }
+            group["members"] = members.into();
+        }
+        for (id, expected) in &self.groups {
+            let actual = self.coordinator.inspect().consumer_group(id, &self.image);
+            let actual = actual.map_or(Value::Null, |group| group_value(id, &group, &self.image));
+            same("group", expected, &self.renamed(&actual))?;
+        }
+        Ok(())
+    }
+}

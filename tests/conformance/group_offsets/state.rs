@@ -1,0 +1,71 @@
+//! Compares committed and staged offsets with what the scenario has said of them so far.
+
+use super::Replay;
+use crate::fields::same;
+use kafka_coordination::Timestamp;
+use kafka_coordination::group::offsets::InspectedOffset;
+use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+impl<'a> Replay<'a> {
+    pub(super) fn compare_offsets(&mut self, expected: &'a Value) -> Result<(), String> {
+        for (name, columns) in [("offsets", 3), ("staged", 4)] {
+            let known = if columns == 3 { &mut self.committed } else { &mut self.staged };
+            for change in expected[name].as_array().into_iter().flatten() {
+                let change = change.as_array().ok_or("not a list")?;
+                let key = json!(change[..columns]).to_string();
+                if change[columns].is_null() {
+                    known.remove(&key);
+                } else {
+                    known.insert(key, &change[columns]);
+                }
+            }
+        }
+        let offsets = self.machine.inspect();
+        let mut order = BTreeMap::new();
+        let mut shown =
+            |key: String, offset: &InspectedOffset, known: &BTreeMap<String, &Value>| {
+                let record = known.get(&key).map_or(&Value::Null, |value| &value[6]);
+                order.insert(offset.sequence, record.as_i64());
+                (key, shown_value(offset, record))
+            };
+        let key =
+            |offset: &InspectedOffset| json!([*offset.group_id, *offset.topic, offset.partition]);
+        let committed: BTreeMap<_, _> = { offsets.committed.iter() }
+            .map(|offset| shown(key(offset).to_string(), offset, &self.committed))
+            .collect();
+        let staged: BTreeMap<_, _> = { offsets.staged.iter() }
+            .map(|(producer_id, offset)| {
+                let mut key = key(offset);
+                key.as_array_mut().expect("a list").insert(0, json!(producer_id));
+                shown(key.to_string(), offset, &self.staged)
+            })
+            .collect();
+        let values = |known: &BTreeMap<String, &Value>| {
+            known.iter().map(|(key, value)| (key.clone(), (*value).clone())).collect()
+        };
+        same("committed offsets", &values(&self.committed), &committed)?;
+        same("staged offsets", &values(&self.staged), &staged)?;
+        same("order of records", &true, &order.values().is_sorted())
+    }
+}
+
+fn shown_value(offset: &InspectedOffset, record: &Value) -> Value {
+    let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+    let Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) =
+        GroupRecord::decode(&key, Some(&offset.value))
+    else {
+        return Value::Null;
+    };
+    let OffsetCommitValue { leader_epoch, metadata, commit_time, topic_id, .. } = value;
+    json!([
+        value.offset,
+        leader_epoch.unwrap_or(-1),
+        metadata.to_string(),
+        commit_time.as_millis(),
+        offset.expires.map(Timestamp::as_millis),
+        format!("{:032x}", topic_id.as_u128()),
+        record,
+    ])
+}
