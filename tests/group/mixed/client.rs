@@ -65,6 +65,8 @@ pub(crate) struct Client {
     pub(crate) reads: Partitions,
     /// What it was told to read, and has not taken up yet.
     pub(crate) goal: Option<Partitions>,
+    /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
+    pub(crate) others_own: Partitions,
     /// Its next heartbeat repeats everything.
     pub(crate) says_all: bool,
     pub(crate) waits_for: Option<u64>,

@@ -19,6 +19,7 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
         2 => client.clone().prop_map(Op::Leave),
         3 => any::<(u8, u8, u64)>().prop_map(|(group, to, luck)| Op::Roll(group, to, luck)),
         2 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Subscribe(client, to)),
+        6 => (client.clone(), any::<bool>()).prop_map(|(client, is_staged)| Op::Commit(client, is_staged)),
         2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::Nonsense(client, kind)),
         8 => (0_u16..1_500).prop_map(Op::Pass),
         1 => (1_500_u16..30_000).prop_map(Op::Pass),
@@ -57,7 +58,7 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
 }
 
 /// A share of the usual cases, of which `PROPTEST_CASES` makes more. They are the same in each run: `PROPTEST_RNG_SEED` picks others.
-fn one_in(share: u32) -> Config {
+pub(super) fn one_in(share: u32) -> Config {
     let usual = Config::default();
     let rng_seed = match usual.rng_seed {
         RngSeed::Random => RngSeed::Fixed(1),
@@ -75,6 +76,24 @@ proptest! {
         policy in policy(),
     ) {
         run(&operations, Fault::None, policy, 1);
+    }
+
+    /// GN-18. A group at its last epoch refuses changes, so it need not come to rest.
+    #[test]
+    fn they_hold_where_epochs_and_clocks_end(
+        operations in proptest::collection::vec(operation(0..CLIENTS), 1..100),
+        policy in policy(),
+        epochs_left in 0..8,
+        ms_left in 1..100_000_i64,
+    ) {
+        let mut world = World::new(Fault::None, policy, &GROUPS, 1);
+        world.begin_at(i64::MAX - ms_left, i32::MAX - epochs_left);
+        // Consumers come first: a classic member would replace an empty group, and begin at generation 0.
+        world.go_on(2);
+        world.go_on(6);
+        for operation in operations {
+            world.happen(operation);
+        }
     }
 }
 

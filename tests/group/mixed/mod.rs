@@ -19,7 +19,7 @@
 //! - GN-15: a member has no partition from a later epoch than its own.
 //! - GN-16: an instance id belongs to one member.
 //! - GN-17: equal calls in equal order have equal effects.
-//! - GN-18: no number overflows. The last epoch is never left.
+//! - GN-18: no number overflows. A consumer group never leaves the last epoch.
 //!
 //! Groups that change their protocol:
 //!
@@ -27,8 +27,9 @@
 //! - GM-2: after any moves, a group at rest reads each partition of its topics once.
 //! - GM-3: an id has one group, of one type.
 //! - GM-4: a move keeps the members, except for the one that causes it.
-//! - GM-5: a move changes no committed offset.
-//! - GM-6: the generation of a classic group goes on as the epoch of the consumer group, and back. It never falls.
+//! - GM-5: a move changes no committed or staged offset.
+//! - GM-6: the generation of a classic group goes on as the epoch of the consumer group, and back. It never falls, except that
+//!   generation 1 follows the last one.
 //! - GM-7: a consumer group has only classic members if the policy forbids the move, or if none has left since the last one changed.
 //! - GM-8: a classic group has no member of the consumer protocol.
 //! - GM-9: a load brings back the group and its type.
@@ -42,6 +43,7 @@
 
 mod client;
 mod downgrades;
+mod embedded;
 mod invariants;
 mod seen;
 mod watch;

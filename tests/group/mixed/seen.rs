@@ -112,6 +112,29 @@ pub(crate) fn groups(
     groups
 }
 
+/// When the timers of a group end.
+pub(crate) fn deadlines(coordinator: &mut GroupCoordinator, id: &str) -> Vec<i64> {
+    let inspect = coordinator.inspect();
+    let members = inspect.consumer_members(id).into_iter();
+    let mut timers: Vec<_> =
+        members.flat_map(|it| [it.session, it.rebalance, it.join, it.sync]).collect();
+    if let Some(group) = inspect.classic().find(|group| group.group_id == id) {
+        timers.push(group.phase);
+        timers.extend(group.members.iter().map(|member| member.session));
+        timers.extend(group.pending.iter().map(|&(_, at)| at));
+    }
+    timers.into_iter().flatten().map(|at| at.as_millis()).collect()
+}
+
+/// The offsets by group, topic and partition, as they are once all transactions have committed.
+pub(crate) fn offsets(
+    coordinator: &mut GroupCoordinator,
+) -> BTreeMap<(Box<str>, Box<str>, i32), Vec<u8>> {
+    let offsets = coordinator.inspect().offsets();
+    let all = offsets.committed.into_iter().chain(offsets.staged.into_iter().map(|(_, it)| it));
+    all.map(|it| ((it.group_id, it.topic, it.partition), it.value)).collect()
+}
+
 /// The groups that these records make.
 pub(crate) fn replayed<'a>(
     config: &GroupConfig,

@@ -1,10 +1,12 @@
 //! What must hold of groups after every call.
 
 use crate::mixed::client::Partitions;
-use crate::mixed::seen::Seen;
+use crate::mixed::seen::{Record, Seen};
 use kafka_coordination::group::{
-    ConsumerGroupState, GroupCoordinator, InspectedConsumerMember, MemberState, MigrationPolicy,
+    ConsumerGroupState, GroupCoordinator, GroupFilter, InspectedConsumerMember, MemberState,
+    MigrationPolicy,
 };
+use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::metadata::ClusterImage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,17 +43,61 @@ fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes
     assert!(assignment.epoch <= assignment_epoch, "GN-6: {member:?}");
     let is_unrevoked = assignment.state == MemberState::Unrevoked;
     assert!(is_away || is_unrevoked != assignment.pending.is_empty(), "GN-9: {member:?}");
-    // The session of a classic member begins when its answer goes out.
-    let is_joining = member.classic.is_some() && has_writes;
-    assert!(member.session.is_some() || is_joining, "GN-10, GM-13: {member:?}");
-    // Classic members have to join again within their time.
-    let is_watched = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
-    assert!(is_away || is_watched == member.rebalance.is_some(), "GN-10: {member:?}");
+    assert!(has_its_timers(member, has_writes), "GN-10, GM-13: {member:?}");
     for owned in assignment.owned() {
         assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
     }
     let waits = member.join.is_some() || member.sync.is_some();
     assert!(!waits || member.classic.is_some(), "GM-13: {member:?}");
+}
+
+/// Whether a member has a session, and a rebalance time-out exactly if it has something to give up.
+pub(crate) fn has_its_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
+    // The session of a classic member begins when its answer goes out.
+    let is_joining = member.classic.is_some() && has_writes;
+    let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
+    // Classic members have to join again within their time.
+    let is_watched = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
+    (member.session.is_some() || is_joining)
+        && (member.assignment.epoch == AWAY || is_watched == member.rebalance.is_some())
+}
+
+/// An administrator sees each id once, with the same type in the list and in its description.
+pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
+    let filter = GroupFilter::default();
+    let mut ids = BTreeSet::new();
+    for group in coordinator.list(&filter).unwrap() {
+        assert!(ids.insert(group.group_id), "GM-3: {group:?} is listed twice");
+        let is_consumer = coordinator.describe_consumer_group(group.group_id, image).is_ok();
+        assert_eq!(is_consumer, group.group_type == "consumer", "GM-3: {group:?}");
+    }
+}
+
+/// At no point does the log have live records of both types for an id, or targets or expressions for an empty group.
+pub(crate) fn log(log: &[Record]) {
+    use GroupRecord::{
+        ConsumerGroupMemberMetadata as Member, ConsumerGroupRegularExpression as Expression,
+        ConsumerGroupTargetAssignmentMember as Target,
+        ConsumerGroupTargetAssignmentMetadata as Assigned, GroupMetadata as Classic, OffsetCommit,
+    };
+    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (key, value) in log {
+        let record = GroupRecord::decode(key, value.as_deref()).unwrap();
+        let live = groups.entry(record.group_id().to_string()).or_default();
+        // This is the last record that the last member's departure writes.
+        let is_assigned = matches!(record, Assigned { value: Some(_), .. });
+        if value.is_none() {
+            live.remove(key);
+        } else if !matches!(record, OffsetCommit { .. }) {
+            live.insert(key, record);
+        }
+        let is_classic = live.values().any(|it| matches!(it, Classic { .. }));
+        assert!(!is_classic || live.len() == 1, "GM-3: {:?}", live.values());
+        if is_assigned && !live.values().any(|it| matches!(it, Member { .. })) {
+            let left = live.values().find(|it| matches!(it, Target { .. } | Expression { .. }));
+            assert_eq!(left, None, "GN-14");
+        }
+    }
 }
 
 /// Each group has the type that its members call for.
@@ -94,7 +140,13 @@ pub(crate) fn step(before: &BTreeMap<String, Seen>, after: &BTreeMap<String, See
         let Some(after) = after.get(id) else { continue };
         moved(before, after);
         let ((epoch, members), (next, left)) = (before.progress(), after.progress());
-        if members > 0 && left > 0 {
+        if epoch == i32::MAX && matches!((before, after), (Seen::Consumer(..), Seen::Consumer(..)))
+        {
+            assert_eq!(next, epoch, "GN-18: {before:?}\n{after:?}");
+        }
+        // A classic group goes on with generation 1 after the last one (GC-8).
+        let begins_anew = (epoch, next) == (i32::MAX, 1) && matches!(after, Seen::Classic(_));
+        if members > 0 && left > 0 && !begins_anew {
             assert!(next >= epoch, "GN-6, GM-6: {before:?}\n{after:?}");
         }
         if let (Seen::Consumer(..), Seen::Consumer(..)) = (before, after) {

@@ -1,16 +1,19 @@
 //! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another broker.
 
+mod checks;
 mod requests;
 mod rest;
 
 use crate::mixed::client::{Client, SUBSCRIPTIONS, Speaks, matching};
-use crate::mixed::seen::{Record, Seen, compacted, compare, groups, replayed};
+use crate::mixed::seen::{Record, Seen, compacted, compare, groups, offsets, replayed};
 use crate::mixed::watch;
 use kafka_coordination::group::{
     ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
     GroupWrite, MigrationPolicy, ResolvedExpressions,
 };
-use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::group_record::{
+    ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
+};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -44,6 +47,8 @@ pub(crate) enum Op {
     /// The clients of a group are restarted one after the other with another protocol. The number says what goes wrong meanwhile.
     Roll(u8, u8, u64),
     Subscribe(u8, u8),
+    /// A client commits an offset, in a transaction or not. A transaction stays open until the next load, which finds it committed.
+    Commit(u8, bool),
     /// A request that no client should send.
     Nonsense(u8, u8),
     /// Time passes, and each timer ends when it is due.
@@ -115,6 +120,8 @@ pub(crate) struct World {
     made: BTreeMap<&'static str, Option<i64>>,
     asked: BTreeMap<u64, usize>,
     requests: u64,
+    /// How many requests there had been when a group last changed its type.
+    requests_at_move: u64,
     lives: u32,
     /// All that clients and the log have seen.
     pub(crate) transcript: Vec<String>,
@@ -158,6 +165,7 @@ impl World {
             made: BTreeMap::new(),
             asked: BTreeMap::new(),
             requests: 0,
+            requests_at_move: 0,
             lives: 0,
             transcript: Vec::new(),
         };
@@ -168,12 +176,37 @@ impl World {
         world
     }
 
+    /// Begins at this time, with empty consumer groups at this epoch.
+    pub(crate) fn begin_at(&mut self, now: i64, epoch: i32) {
+        for group_id in GROUPS.map(Into::into) {
+            let group = ConsumerGroupMetadataValue { epoch, metadata_hash: 0 };
+            let target =
+                ConsumerGroupTargetAssignmentMetadataValue { epoch, time: Timestamp::default() };
+            for record in [
+                GroupRecord::ConsumerGroupMetadata { group_id, value: Some(group) },
+                GroupRecord::ConsumerGroupTargetAssignmentMetadata {
+                    group_id,
+                    value: Some(target),
+                },
+            ] {
+                let (mut key, mut value) = (Vec::new(), Vec::new());
+                record.encode_key(&mut key).unwrap();
+                record.encode_value(&mut value).unwrap();
+                self.log.push((key, Some(value)));
+            }
+        }
+        (self.now, self.replicated) = (now, self.log.len());
+        self.move_coordinator(0);
+    }
+
     /// Calls the coordinator, does what it asks for, and looks at what has become of the groups.
     fn call(&mut self, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = groups(&mut self.coordinator, &self.image);
+        let offsets = self.coordinator.inspect().offsets();
+        let waiting = self.coordinator.inspect().waiting_answers();
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now + self.skew),
+            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
             image: &self.image,
             random: &mut SeededRandom::new(self.requests),
         };
@@ -193,10 +226,13 @@ impl World {
             }
         }
         let after = groups(&mut self.coordinator, &self.image);
-        self.check(&after);
-        if !self.takes_back {
+        if self.takes_back {
+            self.check_refusal(&after);
+        } else {
             watch::step(&before, &after);
+            self.check_moves(&before, &after, &offsets);
         }
+        self.check(&after);
         self.see_who_is_out(&before, &after);
         for id in GROUPS {
             if let Some(Seen::Consumer(group, _)) = after.get(id)
@@ -210,25 +246,11 @@ impl World {
             let client = self.asked.remove(&request).expect("GM-11: it is answered once");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
+                let has_waited = waiting.iter().any(|(it, _)| it.0 == request);
+                self.check_answer(client, request, &answer, has_waited);
                 self.hear(client, answer, &after);
             }
         }
-    }
-
-    fn check(&mut self, after: &BTreeMap<String, Seen>) {
-        let has_writes = self.out.is_some() || self.replicated < self.log.len();
-        watch::state(&mut self.coordinator, &self.image, has_writes);
-        watch::types(after, self.policy);
-        let mut logged = self.logged.clone();
-        let on_the_way: Vec<Record> = { self.out.iter() }
-            .flat_map(GroupWrite::records)
-            .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
-            .chain(self.coordinator.inspect().gathered_records())
-            .collect();
-        for (key, value) in &on_the_way {
-            logged.replay(key, value.as_deref()).expect("the coordinator wrote it");
-        }
-        compare(after, &groups(&mut logged, &self.image), &self.unsure, "its log");
     }
 
     /// A client does not count any more if its group has forgotten it, or has begun a generation without it.
@@ -337,6 +359,7 @@ impl World {
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
                 (client.says_all, client.has_other_topics) = (true, true);
             }
+            Op::Commit(number, is_staged) => self.commit(client(number), is_staged),
             Op::Nonsense(number, kind) => self.nonsense(client(number), kind),
             Op::Pass(ms) => self.pass(ms.into()),
             Op::SetClock(ms) => self.skew = i64::from(ms) * 100,
@@ -361,21 +384,23 @@ impl World {
 
     /// Time passes from deadline to deadline.
     fn pass(&mut self, ms: i64) {
-        let goal = self.now + ms;
+        // Deadlines beyond the last millisecond fall on it, so the clock stops just before.
+        let goal = self.now.saturating_add(ms).min(i64::MAX - 1);
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
             self.now = self.now.max(due.as_millis());
             if !self.is_prompt() {
                 self.unsure.extend(GROUPS.map(str::to_owned));
             }
-            self.call(GroupCoordinator::handle_timeout);
+            self.time_out();
         }
         self.now = goal;
+        self.check_nothing_is_overdue();
     }
 
     /// Whether nobody has waited too long for the log.
     fn is_prompt(&self) -> bool {
-        self.busy_since.is_none_or(|since| self.now < since + COMMIT_TIMEOUT_MS)
+        self.busy_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
 
     fn written(&mut self, refusal: Option<ErrorCode>) {
@@ -462,6 +487,7 @@ impl World {
     /// The log may have lost writes that were not replicated, and may have some that nobody knows of.
     fn move_coordinator(&mut self, choice: u64) {
         self.call_for_the_last_time();
+        watch::log(&self.log);
         if choice % 2 == 0 && self.out.is_some() {
             let records = self.out.iter().flat_map(GroupWrite::records);
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
@@ -485,6 +511,7 @@ impl World {
         let live = groups(&mut self.coordinator, &self.image);
         let logged = groups(&mut self.logged, &self.image);
         compare(&live, &logged, &BTreeSet::new(), "its whole log");
+        assert_eq!(offsets(&mut self.coordinator), offsets(&mut self.logged), "GN-3, GM-5: a load");
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
         compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its old log");
         self.unsure.clear();
@@ -498,7 +525,7 @@ impl World {
     fn call_for_the_last_time(&mut self) {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now + self.skew),
+            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
             image: &self.image,
             random: &mut SeededRandom::new(0),
         };

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::mixed::client::{Phase, SUBSCRIPTIONS, Speaks, lead};
 use crate::mixed::seen::groups;
+use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, Producer};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupProtocol, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
     MemberAssignment, SyncGroup, TopicExpression,
@@ -86,6 +87,10 @@ impl World {
     pub(super) fn sync(&mut self, number: usize, members: Option<&[(String, bytes::Bytes)]>) {
         let request = self.ask(number);
         let client = self.clients[number].clone();
+        let all = self.coordinator.inspect().consumer_members(group_of(number));
+        let others = all.iter().filter(|it| *it.member_id != *client.member_id);
+        self.clients[number].others_own =
+            others.flat_map(|it| it.assignment.owned()).map(|it| it.partition).collect();
         let assignments = members.map(|members| {
             let (assignments, is_complete) = lead(members, &self.image);
             self.made.insert(group_of(number), is_complete.then(|| self.image.offset()));
@@ -105,6 +110,35 @@ impl World {
             assignments: &assignments,
         };
         self.call(|it, env| it.sync(request, &sync, env));
+    }
+
+    /// Transactions have a partition of their own, so that a staged offset is always the latest one.
+    pub(super) fn commit(&mut self, number: usize, is_staged: bool) {
+        let client = self.clients[number].clone();
+        let request = self.ask_as_administrator();
+        let caller = Caller {
+            version: if is_staged { 5 } else { 9 },
+            member_id: &client.member_id,
+            instance_id: instance_of(number),
+            epoch: client.epoch,
+        };
+        let offsets = &[OffsetToCommit {
+            topic: "a",
+            topic_id: TopicId::ZERO,
+            partition: is_staged.into(),
+            offset: request.0 as i64,
+            leader_epoch: None,
+            metadata: "",
+        }];
+        let commit =
+            CommitOffsets { group_id: group_of(number), caller, retention_ms: None, offsets };
+        if is_staged {
+            self.call(|it, env| {
+                it.stage_offsets(request, Producer { id: 1, epoch: 0 }, &commit, env)
+            });
+        } else {
+            self.call(|it, env| it.commit_offsets(request, &commit, env));
+        }
     }
 
     /// A client does what it has to do next. If it does not run, it starts.
@@ -223,7 +257,7 @@ impl World {
         let mut heartbeat = ConsumerHeartbeat {
             group_id,
             member_id: &client.member_id,
-            member_epoch: client.epoch + 100,
+            member_epoch: client.epoch.wrapping_add(100),
             instance_id: None,
             rack_id: None,
             rebalance_timeout_ms: -1,

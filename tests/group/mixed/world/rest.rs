@@ -3,6 +3,7 @@
 use super::{CLIENTS, World, group_of};
 use crate::mixed::client::Client;
 use crate::mixed::seen::{Seen, groups};
+use crate::mixed::watch;
 use kafka_coordination::group::offsets::OffsetsAnswer;
 use kafka_coordination::group::{GroupAnswer, GroupEffect, GroupEnv, MigrationPolicy};
 use kafka_coordination::{
@@ -33,6 +34,7 @@ impl World {
             client.says_all = true;
         }
         self.settle(30);
+        watch::log(&self.log);
         let groups = groups(&mut self.coordinator, &self.image);
         for &id in self.served {
             let members: Vec<&Client> = { self.clients.iter().enumerate() }
@@ -89,6 +91,8 @@ impl World {
         let mut coordinator = self.coordinator.clone();
         coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env);
         match coordinator.poll_effect() {
+            // The tombstone of the offset.
+            Some(GroupEffect::Append(_)) => false,
             Some(GroupEffect::Answer {
                 answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(refused))),
                 ..

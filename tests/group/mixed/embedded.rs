@@ -1,0 +1,66 @@
+//! The subscriptions and assignments that classic consumers put into their requests.
+
+use crate::mixed::invariants::one_in;
+use kafka_coordination::group::protocol::{
+    Assignment, HIGHEST_VERSION, Subscription, TopicPartitions,
+};
+use kafka_coordination::group_record::{List, Text};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+
+/// Reads the bytes as both messages, cut short at each place, and with each byte replaced. Reading allocates nothing.
+fn read_damaged(bytes: &[u8], byte: u8) {
+    let count = |topics: List<'_, TopicPartitions<'_>>| -> usize {
+        topics.iter().map(|topic| 1 + topic.partitions.iter().count()).sum()
+    };
+    for place in 0..bytes.len() {
+        let mut changed = bytes.to_vec();
+        changed[place] = byte;
+        for bytes in [&bytes[..place], &changed] {
+            let allocated = allocation_counter::measure(|| {
+                let said = Subscription::decode(bytes)
+                    .map_or(0, |it| it.topics.iter().count() + count(it.owned));
+                let told = Assignment::decode(bytes).map_or(0, |it| count(it.partitions));
+                assert!(said.max(told) <= bytes.len(), "GM-15: {bytes:?}");
+            });
+            assert_eq!(allocated.bytes_total, 0, "GM-15: {bytes:?}");
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(one_in(1))]
+
+    #[test]
+    fn they_are_read_as_written_and_damage_does_no_harm(
+        version in 0..=HIGHEST_VERSION,
+        topics in vec((".{0,5}", vec(any::<i32>(), 0..4)), 0..4),
+        user_data in option::of(vec(any::<u8>(), 0..5)),
+        generation in any::<i32>(),
+        rack_id in option::of(".{0,5}"),
+        damage in any::<u8>(),
+    ) {
+        let names: Vec<Text<'_>> = topics.iter().map(|(name, _)| name.as_str().into()).collect();
+        let partitions: Vec<_> = { names.iter().zip(&topics) }
+            .map(|(&topic, (_, it))| TopicPartitions { topic, partitions: List::from(&**it) })
+            .collect();
+        let (partitions, user_data) = (List::from(&*partitions), user_data.as_deref());
+        let subscription = Subscription {
+            version,
+            topics: List::from(&*names),
+            user_data,
+            owned: if version >= 1 { partitions } else { List::default() },
+            generation: if version >= 2 { generation } else { -1 },
+            rack_id: rack_id.as_deref().filter(|_| version >= 3).map(Text::from),
+        };
+        let assignment = Assignment { version, partitions, user_data };
+        let (mut said, mut told) = (Vec::new(), Vec::new());
+        subscription.encode(&mut said).unwrap();
+        assignment.encode(&mut told).unwrap();
+        assert_eq!(Subscription::decode(&said), Ok(subscription), "GM-15");
+        assert_eq!(Assignment::decode(&told), Ok(assignment), "GM-15");
+        read_damaged(&said, damage);
+        read_damaged(&told, damage);
+    }
+}

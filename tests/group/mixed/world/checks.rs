@@ -1,0 +1,138 @@
+//! Invariants that need more than the groups: the log, the clock, or what a client has asked.
+
+use super::{GROUPS, REBALANCE_MS, SESSION_MS, World, group_of};
+use crate::mixed::client::read_assignment;
+use crate::mixed::seen::{Record, Seen, compare, deadlines, groups, offsets};
+use crate::mixed::watch;
+use kafka_coordination::group::offsets::InspectOffsets;
+use kafka_coordination::group::{ClassicGroupError, GroupAnswer, GroupCoordinator, GroupWrite};
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
+impl World {
+    fn has_writes(&self) -> bool {
+        self.out.is_some() || self.replicated < self.log.len()
+    }
+
+    /// What holds after every call.
+    pub(super) fn check(&mut self, after: &BTreeMap<String, Seen>) {
+        let has_writes = self.has_writes();
+        watch::state(&mut self.coordinator, &self.image, has_writes);
+        watch::listed(&self.coordinator, &self.image);
+        watch::types(after, self.policy);
+        let mut logged = self.logged.clone();
+        let on_the_way: Vec<Record> = { self.out.iter() }
+            .flat_map(GroupWrite::records)
+            .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
+            .chain(self.coordinator.inspect().gathered_records())
+            .collect();
+        for (key, value) in &on_the_way {
+            logged.replay(key, value.as_deref()).expect("the coordinator wrote it");
+        }
+        compare(after, &groups(&mut logged, &self.image), &self.unsure, "its log");
+        assert_eq!(
+            offsets(&mut self.coordinator),
+            offsets(&mut logged),
+            "GN-3, GM-5: offsets and their log"
+        );
+    }
+
+    /// After a refusal, consumer groups are what the log had before, and the time-outs of their members run.
+    pub(super) fn check_refusal(&mut self, after: &BTreeMap<String, Seen>) {
+        let logged = groups(&mut self.logged, &self.image);
+        let is_consumer = |group: &&Seen| matches!(group, Seen::Consumer(..));
+        for id in GROUPS {
+            let [live, logged] = [after, &logged].map(|it| it.get(id).filter(is_consumer));
+            assert_eq!(live, logged, "GN-3, GN-4, GM-10: {id} after a refusal");
+            for member in self.coordinator.inspect().consumer_members(id) {
+                assert!(
+                    watch::has_its_timers(&member, self.has_writes()),
+                    "GN-4, GM-10: {member:?}"
+                );
+            }
+        }
+    }
+
+    /// A move leaves offsets alone, and all time-outs after it count from the move.
+    pub(super) fn check_moves(
+        &mut self,
+        before: &BTreeMap<String, Seen>,
+        after: &BTreeMap<String, Seen>,
+        offsets: &InspectOffsets,
+    ) {
+        for id in GROUPS {
+            let Some((before, after)) = before.get(id).zip(after.get(id)) else { continue };
+            if discriminant(before) == discriminant(after) {
+                continue;
+            }
+            self.requests_at_move = self.requests;
+            let left = self.coordinator.inspect().offsets();
+            assert_eq!(left.committed, offsets.committed, "GM-5: {id}");
+            assert_eq!(left.staged, offsets.staged, "GM-5: {id}");
+            if before.progress().1 > 0 {
+                let fresh = [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
+                for at in deadlines(&mut self.coordinator, id) {
+                    assert!(fresh.contains(&at), "GM-12: {at} at {}: {after:?}", self.now);
+                }
+            }
+        }
+    }
+
+    /// Runs the earliest deadline. Unless a write is late, a group with members changes only by a timer that it has now.
+    pub(super) fn time_out(&mut self) {
+        let mut quiet = groups(&mut self.coordinator, &self.image);
+        quiet.retain(|id, group| {
+            let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);
+            !is_due && !self.has_writes() && group.progress().1 > 0
+        });
+        self.call(GroupCoordinator::handle_timeout);
+        let after = groups(&mut self.coordinator, &self.image);
+        for (id, before) in &quiet {
+            assert_eq!(after.get(id), Some(before), "GM-12: no timer of {id} was due");
+        }
+    }
+
+    /// Every timer that was due has ended, including those that a refusal has put back.
+    pub(super) fn check_nothing_is_overdue(&mut self) {
+        for id in GROUPS {
+            for at in deadlines(&mut self.coordinator, id) {
+                assert!(at > self.now, "GN-4, GN-10: a timer of {id} did not end at {at}");
+            }
+        }
+    }
+
+    /// What holds when a consumer group answers a classic member.
+    pub(super) fn check_answer(
+        &mut self,
+        number: usize,
+        request: u64,
+        answer: &GroupAnswer,
+        has_waited: bool,
+    ) {
+        let client = &self.clients[number];
+        let members = self.coordinator.inspect().consumer_members(group_of(number));
+        // A move since the request has ended the member's timers.
+        let member = |id: &str| {
+            members.iter().find(|it| *it.member_id == *id && request > self.requests_at_move)
+        };
+        match answer {
+            GroupAnswer::Sync(Ok(answer)) => {
+                let told = read_assignment(&answer.assignment, &self.image);
+                assert!(told.is_disjoint(&client.others_own), "GM-14: {told:?} for {client:?}");
+            }
+            GroupAnswer::Join(answer) if answer.result.is_ok() => {
+                let member = answer.member_id.as_deref().and_then(member);
+                assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
+            }
+            // If the answer had to wait, so may an earlier JoinGroup, which ends the timer.
+            GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
+            | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))
+                if !has_waited =>
+            {
+                let member = member(&client.member_id);
+                assert!(member.is_none_or(|it| it.join.is_some()), "GM-13: {member:?}");
+            }
+            _ => {}
+        }
+    }
+}
