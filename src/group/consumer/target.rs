@@ -1,6 +1,7 @@
 //! Who shall own what: the target assignment of a group.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -13,7 +14,7 @@ use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::shared_list::SharedList;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::time::Timestamp;
-use crate::topic::{TopicId, TopicIdPartition};
+use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use tracing::warn;
 
 impl GroupCoordinator {
@@ -115,36 +116,43 @@ impl<'g> Input<'g> {
             owned: Vec::new(),
             numbers: Vec::new(),
         };
-        let mut before: Option<&Member> = None;
+        let mut known = BTreeMap::new();
+        let (mut before, mut list) = (None, 0);
         for (_, member) in group.members() {
-            let subscribes_alike = before.is_some_and(|before| {
-                let (one, other) = (before.metadata(), member.metadata());
-                one.topics == other.topics && one.expression() == other.expression()
-            });
-            if !subscribes_alike {
-                let names = { member.metadata().topics.iter() }
-                    .chain(group.matches(member.metadata()).unwrap_or_default());
-                let places = names.filter_map(|name| {
-                    let place = existing.binary_search_by_key(&name.as_str(), |(name, _)| name);
-                    input.place(existing.get(place.ok()?)?.1.id())
+            let (names, expression) = (&member.metadata().topics, member.metadata().expression());
+            // Most members subscribe to the same as the one before, which takes no search.
+            if before.replace((names, expression)) != Some((names, expression)) {
+                list = *known.entry((&**names, expression)).or_insert_with(|| {
+                    let matches = group.matches(member.metadata()).unwrap_or_default();
+                    input.add_list(names.iter().chain(matches), &existing)
                 });
-                let mut places: Vec<u32> = places.collect();
-                places.sort_unstable();
-                places.dedup();
-                input.lists.push(places);
             }
-            let has_both =
-                member.metadata().expression().is_some() && !member.metadata().topics.is_empty();
-            if has_both || before.is_some() && !subscribes_alike {
+            if list > 0 || expression.is_some() && !names.is_empty() {
                 input.subscriptions = Subscriptions::Mixed;
             }
-            input.add_member(member);
-            before = Some(member);
+            input.add_member(member, list);
         }
         input
     }
 
-    fn add_member(&mut self, member: &'g Member) {
+    /// Adds the list of those of the named topics that exist. Returns its place.
+    fn add_list(
+        &mut self,
+        names: impl Iterator<Item = &'g TopicName>,
+        existing: &[(&str, TopicView<'_>)],
+    ) -> usize {
+        let places = names.filter_map(|name| {
+            let place = existing.binary_search_by_key(&name.as_str(), |(name, _)| name);
+            self.place(existing.get(place.ok()?)?.1.id())
+        });
+        let mut places: Vec<u32> = places.collect();
+        places.sort_unstable();
+        places.dedup();
+        self.lists.push(places);
+        self.lists.len() - 1
+    }
+
+    fn add_member(&mut self, member: &'g Member, list: usize) {
         let start = self.owned.len();
         for topic in member.target().chunk_by(|one, next| one.topic_id == next.topic_id) {
             let Some(place) = topic.first().and_then(|first| self.place(first.topic_id)) else {
@@ -157,7 +165,7 @@ impl<'g> Input<'g> {
         self.members.push(MemberInput {
             id: member.id(),
             instance_id: member.metadata().instance_id.as_deref(),
-            list: self.lists.len().saturating_sub(1),
+            list,
             owned: start..self.owned.len(),
         });
     }
