@@ -148,7 +148,7 @@ where
     elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == number))
 }
 
-/// How many names an election counts as it goes. Votes for further names are listed one by one, and added up at the end.
+/// How many names an election searches one by one.
 const FEW: usize = 8;
 
 /// Lets each member vote for the first of its names that is a candidate. O(names + members × log different votes).
@@ -157,38 +157,45 @@ pub(in crate::group) fn elect<'a>(
     is_candidate: impl Fn(&str) -> bool,
 ) -> Option<&'a str> {
     let mut votes: Vec<(&str, usize)> = Vec::new();
-    for names in members {
+    let mut members = members.into_iter();
+    'few: while let Some(names) = members.next() {
         for name in names {
             // What has a vote is a candidate.
             if let Some((_, votes)) =
-                votes.iter_mut().take(FEW).find(|(chosen, _)| is_same_name(*chosen, name))
+                votes.iter_mut().find(|(chosen, _)| is_same_name(*chosen, name))
             {
                 *votes += 1;
                 break;
             }
             if is_candidate(name) {
                 votes.push((name, 1));
+                if votes.len() > FEW {
+                    count_many(&mut votes, members, is_candidate);
+                    break 'few;
+                }
                 break;
             }
         }
-    }
-    if votes.len() > FEW {
-        add_up(&mut votes);
     }
     // Of equal ones the last would win, but the first has to.
     let first = votes.into_iter().rev().max_by_key(|&(name, votes)| (votes, Reverse(bucket(name))));
     first.map(|(name, _)| name)
 }
 
-/// Gives the first entry of each name all the votes for that name, and its other entries none.
+/// Adds the votes of the remaining members, with an index of the names.
 #[cold]
-fn add_up(votes: &mut [(&str, usize)]) {
-    let mut sums = BTreeMap::<&str, usize>::new();
-    for &(name, count) in &*votes {
-        *sums.entry(name).or_default() += count;
-    }
-    for (name, count) in votes {
-        *count = sums.remove(name).unwrap_or(0);
+fn count_many<'a>(
+    votes: &mut Vec<(&'a str, usize)>,
+    members: impl Iterator<Item: IntoIterator<Item = &'a str>>,
+    is_candidate: impl Fn(&str) -> bool,
+) {
+    let mut places: BTreeMap<&str, usize> = votes.iter().map(|&(name, _)| name).zip(0..).collect();
+    for name in members.filter_map(|names| names.into_iter().find(|name| is_candidate(name))) {
+        let place = *places.entry(name).or_insert(votes.len());
+        match votes.get_mut(place) {
+            Some((_, votes)) => *votes += 1,
+            None => votes.push((name, 1)),
+        }
     }
 }
 
