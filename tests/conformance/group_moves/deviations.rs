@@ -48,5 +48,6 @@ const DEVIATIONS: &[(&str, usize, &str)] = &[
     ("walk_calm_1039", 11, "answers"),
     ("walk_moved_1126", 5, "answers"),
     ("walk_rough_1280", 12, "answers"),
+    // In Kafka the join timer of a former classic group hits the next one. The vector lacks the label `time_out_of_former_protocol`.
     ("walk_rough_1407", 13, "groups"),
 ];
