@@ -8,7 +8,7 @@ pub(super) trait Enqueue<T> {
     /// Adds a value at the end, written field by field into its place.
     ///
     /// `push_back` has to drop its value if growing panics. The compiler therefore builds the value on the stack and copies all of
-    /// it, which stalls on the stores just made. Here the queue has room before the value needs dropping.
+    /// it, which stalls on the stores just made. Here only the rare branch that grows the queue has a value to drop.
     fn enqueue(&mut self, value: T);
 }
 

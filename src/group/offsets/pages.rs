@@ -69,23 +69,6 @@ enum Kind {
     Many(BTreeMap<PageKey, Vec<Slot>>),
 }
 
-impl Kind {
-    /// A page that is not the group's only one so far. It is made if it is not there.
-    fn other_page(&mut self, key: PageKey) -> &mut Vec<Slot> {
-        if let Self::One(present, slots) = self {
-            if slots.is_empty() {
-                *present = key;
-            } else {
-                *self = Self::Many(BTreeMap::from([(*present, core::mem::take(slots))]));
-            }
-        }
-        match self {
-            Self::One(_, slots) => slots,
-            Self::Many(pages) => pages.entry(key).or_default(),
-        }
-    }
-}
-
 /// The offsets of a group by topic and partition.
 #[derive(Clone, Debug)]
 pub(super) struct Pages(Kind);
@@ -121,15 +104,38 @@ impl Pages {
         slots.get(find(slots, partition).ok()?)
     }
 
+    /// The page that a partition belongs in. Empty if there is none.
+    #[inline]
+    pub(super) fn page_mut(&mut self, topic: u32, partition: i32) -> &mut [Slot] {
+        self.slots_mut(PageKey::of(topic, partition)).map_or(&mut [], |slots| slots)
+    }
+
+    #[inline]
+    fn slots_mut(&mut self, key: PageKey) -> Option<&mut Vec<Slot>> {
+        match &mut self.0 {
+            Kind::One(present, slots) => (*present == key).then_some(slots),
+            Kind::Many(pages) => pages.get_mut(&key),
+        }
+    }
+
     /// The place of an offset, which is made if it is not there. `more` offsets of its topic are to come, with this one: room is made for
     /// them at once.
-    #[inline(always)]
+    #[inline]
     pub(super) fn place(&mut self, topic: u32, partition: i32, more: usize) -> Option<Place<'_>> {
         let key = PageKey::of(topic, partition);
-        let is_only_page = matches!(self.0, Kind::One(present, _) if present == key);
-        let slots = match (&mut self.0, is_only_page) {
-            (Kind::One(_, slots), true) => slots,
-            (kind, _) => kind.other_page(key),
+        if let Kind::One(present, slots) = &mut self.0
+            && *present != key
+        {
+            if slots.is_empty() {
+                *present = key;
+            } else {
+                let page = (*present, core::mem::take(slots));
+                self.0 = Kind::Many(BTreeMap::from([page]));
+            }
+        }
+        let slots = match &mut self.0 {
+            Kind::One(_, slots) => slots,
+            Kind::Many(pages) => pages.entry(key).or_default(),
         };
         let is_new_page = slots.is_empty();
         let place = find(slots, partition).unwrap_or_else(|place| {
@@ -142,12 +148,7 @@ impl Pages {
     /// Takes the place of an offset away. Returns whether it was the last one of its page.
     pub(super) fn remove(&mut self, topic: u32, partition: i32) -> bool {
         let key = PageKey::of(topic, partition);
-        let slots = match &mut self.0 {
-            Kind::One(present, slots) if *present == key => Some(slots),
-            Kind::One(..) => None,
-            Kind::Many(pages) => pages.get_mut(&key),
-        };
-        let Some(slots) = slots else { return false };
+        let Some(slots) = self.slots_mut(key) else { return false };
         let Ok(place) = find(slots, partition) else { return false };
         slots.remove(place);
         let is_page_gone = slots.is_empty();
@@ -185,6 +186,12 @@ fn insert(slots: &mut Vec<Slot>, place: usize, partition: i32, more: usize) {
         slots.reserve_exact(more.min(1 << PAGE_BITS).max(slots.len() / 8 + 1));
     }
     slots.insert(place, Slot::gone(partition));
+}
+
+/// The offset of a partition, if this page has one.
+#[inline]
+pub(super) fn live_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
+    page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_gone())
 }
 
 /// The place of a partition in its page, or where it belongs. Without gaps that is its number.

@@ -8,8 +8,6 @@ use crate::group::offsets::pages::Slot;
 
 /// What a change has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// With a tag of a whole word, a change is copied in aligned pieces.
-#[repr(u64)]
 pub(super) enum What {
     Committed,
     Removed,
@@ -19,12 +17,14 @@ pub(super) enum What {
     Known(bool),
 }
 
+/// What takes a change back. `before` comes first, so that it is copied in aligned pieces.
 #[derive(Clone, Copy, Debug)]
+#[repr(C)]
 pub(super) struct Change {
+    before: Slot,
     group: u32,
     topic: u32,
     what: What,
-    before: Slot,
 }
 
 impl Change {

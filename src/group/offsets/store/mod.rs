@@ -13,7 +13,7 @@ use changes::{Change, What};
 
 use super::config::OffsetsConfig;
 use super::details::Details;
-use super::pages::{Pages, Slot};
+use super::pages::{Pages, Slot, live_in};
 use crate::group::queue::Enqueue as _;
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
 use crate::slab::{Named, Registry};
@@ -273,31 +273,46 @@ impl OffsetStore {
         group: u32,
         topic: Text<'_>,
         value: &OffsetCommitValue<'_>,
-        mut offsets: impl ExactSizeIterator<Item = OffsetNumbers>,
+        offsets: impl ExactSizeIterator<Item = OffsetNumbers>,
         producer_id: Option<i64>,
     ) {
         let topic = self.topic(topic);
         let detail =
             self.details.number(value.topic_id, value.metadata.as_bytes(), value.expire_time);
         self.details.share(detail, offsets.len());
-        while let Some(OffsetNumbers { partition, offset, leader_epoch }) = offsets.next() {
-            self.sequence += 1;
-            let sequence = self.sequence;
-            let slot = || Slot {
-                offset,
-                commit_time: value.commit_time.as_millis(),
-                sequence,
-                leader_epoch: leader_epoch.unwrap_or(-1),
-                partition,
-                detail,
-                change: 0,
-            };
-            let key = Key { group, topic, partition };
-            match producer_id {
-                None => self.place(key, slot(), offsets.len() + 1),
-                Some(producer_id) => self.stage(producer_id, key, slot()),
-            }
+        let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
+        self.sequence += offsets.len() as u64;
+        let mut slots = offsets.map(|OffsetNumbers { partition, offset, leader_epoch }| {
+            sequence += 1;
+            let leader_epoch = leader_epoch.unwrap_or(-1);
+            Slot { offset, commit_time, sequence, leader_epoch, partition, detail, change: 0 }
+        });
+        let key = |slot: &Slot| Key { group, topic, partition: slot.partition };
+        if let Some(producer_id) = producer_id {
+            return slots.for_each(|slot| self.stage(producer_id, key(&slot), slot));
         }
+        while let Some(slot) = self.overwrite(group, topic, &mut slots) {
+            self.place(key(&slot), slot, slots.len() + 1);
+        }
+    }
+
+    /// Commits offsets for as long as they replace others in one page, as nearly all do. Returns the first one that does not.
+    #[inline]
+    fn overwrite(
+        &mut self,
+        group: u32,
+        topic: u32,
+        slots: &mut impl Iterator<Item = Slot>,
+    ) -> Option<Slot> {
+        let (mut slot, mut change) = (slots.next()?, self.position());
+        let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
+        while let Some(place) = live_in(page, slot.partition) {
+            let key = Key { group, topic, partition: slot.partition };
+            self.changes.enqueue(Change::new(key, What::Committed, *place));
+            *place = Slot { change, ..slot };
+            (slot, change) = (slots.next()?, change.wrapping_add(1));
+        }
+        Some(slot)
     }
 
     /// Notes that an offset of a group expires.
@@ -330,7 +345,7 @@ impl OffsetStore {
     }
 
     /// The same without regard to when it expires. `more` offsets of the topic are to come, with this one.
-    #[inline(always)]
+    #[inline(never)]
     fn place(&mut self, key: Key, mut slot: Slot, more: usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
