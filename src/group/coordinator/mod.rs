@@ -428,22 +428,18 @@ impl GroupCoordinator {
     /// When [`handle_timeout`](Self::handle_timeout) is due, or earlier. O(1).
     #[inline]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        earlier(self.next_timeout(), self.next_sweep.map(Due::at))
-    }
-
-    /// When the time of a member or of a request that waits is over, or earlier.
-    #[inline]
-    fn next_timeout(&self) -> Option<Monotonic> {
-        earlier(self.timers.next(), self.journal.next_due().map(Due::at))
+        let waiting = self.journal.next_due().map(Due::at);
+        earlier(earlier(self.timers.next(), waiting), self.next_sweep.map(Due::at))
     }
 
     /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone. Call it until
     /// [`next_deadline`](Self::next_deadline) lies ahead.
     #[inline]
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
-        if self.next_timeout().is_some_and(|at| at <= env.now) {
+        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= env.now);
+        if is_due(self.timers.next()) || is_due(self.journal.next_due().map(Due::at)) {
             self.handle_earliest(env);
-        } else if self.next_sweep.is_some_and(|sweep| sweep.at() <= env.now) {
+        } else if is_due(self.next_sweep.map(Due::at)) {
             self.sweep(env);
         }
     }
