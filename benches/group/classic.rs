@@ -121,6 +121,7 @@ impl Host {
     }
 
     /// Lets time pass and does what is due. What is kept does not get older.
+    #[inline(always)]
     pub(crate) fn pass(&mut self, ms: i64) {
         self.now += ms;
         self.call(GroupCoordinator::handle_timeout, |_| {});

@@ -28,10 +28,9 @@ struct Member {
     client_host: Box<str>,
 }
 
-/// Members and offsets by group, and answers.
+/// Members by group, and answers.
 struct Floor {
-    groups: Table<(Table<Member>, Topics)>,
-    commits: Commits,
+    groups: Table<Table<Member>>,
     answers: VecDeque<(u64, i32, i32)>,
     now: i64,
 }
@@ -43,18 +42,13 @@ impl Floor {
             let (client_id, client_host) = (CLIENT.0.into(), CLIENT.1.into());
             let member = Member { epoch, deadline: 0, client_id, client_host };
             let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), member)));
-            (Arc::from(group_id(group)), (members, Topics::default()))
+            (Arc::from(group_id(group)), members)
         });
-        Self {
-            groups: Table::new(groups),
-            commits: Commits::default(),
-            answers: VecDeque::new(),
-            now: 0,
-        }
+        Self { groups: Table::new(groups), answers: VecDeque::new(), now: 0 }
     }
 
     fn heartbeat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) {
-        let member = self.groups.get(heartbeat.group_id).0.get(heartbeat.member_id);
+        let member = self.groups.get(heartbeat.group_id).get(heartbeat.member_id);
         let says_nothing_new = member.epoch == heartbeat.member_epoch
             && *member.client_id == *heartbeat.client_id
             && *member.client_host == *heartbeat.client_host;
@@ -63,10 +57,26 @@ impl Floor {
         self.answers.push_back((1, member.epoch, 5_000));
         black_box(self.answers.pop_front());
     }
+}
+
+/// The epochs of members, and offsets, by group.
+struct CommitFloor {
+    groups: Table<(Table<i32>, Topics)>,
+    commits: Commits,
+}
+
+impl CommitFloor {
+    fn new(epochs: &[i32]) -> Self {
+        let groups = epochs.iter().enumerate().map(|(group, &epoch)| {
+            let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), epoch)));
+            (Arc::from(group_id(group)), (members, Topics::default()))
+        });
+        Self { groups: Table::new(groups), commits: Commits::default() }
+    }
 
     fn commit(&mut self, commit: &CommitOffsets<'_>) {
         let (members, topics) = self.groups.get(commit.group_id);
-        assert_eq!(members.get(commit.caller.member_id).epoch, commit.caller.epoch);
+        assert_eq!(*members.get(commit.caller.member_id), commit.caller.epoch);
         self.commits.commit(topics, commit.group_id, commit.offsets);
     }
 }
@@ -151,6 +161,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 _ = beat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
+        let mut floor = CommitFloor::new(&epochs);
         for (size, name) in commits {
             let (offsets, used) = (&*parts(size), if size == 1 { count } else { WIDE });
             let request = |group: usize| {

@@ -1,6 +1,7 @@
 //! Commits and fetches, among few groups and among a million. Each group has the offset of one partition, and some have 100.
 //!
 //! Floor: the look-ups by names of group and topic, a value stored for each partition in a plain list, and the bytes of its record.
+//! The first record of a topic is encoded, and the others are copies with their own numbers.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -147,6 +148,7 @@ impl Commits {
         let mut records: Vec<u8> = Vec::with_capacity(parts.len() * 100);
         for run in parts.chunk_by(|one, next| std::ptr::eq(one.topic, next.topic)) {
             let offsets = topics.entry_ref(run[0].topic).or_default();
+            let mut first = records.len()..records.len();
             for part in run {
                 let place = part.partition as usize;
                 if place >= offsets.len() {
@@ -158,7 +160,17 @@ impl Commits {
                     time: TIME.as_millis(),
                 };
                 self.before.push((part.partition, std::mem::replace(&mut offsets[place], value)));
-                put_record(&mut records, group_id, part, &value);
+                if first.is_empty() {
+                    put_record(&mut records, group_id, part, &value);
+                    first.end = records.len();
+                } else {
+                    records.extend_from_within(first.clone());
+                    // The partition at the end of the key, and the value.
+                    let last: &mut [u8; 46] = records.last_chunk_mut().expect("it was copied");
+                    last[..4].copy_from_slice(&part.partition.to_be_bytes());
+                    last[6..14].copy_from_slice(&value.offset.to_be_bytes());
+                    last[14..18].copy_from_slice(&value.leader_epoch.to_be_bytes());
+                }
             }
         }
         self.writes.push_back((1, records));
