@@ -95,23 +95,28 @@ impl Host {
         host
     }
 
-    pub(crate) fn call(
-        &mut self,
-        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-        mut answered: impl FnMut(GroupAnswer),
-    ) {
-        let env = &mut GroupEnv {
+    fn parts(&mut self) -> (&mut GroupCoordinator, GroupEnv<'_>) {
+        let env = GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(0),
             image: &self.image,
             random: &mut self.random,
         };
-        call(&mut self.groups, env);
-        while let Some(effect) = self.groups.poll_effect() {
+        (&mut self.groups, env)
+    }
+
+    pub(crate) fn call(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+        mut answered: impl FnMut(GroupAnswer),
+    ) {
+        let (groups, env) = &mut self.parts();
+        call(groups, env);
+        while let Some(effect) = groups.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    self.groups.appended(write.id(), Ok(0), env);
-                    self.groups.committed(i64::MAX, env);
+                    groups.appended(write.id(), Ok(0), env);
+                    groups.committed(i64::MAX, env);
                     black_box(write);
                 }
                 GroupEffect::Answer { answer, .. } => answered(answer),
@@ -121,10 +126,11 @@ impl Host {
     }
 
     /// Lets time pass and does what is due. What is kept does not get older.
-    #[inline(always)]
     pub(crate) fn pass(&mut self, ms: i64) {
         self.now += ms;
-        self.call(GroupCoordinator::handle_timeout, |_| {});
+        let (groups, env) = &mut self.parts();
+        groups.handle_timeout(env);
+        assert!(groups.poll_effect().is_none(), "nothing has expired");
     }
 
     /// How long it is until the next deadline, in milliseconds.

@@ -40,14 +40,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!due.first().is_some_and(is_due), "nothing is due");
             next = black_box(next + INTERVAL_MS);
         };
-        // Inlined as the floor is: a call would be a third of what is measured.
-        paired(
-            criterion,
-            &name,
-            floor,
-            #[inline(always)]
-            || host.pass(INTERVAL_MS),
-        );
+        paired(criterion, &name, floor, || host.pass(INTERVAL_MS));
         assert_eq!(host.time_left(), Some(INTERVAL_MS), "it has swept");
     }
 }
