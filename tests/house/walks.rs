@@ -6,11 +6,12 @@ use std::fs;
 use std::path::Path;
 
 /// The walks, and how many files each may take.
-const WALKS: [(&str, usize); 4] = [
+const WALKS: [(&str, usize); 5] = [
     ("A vote received", 5),
     ("`AddRaftVoter`", 10),
     ("An incremental fetch", 8),
     ("An appended batch", 6),
+    ("A committed offset", 8),
 ];
 
 /// A file on a walk.
