@@ -188,8 +188,8 @@ fn committed(
 /// A `TxnOffsetCommit` request until it is answered.
 ///
 /// Before the coordinator is [asked](Self::ask), the host has the coordinator of the [transaction](Self::transactional_id) verify
-/// that the transaction includes the group's partition of `__consumer_offsets`. If it does not, the host answers with
-/// [`OffsetsError::NotWritten`].
+/// that the transaction includes the group's partition of `__consumer_offsets`. If that fails, the host passes
+/// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code that it would answer a produce request with.
 #[derive(Clone, Debug)]
 pub struct PendingTxnCommit {
     /// Without its topics.
@@ -261,13 +261,26 @@ impl PendingTxnCommit {
         call(self.producer(), &commit)
     }
 
-    /// The response. O(partitions).
+    /// The response. Errors of a partition's leader, such as `NOT_ENOUGH_REPLICAS`, become those of a coordinator. O(partitions).
     pub fn response(
         self,
         result: Result<RefusedPartitions, OffsetsError>,
     ) -> TxnOffsetCommitResponse {
-        let result = result.map_err(|error| error.code());
+        let result = result.map_err(|error| of_coordinator(error.code()));
         staged(self.topics, self.version, |place| code(&result, place))
+    }
+}
+
+/// The code that a client expects from a coordinator. The coordinator translates the errors of its own writes in the same way, but
+/// never sees those of a verification.
+const fn of_coordinator(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+        ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
+        other => other,
     }
 }
 

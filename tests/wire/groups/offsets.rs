@@ -171,6 +171,32 @@ fn old_producers_look_for_a_coordinator_that_is_being_loaded() {
     }
 }
 
+#[test]
+fn a_producer_whose_transaction_is_not_verified_hears_codes_of_a_coordinator() {
+    let image = &Host::new().image;
+    let (not_available, loading) =
+        (ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorLoadInProgress);
+    for (code, version, expected) in [
+        (ErrorCode::NotEnoughReplicas, 5, not_available),
+        (ErrorCode::RequestTimedOut, 5, not_available),
+        (ErrorCode::UnknownTopicOrPartition, 5, not_available),
+        (ErrorCode::NotLeaderOrFollower, 5, ErrorCode::NotCoordinator),
+        (ErrorCode::KafkaStorageError, 5, ErrorCode::NotCoordinator),
+        (ErrorCode::NetworkException, 5, loading),
+        (ErrorCode::NetworkException, 1, not_available),
+        (ErrorCode::InvalidProducerEpoch, 5, ErrorCode::InvalidProducerEpoch),
+        (ErrorCode::ConcurrentTransactions, 5, ErrorCode::ConcurrentTransactions),
+    ] {
+        let pending =
+            PendingTxnCommit::new(txn_request(version), version, image, |_| true).unwrap();
+        let response = pending.response(Err(OffsetsError::NotWritten { code }));
+        // A partition that does not exist keeps its own error.
+        let unknown = ErrorCode::UnknownTopicOrPartition;
+        let orders = self::expected(&[("orders", 9, unknown), ("orders", 0, expected)]);
+        assert_eq!(codes!(response)[..2], orders, "{code:?} v{version}");
+    }
+}
+
 fn fetched(host: &mut Host, request: OffsetFetchRequest, version: i16) -> OffsetFetchResponse {
     let ResponseKind::OffsetFetch(response) = host.serve(request.into(), version) else { panic!() };
     response
