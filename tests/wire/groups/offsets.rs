@@ -1,5 +1,6 @@
 //! Requests about offsets: topics that do not exist, that the client may not see, or that are named by their ids.
 
+use bytes::BytesMut;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::TopicId;
 use kafka_coordination::group::offsets::OffsetsError;
@@ -7,17 +8,19 @@ use kafka_coordination::metadata::ImageDelta;
 use kafka_coordination::wire::group::{
     PendingCommit, PendingDelete, PendingFetch, PendingTxnCommit, offset_fetch_response,
 };
+use kafka_coordination::wire::{decode_request, encode_request};
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
-    RequestKind, ResponseKind, TxnOffsetCommitRequest,
+    RequestHeader, RequestKind, ResponseKind, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::host::{Host, ORDERS, USERS};
 use super::kafka_request;
+use crate::written::encoded;
 
 fn commit_request(version: i16) -> OffsetCommitRequest {
     let RequestKind::OffsetCommit(request) = kafka_request(8, version) else { panic!() };
@@ -156,6 +159,39 @@ fn offsets_are_staged_and_deleted_for_a_group_with_a_name() {
     // Old clients have committed without a name.
     let request = commit_request(2).with_group_id(nameless);
     assert!(PendingCommit::new(request, 2, image, |_| true).is_ok());
+}
+
+/// A request as it is decoded if each `~` in it is a byte that is not UTF-8.
+fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
+    let header =
+        RequestHeader::default().with_request_api_key(key).with_request_api_version(version);
+    let mut bytes = BytesMut::new();
+    encode_request(&header, request, &mut bytes).unwrap();
+    let bytes = bytes.iter().map(|&byte| if byte == b'~' { 0xff } else { byte });
+    decode_request(bytes.collect()).unwrap().1
+}
+
+#[test]
+fn no_commit_makes_a_group_that_cannot_be_listed() {
+    // Each of its bytes is read as three.
+    let group_id = GroupId(StrBytes::from_string("~".repeat(20_000)));
+    // Only users-1 is left, whose metadata are too long: nothing is written that could refuse the id.
+    let mut commit = commit_request(9).with_group_id(group_id.clone());
+    commit.topics.drain(..2);
+    let mut staged = txn_request(5).with_group_id(group_id);
+    staged.topics.drain(..2);
+    let list = |host: &mut Host| encoded(16, 2, &host.serve(kafka_request(16, 2), 2));
+    for (key, version, request) in [(8, 9, commit.into()), (28, 5, staged.into())] {
+        let mut host = Host::new();
+        let response = host.serve(garbled(key, version, &request), version);
+        assert_eq!(list(&mut host), list(&mut Host::new()));
+        let codes = match response {
+            ResponseKind::OffsetCommit(response) => codes!(response),
+            ResponseKind::TxnOffsetCommit(response) => codes!(response),
+            _ => panic!(),
+        };
+        assert_eq!(codes, expected(&[("users", 1, ErrorCode::UnknownServerError)]));
+    }
 }
 
 #[test]
