@@ -40,13 +40,13 @@ const BY_ID: i16 = 10;
 ///     request: OffsetFetchRequest,
 ///     version: i16,
 ///     image: &dyn MetadataImage,
+///     may_describe: impl Fn(&str) -> bool,
 ///     fetch: impl Fn(&FetchOffsets<'_>) -> Result<FetchedOffsets, OffsetsError>,
 /// ) -> OffsetFetchResponse {
-///     // Every client may see every topic.
-///     let groups = PendingFetch::each(request, version, image, |_| true);
+///     let groups = PendingFetch::each(request, version, image, &may_describe);
 ///     let groups = groups.into_iter().map(|group| {
 ///         let result = group.ask(&fetch);
-///         group.response(result, image)
+///         group.response_for(result, image, &may_describe)
 ///     });
 ///     offset_fetch_response(groups.collect(), version)
 /// }
@@ -61,8 +61,10 @@ pub struct PendingFetch {
 }
 
 impl PendingFetch {
-    /// The groups of a request of this version. `may_describe` says whether the client may see a topic. O(n log n) in the number of
-    /// partitions.
+    /// The groups of a request of this version. O(n log n) in the number of partitions.
+    ///
+    /// `may_describe` says whether the client may see a topic that the request names. A request for all partitions names none, so a
+    /// host with access control passes it to [`response_for`](Self::response_for) as well.
     ///
     /// Deviation: a group or partition that is named twice is answered once. A small request could get a response of any size.
     pub fn each(
@@ -116,14 +118,26 @@ impl PendingFetch {
         })
     }
 
-    /// The group's part of the response. O(partitions).
-    ///
-    /// If the request asks for all partitions, this has all topics. A host with access control takes out those that the client may not
-    /// see. From version 10 on, topics that `image` does not have are left out.
+    /// As [`response_for`](Self::response_for), on a broker without access control: the client may see every topic.
     pub fn response(
         self,
         result: Result<FetchedOffsets, OffsetsError>,
         image: &dyn MetadataImage,
+    ) -> OffsetFetchResponseGroup {
+        self.response_for(result, image, |_| true)
+    }
+
+    /// The group's part of the response. O(partitions).
+    ///
+    /// If the request asks for all partitions, this leaves out the topics for which `may_describe` returns `false`, and from version
+    /// 10 on those that `image` does not have.
+    ///
+    /// To refuse this group alone, pass [`OffsetsError::NotWritten`] with the code.
+    pub fn response_for(
+        self,
+        result: Result<FetchedOffsets, OffsetsError>,
+        image: &dyn MetadataImage,
+        mut may_describe: impl FnMut(&str) -> bool,
     ) -> OffsetFetchResponseGroup {
         let mut topics: Vec<_> = match result {
             Err(error) => return refused_group(&self.group, self.version, error.code()),
@@ -147,7 +161,7 @@ impl PendingFetch {
                     let is_named = self.version < BY_ID || id.is_some();
                     let partitions =
                         offsets.iter().map(|(_, it, offset)| partition(*it, offset.clone()));
-                    is_named.then(|| {
+                    (is_named && may_describe(name)).then(|| {
                         OffsetFetchResponseTopics::default()
                             .with_name(text(name).into())
                             .with_topic_id(id.unwrap_or_default().into())

@@ -3,7 +3,8 @@
 use bytes::BytesMut;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::TopicId;
-use kafka_coordination::group::offsets::OffsetsError;
+use kafka_coordination::group::GroupAnswer;
+use kafka_coordination::group::offsets::{OffsetsAnswer, OffsetsError};
 use kafka_coordination::metadata::ImageDelta;
 use kafka_coordination::wire::group::{
     PendingCommit, PendingDelete, PendingFetch, PendingTxnCommit, offset_fetch_response,
@@ -264,6 +265,24 @@ fn all_topics_are_null_or_named_by_ids_that_they_have() {
     for (version, count) in [(8, 1), (9, 1), (10, 0)] {
         let response = fetched(&mut host, fetch_request(version), version);
         assert_eq!(response.groups[1].topics.len(), count, "v{version}");
+    }
+}
+
+#[test]
+fn a_client_that_asks_for_all_topics_gets_those_that_it_may_see() {
+    let mut host = Host::new();
+    for version in 8..=10 {
+        for (visible, count) in [("orders", 1), ("users", 0)] {
+            let may_describe = |topic: &str| topic == visible;
+            // The group "simple" wants all, and has an offset of "orders".
+            let request = fetch_request(version);
+            let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
+            let answer =
+                host.ask(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
+            let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = answer else { panic!() };
+            let group = all.response_for(result, &host.image, may_describe);
+            assert_eq!((group.error_code, group.topics.len()), (0, count), "v{version}");
+        }
     }
 }
 
