@@ -1,27 +1,28 @@
 //! Groups in an asynchronous broker: a task for each partition of `__consumer_offsets`, and an inbox in front of it. While the log
-//! writes, requests go on, and what they write gathers into the next append.
+//! writes, requests go on, and what they write gathers into the next append. `docs/embedding.md` lists what a broker adds.
 //!
 //! `cargo run --example group_async`
 
 #![allow(
-    clippy::expect_used,
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
-    reason = "a program that may end by panicking"
+    reason = "a program with the standard library"
 )]
 
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
-    OffsetToFetch, OffsetsAnswer,
+    OffsetToFetch, OffsetsAnswer, Producer, TransactionEnd,
 };
 use kafka_coordination::group::{
     GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupWrite, GroupWriteId,
+    GroupWriteKind,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{
     Clock as _, Coordinators, ErrorCode, RequestId, SeededRandom, SystemClock, TopicId,
 };
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -49,12 +50,12 @@ struct Task {
     groups: GroupCoordinator,
     image: ClusterImage,
     clock: SystemClock,
-    /// A broker takes a cryptographic generator.
+    /// A broker takes a cryptographic generator, and draws `GroupConfig::with_hash_seed` from it.
     random: SeededRandom,
     waiting: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
     requests: u64,
-    /// The append that is out. There is one at most.
-    append: JoinSet<(GroupWriteId, Result<i64, ErrorCode>)>,
+    /// The append that is out, with the offsets that it gets. There is one at most.
+    append: JoinSet<(GroupWriteId, Result<Range<i64>, ErrorCode>)>,
     log: Log,
 }
 
@@ -82,6 +83,11 @@ impl Task {
         self.call(GroupCoordinator::loaded);
         let mut requests = Vec::new();
         loop {
+            // All deadlines that are due, here and not after `sleep`: that takes a millisecond at least, and loses to a busy inbox.
+            let now = self.clock.monotonic();
+            while self.groups.next_deadline().is_some_and(|due| due <= now) {
+                self.call(GroupCoordinator::handle_timeout);
+            }
             self.carry_out_effects();
             let due = self.groups.next_deadline();
             let wait = due.map_or(i64::MAX, |due| due.millis_since(self.clock.monotonic()));
@@ -98,18 +104,17 @@ impl Task {
                         self.call(|groups, env| call(groups, id, env));
                     }
                 }
-                Some(appended) = self.append.join_next() => {
-                    let (write, result) = appended.expect("the log does not panic");
-                    let end = self.log.records;
-                    self.call(|groups, env| {
-                        groups.appended(write, result, env);
+                Some(appended) = self.append.join_next() => match appended {
+                    Ok((write, Ok(offsets))) => self.call(|groups, env| {
+                        groups.appended(write, Ok(offsets.start), env);
                         // This log has no other replicas.
-                        groups.committed(end, env);
-                    });
-                }
-                () = sleep(Duration::from_millis(u64::try_from(wait).unwrap_or(0))) => {
-                    self.call(GroupCoordinator::handle_timeout);
-                }
+                        groups.committed(offsets.end, env);
+                    }),
+                    Ok((write, Err(code))) => self.call(|it, env| it.appended(write, Err(code), env)),
+                    // The log may have the write or not. A broker loads the partition again.
+                    Err(_) => break,
+                },
+                () = sleep(Duration::from_millis(u64::try_from(wait).unwrap_or(0))) => {}
             }
         }
         self.call(GroupCoordinator::close);
@@ -125,21 +130,25 @@ impl Task {
                     // A client that is gone does not want its answer.
                     let _ = self.waiting.remove(&request).map(|client| client.send(answer));
                 }
-                // Nobody subscribes to a regular expression.
+                // A host that does not look topics up refuses regular expressions: `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
             }
         }
     }
 
-    /// Begins to write. A broker encodes the records as one batch.
+    /// Begins to write. A broker encodes one batch of the write's kind.
     fn append(&mut self, write: &GroupWrite) {
         let (id, first_offset) = (write.id(), self.log.records);
-        self.log.records += i64::try_from(write.records().count()).unwrap_or(i64::MAX);
+        self.log.records += match write.kind() {
+            GroupWriteKind::Marker { .. } => 1,
+            _ => i64::try_from(write.records().count()).unwrap_or(i64::MAX),
+        };
         self.log.appends += 1;
+        let offsets = first_offset..self.log.records;
         self.append.spawn(async move {
             // The time that a disk takes.
             sleep(Duration::from_millis(2)).await;
-            (id, Ok(first_offset))
+            (id, Ok(offsets))
         });
     }
 }
@@ -166,7 +175,7 @@ impl Broker {
         answered.await.map_err(|_| ErrorCode::NotCoordinator)
     }
 
-    async fn commit(&self, group_id: Arc<str>, offset: i64) -> Result<(), ErrorCode> {
+    async fn commit(&self, group_id: Arc<str>, offset: i64) -> ErrorCode {
         let group = Arc::clone(&group_id);
         let answer = self.ask(&group_id, move |groups, id, env| {
             let orders = OffsetToCommit {
@@ -182,10 +191,12 @@ impl Broker {
                 CommitOffsets { group_id: &group, caller, retention_ms: None, offsets: &[orders] };
             groups.commit_offsets(id, &commit, env);
         });
-        match answer.await? {
-            GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))) => Ok(()),
-            GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error))) => Err(error.code()),
-            _ => Err(ErrorCode::UnknownServerError),
+        match answer.await {
+            // A commit that succeeds may still refuse some of its partitions.
+            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
+            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
+            Ok(_) => ErrorCode::UnknownServerError,
+            Err(code) => code,
         }
     }
 
@@ -209,6 +220,7 @@ impl Broker {
                     _ => None,
                 }))
             }
+            GroupAnswer::Offsets(OffsetsAnswer::Fetch(Err(error))) => Err(error.code()),
             _ => Err(ErrorCode::UnknownServerError),
         }
     }
@@ -251,28 +263,31 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (broker, group_id) = (Arc::clone(&broker), Arc::from(format!("group-{number}")));
         clients.spawn(async move {
             for offset in 1..=COMMITS {
-                broker.commit(Arc::clone(&group_id), offset).await?;
+                assert_eq!(broker.commit(Arc::clone(&group_id), offset).await, ErrorCode::None);
             }
             broker.committed(group_id).await
         });
     }
-    let mut answered = 0;
-    while let Some(client) = clients.join_next().await {
-        assert_eq!(client?, Ok(Some(COMMITS)), "each client reads what it has committed last");
-        answered += 1;
+    for read in clients.join_all().await {
+        assert_eq!(read, Ok(Some(COMMITS)), "each client reads what it has committed last");
     }
-    assert_eq!(answered, CLIENTS);
+
+    // The end of a transaction is a write of its own.
+    let producer = Producer { id: 1, epoch: 0 };
+    let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
+    let ended = broker.ask("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
+    assert_eq!(ended, Ok(GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
 
     // Without the broker nobody sends requests, and the tasks end.
     drop(broker);
-    let (mut commits, mut appends) = (0, 0);
+    let (mut records, mut appends) = (0, 0);
     for task in tasks {
         let log = task.await?;
-        commits += log.records;
+        records += log.records;
         appends += log.appends;
     }
-    println!("{commits} commits of {CLIENTS} clients became {appends} appends");
-    assert_eq!(commits, i64::try_from(CLIENTS)? * COMMITS);
-    assert!(i64::from(appends) * 10 < commits, "commits share appends");
+    println!("{records} records of {CLIENTS} clients became {appends} appends");
+    assert_eq!(records, i64::try_from(CLIENTS)? * COMMITS + 1);
+    assert!(i64::from(appends) * 10 < records, "commits share appends");
     Ok(())
 }
