@@ -16,7 +16,7 @@ mod consumer;
 
 use consumer::Consumer;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
+    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
@@ -33,7 +33,9 @@ struct Host {
     /// The partition of `__consumer_offsets`: all that outlives a crash.
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     image: ClusterImage,
+    /// A broker takes a cryptographic generator, and draws `GroupConfig::with_hash_seed` from it.
     random: SeededRandom,
+    /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
     now: i64,
     answers: Vec<(u64, GroupAnswer)>,
 }
@@ -60,7 +62,8 @@ impl Host {
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
                 GroupEffect::Answer { request, answer } => self.answers.push((request.0, answer)),
-                GroupEffect::Resolve { .. } => {} // Nobody subscribes to an expression.
+                // A host that does not look topics up refuses regular expressions: `TopicExpression::compiles`.
+                GroupEffect::Resolve { .. } => {}
             }
         }
     }
@@ -69,7 +72,10 @@ impl Host {
     fn crash(&mut self) {
         self.groups = GroupCoordinator::new(GroupConfig::default());
         for (key, value) in &self.log {
-            self.groups.replay(key, value.as_deref()).unwrap();
+            // One damaged record must not take the other groups of the partition with it.
+            if let Err(error) = self.groups.replay(key, value.as_deref()) {
+                println!("a record is left out: {error}");
+            }
         }
         self.call(GroupCoordinator::loaded);
     }
@@ -94,12 +100,20 @@ fn main() {
     host.call(|it, env| it.image_changed(&changes, env));
     let mut consumers = [0, 1].map(Consumer::new);
     let mut read = BTreeMap::new();
-    for (second, what) in
-        (0..).zip(["two classic consumers", "a crash", "one changes", "both changed"])
-    {
-        match second {
+    let steps = [
+        ("two classic consumers", "classic"),
+        ("a crash", "classic"),
+        ("one changes", "consumer"),
+        ("both changed", "consumer"),
+    ];
+    for (step, (what, group_type)) in steps.into_iter().enumerate() {
+        let read_before = read.len();
+        match step {
             0 => {}
-            1 => host.crash(),
+            1 => {
+                host.log.push((b"damaged".into(), None));
+                host.crash();
+            }
             next => {
                 let consumer: &mut Consumer = &mut consumers[next - 2];
                 consumer.leave(&mut host);
@@ -127,5 +141,9 @@ fn main() {
         let [one, other] = consumers.each_ref().map(|it| &it.partitions);
         println!("{what:<24} {one:?} {other:?}, {} records read", read.len());
         assert_eq!((one.len(), other.len()), (2, 2));
+        assert!(read.len() > read_before, "the consumers go on");
+        let all = GroupFilter::default();
+        let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));
+        assert_eq!(groups.collect::<Vec<_>>(), [(group_type, "Stable")]);
     }
 }
