@@ -130,6 +130,11 @@ impl PendingCommit {
         Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
+    /// The group, by which the host finds the coordinator.
+    pub fn group_id(&self) -> &str {
+        &self.request.group_id
+    }
+
     /// Calls `call` with what the coordinator is asked for: the partitions that exist. O(partitions).
     pub fn ask<T>(&self, call: impl FnOnce(&CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
@@ -243,6 +248,11 @@ impl PendingTxnCommit {
         Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
+    /// The group, by which the host finds the coordinator.
+    pub fn group_id(&self) -> &str {
+        &self.request.group_id
+    }
+
     /// The id of the transaction.
     pub fn transactional_id(&self) -> &str {
         &self.request.transactional_id
@@ -348,6 +358,11 @@ impl PendingDelete {
     /// The response to a request that is refused as a whole.
     pub(super) fn refused(error: ErrorCode) -> OffsetDeleteResponse {
         OffsetDeleteResponse::default().with_error_code(error.code())
+    }
+
+    /// The group, by which the host finds the coordinator.
+    pub fn group_id(&self) -> &str {
+        &self.group_id
     }
 
     /// Calls `call` with the group and the partitions that exist, of which there may be none: the coordinator says whether the group

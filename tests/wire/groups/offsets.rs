@@ -65,6 +65,7 @@ fn partitions_that_exist_reach_the_coordinator() {
     for version in 2..=10 {
         let pending =
             PendingCommit::new(commit_request(version), version, &host.image, |_| true).unwrap();
+        assert_eq!(pending.group_id(), "simple");
         pending.ask(|commit| {
             assert_eq!((commit.group_id, commit.retention_ms), ("simple", None));
             assert_eq!((commit.caller.version, commit.caller.epoch), (version, -1));
@@ -79,7 +80,7 @@ fn partitions_that_exist_reach_the_coordinator() {
     for version in 0..=6 {
         let pending =
             PendingTxnCommit::new(txn_request(version), version, &host.image, |_| true).unwrap();
-        assert_eq!(pending.transactional_id(), "payments-0");
+        assert_eq!((pending.transactional_id(), pending.group_id()), ("payments-0", "simple"));
         pending.ask(|producer, commit| {
             assert_eq!((producer.id, producer.epoch), (4_000, 5));
             let topics: Vec<_> =
@@ -131,6 +132,7 @@ fn topics_that_a_client_may_not_read_look_the_same_whether_they_exist() {
     assert_eq!(codes!(response), expected(&codes));
 
     let pending = PendingDelete::new(delete_request(), &host.image, |_| false).unwrap();
+    assert_eq!(pending.group_id(), "simple");
     pending.ask(|group_id, partitions| assert_eq!((group_id, partitions.len()), ("simple", 0)));
 
     let groups = PendingFetch::each(fetch_request(9), 9, &host.image, may_read);
