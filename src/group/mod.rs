@@ -133,6 +133,9 @@
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then the last effects |
 //!
+//! Call the three `replay` methods only before `loaded`, and go on after a record that they refuse. The coordinator does not check
+//! the epochs of a producer or of a transaction's coordinator: the log does, and refuses the write.
+//!
 //! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both kinds can share a group, which changes its
 //! type while they go on. [`MigrationPolicy`] says whether it may; the host has nothing to do for it.
 //!

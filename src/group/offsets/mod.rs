@@ -5,7 +5,8 @@
 //! what a fetch returns, how offsets that belong to a transaction become visible, and when an offset is forgotten.
 //!
 //! [`GroupCoordinator`](crate::group::GroupCoordinator) has all of it. [`Offsets`] is the same for a host that has groups of its own:
-//! it shows each as a [`GroupView`] when it passes a request on.
+//! the host passes a [`GroupView`] of the group with each request. `None` says that the host has no such group, so a client may commit
+//! without being a member.
 //!
 //! # Vocabulary
 //!
@@ -90,12 +91,19 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | every 10 minutes | [`expire`](Offsets::expire) for each of the [`due_groups`](Offsets::due_groups) |
+//! | the broker is elected for a partition | [`replay`](Offsets::replay) for each [decoded](crate::group_record::GroupRecord::decode) record, [`replay_end`](Offsets::replay_end) for each marker, then [`loaded`](Offsets::loaded) |
+//! | every 10 minutes | copy the ids of the [`due_groups`](Offsets::due_groups), and [`expire`](Offsets::expire) each. If that returns `true`, drop the host's group |
 //! | a group of the host becomes empty, or was loaded empty | [`group_is_empty`](Offsets::group_is_empty) |
-//! | a transaction with offsets of this partition ends | [`end_transaction`](Offsets::end_transaction) |
+//! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
+//! | an administrator deletes offsets or a group | [`delete`](Offsets::delete), [`delete_group`](Offsets::delete_group). If that returns `true`, drop the host's group |
+//! | the log has answered a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
 //! | topics are deleted | [`delete_topics`](Offsets::delete_topics) |
 //! | [`next_deadline`](Offsets::next_deadline) has come | [`handle_timeout`](Offsets::handle_timeout) |
 //! | another broker is elected | [`close`](Offsets::close), then the last effects |
+//!
+//! Two effects concern the host's own groups. [`RenewSession`](OffsetsEffect::RenewSession) counts a commit as a heartbeat.
+//! [`RestoreGroup`](OffsetsEffect::RestoreGroup) undoes a deletion that the log has refused, so the host must be able to bring a
+//! dropped group back until the log has taken the write.
 //!
 //! A host that keeps offsets as rows of its own takes the decisions alone: [`may_commit`], [`is_due`] and [`wins`].
 //!

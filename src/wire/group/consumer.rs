@@ -27,7 +27,8 @@ const CONSUMER_MEMBER: i8 = 1;
 /// Calls `call` with what a `ConsumerGroupHeartbeat` request of this version says.
 ///
 /// `compiles` says whether the host's engine takes a regular expression. It is not called for the empty one, which takes back an
-/// earlier expression.
+/// earlier expression. A host that does not answer [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else
+/// the member joins and is never assigned the topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,

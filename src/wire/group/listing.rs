@@ -76,16 +76,24 @@ pub(super) fn not_found(group_id: &str) -> StrBytes {
 /// broker.
 ///
 /// ```
+/// use kafka_coordination::ErrorCode;
 /// use kafka_coordination::group::GroupCoordinator;
 /// use kafka_coordination::wire::group::{listed_group, with_group_filter};
 /// use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 ///
-/// /// The response of a broker that coordinates one partition of `__consumer_offsets`.
-/// fn list(request: &ListGroupsRequest, groups: &GroupCoordinator) -> ListGroupsResponse {
-///     let response = ListGroupsResponse::default();
-///     with_group_filter(request, |filter| match groups.list(filter) {
-///         Ok(groups) => response.with_groups(groups.map(listed_group).collect()),
-///         Err(error) => response.with_error_code(error.code()),
+/// /// The response of a broker with these coordinators, loaded or not.
+/// fn list(request: &ListGroupsRequest, coordinators: &[GroupCoordinator]) -> ListGroupsResponse {
+///     with_group_filter(request, |filter| {
+///         let (response, mut listed) = (ListGroupsResponse::default(), Vec::new());
+///         for coordinator in coordinators {
+///             match coordinator.list(filter) {
+///                 Ok(groups) => listed.extend(groups.map(listed_group)),
+///                 // Another broker lists these groups now.
+///                 Err(ErrorCode::NotCoordinator) => {}
+///                 Err(error) => return response.with_error_code(error.code()),
+///             }
+///         }
+///         response.with_groups(listed)
 ///     })
 /// }
 /// ```

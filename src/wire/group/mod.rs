@@ -9,19 +9,51 @@
 //! | `ConsumerGroupHeartbeat` | 0 and 1 | [`with_consumer_heartbeat`] | [`consumer_heartbeat_response`] |
 //! | `OffsetCommit` | 2 to 10 | [`PendingCommit`] | [`PendingCommit::response`] |
 //! | `TxnOffsetCommit` | 0 to 6 | [`PendingTxnCommit`] | [`PendingTxnCommit::response`] |
-//! | `OffsetFetch` | 1 to 10 | [`PendingFetch`], for each group | [`PendingFetch::response`], [`offset_fetch_response`] |
+//! | `OffsetFetch` | 1 to 10 | [`PendingFetch`], for each group | [`PendingFetch::response_for`], [`offset_fetch_response`] |
 //! | `OffsetDelete` | 0 | [`PendingDelete`] | [`PendingDelete::response`] |
 //! | `DescribeGroups` | 0 to 6 | [`named_groups`] | [`described_group`], for each group |
 //! | `ConsumerGroupDescribe` | 0 and 1 | [`named_groups`] | [`described_consumer_group`], for each group |
 //! | `ListGroups` | 0 to 5 | [`with_group_filter`] | [`listed_group`], for each group |
 //! | `DeleteGroups` | 0 to 3 | [`named_groups`] | [`deleted_groups`] |
-//! | all of them | | | [`error_response`], if the host refuses the request |
+//! | all of them | | | [`error_response`], if the host refuses the whole request |
 //!
 //! Requests with lists are lent to a closure, which hands them to the coordinator. Functions take the version of the request where
 //! messages differ in more than their fields.
 //!
 //! Requests about offsets name topics, and the coordinator knows none. So the `Pending` types look them up: they fill in names and
 //! ids, keep back the partitions that do not exist, and put their errors into the response.
+//!
+//! The host answers `FindCoordinator` itself, with the leader of the group's [partition](crate::partition_of).
+//!
+//! # Requests with several groups
+//!
+//! The groups of one request may have different coordinators. The host asks each coordinator for its groups, and refuses the other
+//! groups one by one. [`error_response`] would refuse them all.
+//!
+//! | API | result that refuses one group with `code` |
+//! | --- | --- |
+//! | `OffsetFetch` | [`OffsetsError::NotWritten`](crate::group::offsets::OffsetsError::NotWritten) |
+//! | `DescribeGroups` | [`ClassicGroupError::Coordinator`](crate::group::ClassicGroupError::Coordinator) |
+//! | `ConsumerGroupDescribe` | [`ConsumerGroupError::Unavailable`](crate::group::ConsumerGroupError::Unavailable) |
+//! | `DeleteGroups` | [`DeleteGroupError::Coordinator`](crate::group::DeleteGroupError::Coordinator) |
+//!
+//! # Access control
+//!
+//! This module checks only the rights that the host passes as closures. The host checks the others, and refuses a group with
+//! `GROUP_AUTHORIZATION_FAILED`.
+//!
+//! | API | right on the group | other rights |
+//! | --- | --- | --- |
+//! | `JoinGroup`, `SyncGroup`, `Heartbeat`, `LeaveGroup` | READ | |
+//! | `ConsumerGroupHeartbeat` | READ | DESCRIBE on each topic that it names, or else `TOPIC_AUTHORIZATION_FAILED` |
+//! | `OffsetCommit` | READ | `may_read` |
+//! | `TxnOffsetCommit` | READ | first WRITE on the transactional id, or else `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`; `may_read` |
+//! | `OffsetFetch` | DESCRIBE | `may_describe` |
+//! | `OffsetDelete` | DELETE | `may_read` |
+//! | `DescribeGroups` | DESCRIBE | |
+//! | `ConsumerGroupDescribe` | DESCRIBE | DESCRIBE on each topic in the result, or else `TOPIC_AUTHORIZATION_FAILED` for the group |
+//! | `ListGroups` | DESCRIBE, or else the group is left out | DESCRIBE on the cluster shows all groups |
+//! | `DeleteGroups` | DELETE | |
 //!
 //! # A request, from bytes to bytes
 //!
