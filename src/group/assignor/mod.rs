@@ -122,15 +122,16 @@ pub struct GroupAssignment {
 }
 
 impl GroupAssignment {
-    /// An assignment from the part of each member, in their order; each part is a list of topic and partition.
+    /// An assignment from the part of each member, in their order; each part is a list of topic and partition. What a part lists
+    /// twice counts once.
     pub fn new<P: IntoIterator<Item = (u32, i32)>>(parts: impl IntoIterator<Item = P>) -> Self {
         let mut assignment = Self::default();
+        let mut sorted = Vec::new();
         for part in parts {
-            let start = assignment.partitions.len();
-            assignment.partitions.extend(part);
-            if let Some(part) = assignment.partitions.get_mut(start..) {
-                part.sort_unstable();
-            }
+            sorted.extend(part);
+            sorted.sort_unstable();
+            sorted.dedup();
+            assignment.partitions.append(&mut sorted);
             assignment.ends.push(assignment.partitions.len());
         }
         assignment
