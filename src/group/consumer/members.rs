@@ -26,6 +26,7 @@ pub(in crate::group) enum Sender {
 
 /// What a request has changed of its member.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "findings that do not depend on each other")]
 pub(in crate::group) struct Update {
     pub(in crate::group) member: u32,
     /// Its topics or its regular expression are others than before.
@@ -34,6 +35,8 @@ pub(in crate::group) struct Update {
     pub(in crate::group) has_new_expression: bool,
     /// The group needs a new assignment.
     pub(in crate::group) bumps: bool,
+    /// It spoke the classic protocol until now.
+    pub(super) was_classic: bool,
 }
 
 impl ConsumerGroup {
@@ -238,16 +241,13 @@ impl GroupCoordinator {
         {
             return Ok(Update { member, ..Update::default() });
         }
-        let was_classic = member.filter(|_| before.classic.is_some());
+        let was_classic = before.classic.is_some();
         let compiles = heartbeat.expression.is_none_or(|expression| expression.compiles);
         let expressions = group.expressions_now();
         let mut update = self.change_metadata(number, member_id, metadata, compiles)?;
         self.resolve_if_due(request, number, expressions, update.has_new_expression, env);
         update.bumps |= takes_two_places;
-        if let Some(member) = was_classic {
-            // It has changed its protocol, and does not join or sync any more.
-            self.cancel_classic_timers(number, member);
-        }
+        update.was_classic = was_classic;
         Ok(update)
     }
 
@@ -312,7 +312,7 @@ impl GroupCoordinator {
         if let Some(other) = other {
             let expression = group.member(other).and_then(|other| other.metadata().expression());
             let expression = expression.map(Box::<str>::from);
-            self.cancel_timers(number, other);
+            // Its timers go with it, and come back with it if the request is refused.
             self.bury_member(number, member_id);
             self.bury_unused_expressions(number, expression);
         }

@@ -121,11 +121,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member does not speak the classic protocol any more.
-    pub(super) fn cancel_classic_timers(&mut self, group: u32, member: u32) {
+    /// A member does not join or sync any more. If it has something to give up, it gets the time-out of its new protocol for that.
+    pub(super) fn leave_classic_protocol(&mut self, group: u32, member: u32, now: Monotonic) {
         for lapse in [Lapse::Join, Lapse::Sync] {
             self.cancel_timer(MemberTimer { group, member, lapse });
         }
+        self.mend_member(group, member, now);
     }
 
     /// A member goes. If the log refuses that, it [gets](Self::mend_timers) these timers anew. Those of the classic protocol follow
@@ -297,18 +298,21 @@ impl GroupCoordinator {
         let Some(entry) = self.consumer_group(group) else { return };
         let members: Vec<u32> = entry.members().map(|(number, _)| number).collect();
         for member in members {
-            let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member))
-            else {
-                continue;
-            };
-            let (timers, assignment) = (&entry.timers, entry.assignment());
-            let is_watched =
-                timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch;
-            let (is_away, state) = (entry.is_away(), assignment.state);
-            self.begin_session(group, member, now);
-            if !is_away && (state != MemberState::Unrevoked || !is_watched) {
-                self.watch_revocation(group, member, now);
-            }
+            self.mend_member(group, member, now);
+        }
+    }
+
+    /// Gives a member the timers that it lacks, and takes a time-out away that it does not need.
+    fn mend_member(&mut self, group: u32, member: u32, now: Monotonic) {
+        let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member)) else {
+            return;
+        };
+        let (timers, assignment) = (&entry.timers, entry.assignment());
+        let is_watched = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch;
+        let (is_away, state) = (entry.is_away(), assignment.state);
+        self.begin_session(group, member, now);
+        if !is_away && (state != MemberState::Unrevoked || !is_watched) {
+            self.watch_revocation(group, member, now);
         }
     }
 }
