@@ -6,12 +6,37 @@ use alloc::vec::Vec;
 use super::group::{Change, ConsumerGroup, Former};
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Undo};
 use crate::group_record::{GroupRecord, GroupRecordError};
+use crate::time::Monotonic;
 
 /// Takes back a change of the consumer group with this number.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ConsumerUndo {
     pub(in crate::group) group: u32,
     pub(in crate::group) former: Former,
+}
+
+/// What a change that is taken back concerns.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct TakenBack {
+    group: u32,
+    member: Option<u32>,
+    /// Another group had the number, or none.
+    is_whole: bool,
+}
+
+impl From<&Undo> for TakenBack {
+    fn from(undo: &Undo) -> Self {
+        match undo {
+            Undo::Group { number, .. } => Self { group: *number, member: None, is_whole: true },
+            Undo::Consumer(ConsumerUndo { group, former }) => {
+                let member = match former {
+                    Former::Member(member, _) | Former::LastOfMember(member, ..) => Some(*member),
+                    _ => None,
+                };
+                Self { group: *group, member, is_whole: false }
+            }
+        }
+    }
 }
 
 impl GroupCoordinator {
@@ -120,6 +145,33 @@ impl GroupCoordinator {
         }
     }
 
+    /// Sets right what no record says, after the changes of a refused write were taken back. O(changes log changes), and O(members)
+    /// for a group that is back as a whole.
+    pub(in crate::group) fn mend_groups(&mut self, mut changes: Vec<TakenBack>, now: Monotonic) {
+        changes.retain(|change| self.groups.get(change.group).is_some());
+        changes.sort_by_key(|change| self.groups.get(change.group).map(|group| &*group.id));
+        for changes in changes.chunk_by(|one, next| one.group == next.group) {
+            let Some(number) = changes.first().map(|change| change.group) else { continue };
+            self.mend_classic_sessions(number, now);
+            let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
+            else {
+                continue;
+            };
+            if group.is_empty() {
+                // A sweep may have found a member in it, and stopped watching it.
+                self.offsets.watch((**id).into(), None);
+            }
+            let members = if changes.iter().any(|change| change.is_whole) {
+                // No change of the cluster could find it meanwhile.
+                group.metadata.request_refresh();
+                group.members().map(|(member, _)| member).collect()
+            } else {
+                changes.iter().filter_map(|change| change.member).collect()
+            };
+            self.mend_timers(number, members, now);
+        }
+    }
+
     /// Lets changes of the cluster's topics find the group by what it subscribes to now. O(topics of the group) if they are others, so
     /// this is done once for a request and not for each record.
     pub(super) fn follow_topics(&mut self, number: u32) {
@@ -128,12 +180,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// The same after changes were taken back.
+    /// The same after changes were taken back. Topics that the group has again may have changed meanwhile, so it compares them.
     pub(in crate::group) fn roll_back_topics(&mut self, number: u32) {
         if let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
             && group.takes_other_topics()
         {
             self.subscriptions.roll_back(id, group.topics());
+            group.metadata.request_refresh();
         }
     }
 

@@ -32,7 +32,7 @@ pub use request::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, TopicExpression,
 };
 
-pub(super) use apply::ConsumerUndo;
+pub(super) use apply::{ConsumerUndo, TakenBack};
 pub(super) use config::ConsumerConfig;
 pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberMetadata};
 pub(super) use heartbeat::draw_member_id;

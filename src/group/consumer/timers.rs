@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::assignment::MemberState;
-use super::group::{ConsumerGroup, MemberTimers};
+use super::group::{ConsumerGroup, Member, MemberTimers};
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Then, TimerKey};
 use crate::group::journal::WriteFailure;
 use crate::group::moves::ClassicMemberThen;
@@ -280,23 +280,15 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets the timers of groups right that a refused write has put back: each member has a session, and those that must give
-    /// something up have a time-out for that.
+    /// Sets the timers of members right that a refused write has put back: each has a session, and those that must give something up
+    /// have a time-out for that. Members whose records were not in the write have their timers still.
     ///
     /// Deviation: Kafka leaves timers as the refused change has set them. Members may then stay for ever, or be removed for nothing.
-    pub(in crate::group) fn mend_timers(&mut self, mut groups: Vec<u32>, now: Monotonic) {
-        groups.sort_by_key(|&number| self.groups.get(number).map(|group| &*group.id));
-        groups.dedup();
-        for number in groups {
-            self.mend_timers_of(number, now);
-        }
-    }
-
-    /// The same for one group.
-    fn mend_timers_of(&mut self, group: u32, now: Monotonic) {
-        self.mend_classic_sessions(group, now);
+    pub(super) fn mend_timers(&mut self, group: u32, mut members: Vec<u32>, now: Monotonic) {
         let Some(entry) = self.consumer_group(group) else { return };
-        let members: Vec<u32> = entry.members().map(|(number, _)| number).collect();
+        members.retain(|&member| entry.member(member).is_some_and(Member::is_member));
+        members.sort_by_key(|&member| entry.member(member).map(Member::id));
+        members.dedup();
         for member in members {
             self.mend_member(group, member, now);
         }

@@ -27,7 +27,9 @@ pub(super) use replicated::ReplicatedGroup;
 use load::Loading;
 
 use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
-use super::consumer::{ConsumerGroup, ConsumerThen, ConsumerUndo, GroupSettings, MemberTimer};
+use super::consumer::{
+    ConsumerGroup, ConsumerThen, ConsumerUndo, GroupSettings, MemberTimer, TakenBack,
+};
 use super::inline_text::InlineText;
 use super::journal::{Decision, Journal, Undone};
 use super::offsets::OffsetStore;
@@ -324,10 +326,11 @@ impl GroupCoordinator {
     #[cold]
     fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
         let refused = self.journal.refused(write, code);
-        let changed = self.take_back_all(refused);
+        let changed = refused.changes.iter().map(TakenBack::from).collect();
+        self.take_back_all(refused);
         self.follow_failures(env);
         self.lost.clear();
-        self.mend_timers(changed, env.now);
+        self.mend_groups(changed, env.now);
     }
 
     /// The partition is replicated up to this offset, exclusive: its high watermark. Answers wait for it. A host without replication
@@ -500,8 +503,7 @@ impl GroupCoordinator {
         self.lost.clear();
     }
 
-    /// Returns the numbers of the groups that had changed, with repeats.
-    fn take_back_all(&mut self, undone: Undone<Undo>) -> Vec<u32> {
+    fn take_back_all(&mut self, undone: Undone<Undo>) {
         let groups: Vec<u32> = undone.changes.iter().map(Undo::group).collect();
         if let Some(changes) = undone.offsets {
             self.offsets.take_back(changes);
@@ -509,10 +511,9 @@ impl GroupCoordinator {
         for undo in undone.changes {
             self.take_back(undo);
         }
-        for &group in &groups {
+        for group in groups {
             self.roll_back_topics(group);
         }
-        groups
     }
 
     fn take_back(&mut self, undo: Undo) {

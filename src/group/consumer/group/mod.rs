@@ -170,7 +170,7 @@ impl Member {
     }
 
     /// A target assignment alone does not make a member.
-    const fn is_member(&self) -> bool {
+    pub(super) const fn is_member(&self) -> bool {
         self.has_metadata || self.held.is_some()
     }
 
