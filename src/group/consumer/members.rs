@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::assignment::{CurrentAssignment, OwnedReport, find};
 use super::group::{Change, ConsumerGroup, Member, MemberMetadata};
 use super::records::sorted_topics;
-use super::request::{ConsumerGroupError, ConsumerHeartbeat};
+use super::request::{ConsumerGroupError, ConsumerHeartbeat, MAX_KEY_TEXT};
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
@@ -168,6 +168,17 @@ impl MemberMetadata {
             && (timeout_ms == -1 || timeout_ms == self.rebalance_timeout_ms)
     }
 
+    /// Whether Kafka can read its record. It takes no longer text in a value than in a key.
+    fn fits_record(&self) -> bool {
+        let texts = [&self.instance_id, &self.rack_id, &self.assignor];
+        let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
+        { texts.into_iter().filter_map(Option::as_deref) }
+            .chain([&*self.client_id, &*self.client_host])
+            .chain(self.topics.iter().map(TopicName::as_str))
+            .chain(protocols.map(|protocol| &*protocol.name))
+            .all(|text| text.len() <= MAX_KEY_TEXT)
+    }
+
     /// What the member has said with this request; `None` if that is what it had said before.
     pub(super) fn updated(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
         let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
@@ -263,6 +274,9 @@ impl GroupCoordinator {
         let group = self.consumer_group(number).ok_or(no_group)?;
         let mut update = Update::default();
         if let Some(metadata) = metadata {
+            if !metadata.fits_record() {
+                return Err(ConsumerGroupError::Failed);
+            }
             let before = group.find(member_id).and_then(|member| group.member(member));
             let unknown = MemberMetadata::new();
             let before = before.map_or(&unknown, Member::metadata);
