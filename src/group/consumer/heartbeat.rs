@@ -122,12 +122,20 @@ impl GroupCoordinator {
             return self.hear_farewell(heartbeat, env);
         }
         let joins = heartbeat.member_epoch == JOIN;
+        // An invalid expression that no member has is refused before anything is made for it, so that the refusal allocates nothing.
+        let invalid = heartbeat.expression.filter(|it| !it.compiles && !it.text.is_empty());
+        if invalid.is_some() && joins && self.groups.find(heartbeat.group_id).is_none() {
+            return Err(ConsumerGroupError::Expression);
+        }
         let (number, is_unfinished) = self.group_to_join(heartbeat.group_id, joins, env)?;
         let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
         let max_size = self.config.consumer.max_size;
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
         if let Sender::Member(member) = sender {
             group.check_epoch(member, heartbeat.member_epoch, heartbeat.owned)?;
+        }
+        if invalid.is_some_and(|invalid| group.expression(invalid.text).is_none()) {
+            return Err(ConsumerGroupError::Expression);
         }
         let new_member_id = heartbeat.member_id.is_empty().then(|| draw_member_id(env.random));
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);

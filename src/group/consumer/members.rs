@@ -139,20 +139,21 @@ fn are_others(known: &[TopicName], said: &[&str]) -> bool {
     if is_same {
         return false;
     }
-    // A client may name them in any order, and more than once. Only very many take memory.
-    let (mut few, mut many) = ([false; 256], Vec::new());
-    let is_said = few.get_mut(..known.len()).unwrap_or_else(|| {
-        many.resize(known.len(), false);
+    // A client may name them in any order, and more than once. Each has a bit; only more than 16,384 take memory.
+    let (mut few, mut many, words) = ([0_u64; 256], Vec::new(), known.len().div_ceil(64));
+    let is_said = few.get_mut(..words).unwrap_or_else(|| {
+        many.resize(words, 0);
         &mut many
     });
     for name in said {
-        let place = known.binary_search_by(|known| compare_names(known, name));
-        let Some(is_said) = place.ok().and_then(|place| is_said.get_mut(place)) else {
+        let Ok(place) = known.binary_search_by(|known| compare_names(known, name)) else {
             return true;
         };
-        *is_said = true;
+        if let Some(word) = is_said.get_mut(place / 64) {
+            *word |= 1 << (place % 64);
+        }
     }
-    is_said.contains(&false)
+    is_said.iter().map(|word| word.count_ones() as usize).sum::<usize>() < known.len()
 }
 
 impl MemberMetadata {

@@ -49,10 +49,10 @@ impl<'a> Change<'a> {
                 };
                 Self::Expression(id(regex)?, value.as_ref().map(resolution))
             }
-            GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => {
-                let metadata = value.as_ref().map(MemberMetadata::read);
-                Self::Metadata(id(member_id)?, metadata.map(Box::new))
-            }
+            GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => Self::Metadata(
+                id(member_id)?,
+                value.as_ref().map(MemberMetadata::read).map(Box::new),
+            ),
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {
                     let owned = partitions(&value.partitions, 0);
