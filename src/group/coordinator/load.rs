@@ -21,8 +21,7 @@ impl GroupCoordinator {
     }
 
     fn take_record(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
-        let value = value.map(Bytes::copy_from_slice);
-        let record = match GroupRecord::decode(key, value.as_deref()) {
+        let record = match GroupRecord::decode(key, value) {
             Ok(record) => record,
             Err(error @ GroupRecordError::KeyType { .. }) => {
                 return self.replay_foreign_member(key, value.is_some(), error);
@@ -35,7 +34,14 @@ impl GroupCoordinator {
         }
         let id = record.group_id().as_str().ok_or(GroupRecordError::Text)?;
         match &record {
-            GroupRecord::GroupMetadata { value: group, .. } => {
+            GroupRecord::GroupMetadata { .. } => {
+                // Members share the bytes of their record, so it is read again from a copy.
+                let value = value.map(Bytes::copy_from_slice);
+                let GroupRecord::GroupMetadata { value: group, .. } =
+                    GroupRecord::decode(key, value.as_deref())?
+                else {
+                    return Ok(());
+                };
                 let group = group.as_ref().zip(value.as_ref());
                 // Deviation: the tombstone of a classic group removes a group of any type in Kafka.
                 let is_other = { self.groups.find(id).and_then(|number| self.groups.get(number)) }
