@@ -1,7 +1,9 @@
 //! A request costs the sum of its size and of what it touches, not their product.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
-use kafka_coordination::group::{GroupConfig, GroupFilter, LeaveGroup, LeavingMember};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, GroupFilter, LeaveGroup, LeavingMember,
+};
 
 /// Fails if four times the size takes more than six times the memory, counting all that is allocated on the way.
 fn assert_linear(bytes: impl Fn(usize) -> u64) {
@@ -57,4 +59,22 @@ fn a_long_group_id_is_not_copied_for_more_partitions_than_a_batch_holds() {
     let bytes = allocation_counter::measure(|| _ = host.call(commit)).bytes_max;
     assert!(bytes < 2 << 20, "{bytes} bytes");
     assert_eq!(host.listed(), 0);
+}
+
+/// The log refuses the change of one member.
+#[test]
+fn a_refused_write_does_not_visit_the_other_members() {
+    let bytes = |members: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        for member in 0..members {
+            host.beat(&joining(&member.to_string(), &[]));
+        }
+        host.max_bytes = 0;
+        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) };
+        // The first refusal sizes the queues.
+        host.beat(&leaves);
+        allocation_counter::measure(|| _ = host.beat(&leaves)).bytes_total
+    };
+    let (small, large) = (bytes(10), bytes(10_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
 }

@@ -1,6 +1,7 @@
 //! Sequences of requests that random operations do not reach, or only rarely.
 
 mod batches;
+mod consumers;
 mod costs;
 mod host;
 mod loads;
@@ -8,4 +9,6 @@ mod names;
 mod replicated;
 mod timers;
 mod topics;
+mod unwritten;
 mod upgrades;
+mod wild;
