@@ -104,6 +104,17 @@ fn a_static_member_that_is_away_goes_when_its_session_ends() {
 }
 
 #[test]
+fn a_member_that_waits_goes_on_from_its_former_epoch_however_many_answers_are_lost() {
+    let mut host = host();
+    host.beat(&joining("m", &["b"]));
+    host.beat(&joining("n", &["a"]));
+    let waits = ConsumerHeartbeat { member_epoch: 2, ..joining("m", &["a"]) };
+    for _ in 0..4 {
+        assert_eq!(beat(&mut host, &waits), Ok(4));
+    }
+}
+
+#[test]
 fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
     let mut host = host();
     for heartbeat in [joining("m", &["a"]), of_instance("n", 0), of_instance("n", -2)] {

@@ -1,7 +1,7 @@
 //! What is read while replication lags.
 
 use super::host::{GROUP, Host, commit, joining};
-use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupFilter};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -40,6 +40,30 @@ proptest! {
         for action in later {
             act(&mut host, action);
             prop_assert_eq!(&fetch(&mut host), &before);
+        }
+    }
+
+    #[test]
+    fn a_group_is_described_and_listed_as_it_is_replicated(
+        replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
+        later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
+    ) {
+        let mut host = Host::new(GroupConfig::default());
+        for action in replicated {
+            act(&mut host, action);
+        }
+        let shown = |host: &mut Host| {
+            let mut group = None;
+            host.call(|it, env| group = it.describe_consumer_group(GROUP, env.image).ok());
+            let filter = GroupFilter { states: &[], types: &["consumer"] };
+            let states: Vec<_> = host.groups.list(&filter).unwrap().map(|it| it.state).collect();
+            (group, states)
+        };
+        let before = shown(&mut host);
+        host.replicates = false;
+        for action in later {
+            act(&mut host, action);
+            prop_assert_eq!(&shown(&mut host), &before);
         }
     }
 

@@ -129,7 +129,17 @@ proptest! {
         for step in &steps {
             send(&mut host, step);
             check(&mut host, &mut logged);
+            let mut left = members(&mut host.groups);
             host.pass(step.pause_ms);
+            let now = Some(now(&mut host));
+            left.retain(|it| {
+                let is_late = it.rebalance.is_some() && it.rebalance <= now;
+                it.session > now && (it.assignment.epoch == -2 || !is_late)
+            });
+            let sessions = |members: Vec<InspectedConsumerMember>| -> Vec<_> {
+                members.into_iter().map(|it| (it.member_id, it.session)).collect()
+            };
+            prop_assert_eq!(sessions(members(&mut host.groups)), sessions(left), "GN-10");
             check(&mut host, &mut logged);
         }
     }
