@@ -81,12 +81,19 @@ pub(crate) fn put_short_text(
     field: &'static str,
     out: &mut Vec<u8>,
 ) -> Result<(), TextTooLong> {
-    let bytes = text.map_or(0, <[u8]>::len);
-    if bytes > i16::MAX as usize {
-        return Err(TextTooLong { field, bytes });
-    }
+    check_short_text(text.unwrap_or_default(), field)?;
     put_text(text, out);
     Ok(())
+}
+
+/// Whether a text fits behind a plain length of 16 bits.
+///
+/// # Errors
+/// [`TextTooLong`].
+#[inline]
+pub(crate) const fn check_short_text(text: &[u8], field: &'static str) -> Result<(), TextTooLong> {
+    let bytes = text.len();
+    if bytes > i16::MAX as usize { Err(TextTooLong { field, bytes }) } else { Ok(()) }
 }
 
 /// Bytes behind a plain length of 32 bits, or null.

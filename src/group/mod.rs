@@ -277,6 +277,8 @@ pub use group_metadata::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate,
     REFRESH_INTERVAL_MS, RefreshDeadline,
 };
+#[cfg(feature = "wire")]
+pub(crate) use journal::WriteFailure;
 pub use regex::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
 pub use shared_list::SharedList;
 pub use subscriptions::{GroupSubscription, Subscriptions, SubscriptionsError};

@@ -5,6 +5,7 @@ use super::permit::may_commit;
 use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
 use super::store::OffsetStore;
 use super::view::{ClassicState, ExpiryBase, GroupView};
+use crate::codec::{Text, check_short_text};
 use crate::error_code::ErrorCode;
 use crate::group::journal::WriteFailure;
 use crate::group::write::Records;
@@ -44,7 +45,7 @@ impl OffsetStore {
         time: Timestamp,
         records: &mut Records,
     ) -> Result<Committed, OffsetsError> {
-        let group_id = commit.group_id.into();
+        let group_id = Text::from(commit.group_id);
         let is_simple = group.is_none() && found.is_some_and(|number| self.exists(number));
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let permit = may_commit(group, &commit.caller, producer_id.is_some())?;
@@ -54,7 +55,13 @@ impl OffsetStore {
 
         let start = self.start();
         let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
-        let number = found.unwrap_or_else(|| self.entry(group_id));
+        let number = if let Some(number) = found {
+            number
+        } else {
+            // A commit without records makes a group too, and no list of groups could name this one.
+            check_short_text(group_id.as_bytes(), "group id")?;
+            self.entry(group_id)
+        };
         self.set_known(number, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let (mut place, mut room) = (0, self.names_max_bytes);

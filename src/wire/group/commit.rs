@@ -19,6 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::asked::{AskedTopics, find_in};
 use crate::error_code::ErrorCode;
+use crate::group::WriteFailure;
 use crate::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions,
 };
@@ -31,12 +32,6 @@ const COMMIT_BY_ID: i16 = 10;
 const STAGE_BY_ID: i16 = 6;
 /// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS` (KAFKA-7296).
 const KNOWS_LOADING: i16 = 2;
-
-/// Whether a group id is too long for a response. A request can have such an id if it is not UTF-8. The group must not come to exist,
-/// or no `ListGroups` response could be written.
-fn is_too_long(group_id: &str) -> bool {
-    i16::try_from(group_id.len()).is_err()
-}
 
 /// An offset as both requests have it.
 #[derive(Clone, Debug)]
@@ -98,7 +93,7 @@ impl PendingCommit {
     /// Looks up the topics of a request of this version. `may_read` says whether the client may read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if nothing is left to ask the coordinator for, or the group id has more than 32,767 bytes.
+    /// The response, if nothing is left to ask the coordinator for.
     pub fn new(
         request: OffsetCommitRequest,
         version: i16,
@@ -115,8 +110,8 @@ impl PendingCommit {
     ) -> Result<Self, OffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id);
         let topics = AskedTopics::new(topics, version >= COMMIT_BY_ID, find);
-        if topics.is_refused() || is_too_long(&request.group_id) {
-            return Err(committed(topics, |_| ErrorCode::UnknownServerError));
+        if topics.is_refused() {
+            return Err(committed(topics, |_| ErrorCode::None));
         }
         Ok(Self { request, version, topics })
     }
@@ -213,7 +208,7 @@ impl PendingTxnCommit {
     /// Looks up the topics of a request of this version. `may_read` says whether the client may read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if nothing is left to ask the coordinator for, or the group id is empty or has more than 32,767 bytes.
+    /// The response, if nothing is left to ask the coordinator for, or the group id is empty.
     pub fn new(
         request: TxnOffsetCommitRequest,
         version: i16,
@@ -232,9 +227,6 @@ impl PendingTxnCommit {
         let topics = AskedTopics::new(topics, version >= STAGE_BY_ID, find);
         if topics.is_refused() || request.group_id.is_empty() {
             return Err(staged(topics, version, |_| ErrorCode::InvalidGroupId));
-        }
-        if is_too_long(&request.group_id) {
-            return Err(staged(topics, version, |_| ErrorCode::UnknownServerError));
         }
         Ok(Self { request, version, topics })
     }
@@ -285,21 +277,9 @@ impl PendingTxnCommit {
         self,
         result: Result<RefusedPartitions, OffsetsError>,
     ) -> TxnOffsetCommitResponse {
-        let result = result.map_err(|error| of_coordinator(error.code()));
+        // The coordinator translates the errors of its own writes, but never sees those of a verification.
+        let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
         staged(self.topics, self.version, |place| code(&result, place))
-    }
-}
-
-/// The code that a client expects from a coordinator. The coordinator translates the errors of its own writes in the same way, but
-/// never sees those of a verification.
-const fn of_coordinator(code: ErrorCode) -> ErrorCode {
-    match code {
-        ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::NotEnoughReplicas
-        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
-        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
-        other => other,
     }
 }
 
