@@ -151,10 +151,6 @@ impl GroupCoordinator {
             heartbeat.owned,
             env,
         )?;
-        // Nothing fails from here on. A refused request must leave all timers as they were.
-        if update.was_classic {
-            self.leave_classic_protocol(number, member, env.now);
-        }
         self.renew_session(number, member, env.now);
 
         let heartbeat_interval_ms = self.settings(heartbeat.group_id).heartbeat_interval_ms;

@@ -141,8 +141,7 @@ impl GroupCoordinator {
     /// Forgets a consumer group without members, and writes so.
     pub(in crate::group) fn bury_consumer_group(&mut self, number: u32) {
         let Some(group) = self.consumer_group(number) else { return };
-        let resolved = group.expressions().map(|(text, _)| Box::<str>::from(text));
-        let resolved: Vec<_> = resolved.collect();
+        let resolved = group.resolved_expressions();
         self.write(number, Change::Assigned(None));
         for expression in &resolved {
             self.write(number, Change::Expression(expression, None));

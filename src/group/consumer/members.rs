@@ -26,7 +26,6 @@ pub(in crate::group) enum Sender {
 
 /// What a request has changed of its member.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "findings that do not depend on each other")]
 pub(in crate::group) struct Update {
     pub(in crate::group) member: u32,
     /// Its topics or its regular expression are others than before.
@@ -35,8 +34,6 @@ pub(in crate::group) struct Update {
     pub(in crate::group) has_new_expression: bool,
     /// The group needs a new assignment.
     pub(in crate::group) bumps: bool,
-    /// It spoke the classic protocol until now.
-    pub(super) was_classic: bool,
 }
 
 impl ConsumerGroup {
@@ -253,13 +250,11 @@ impl GroupCoordinator {
         {
             return Ok(Update { member, ..Update::default() });
         }
-        let was_classic = before.classic.is_some();
         let compiles = heartbeat.expression.is_none_or(|expression| expression.compiles);
         let expressions = group.expressions_now();
         let mut update = self.change_metadata(number, member_id, metadata, compiles)?;
         self.resolve_if_due(request, number, expressions, update.has_new_expression, env);
         update.bumps |= takes_two_places;
-        update.was_classic = was_classic;
         Ok(update)
     }
 

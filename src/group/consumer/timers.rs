@@ -121,14 +121,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member does not join or sync any more. If it has something to give up, it gets the time-out of its new protocol for that.
-    pub(super) fn leave_classic_protocol(&mut self, group: u32, member: u32, now: Monotonic) {
-        for lapse in [Lapse::Join, Lapse::Sync] {
-            self.cancel_timer(MemberTimer { group, member, lapse });
-        }
-        self.mend_member(group, member, now);
-    }
-
     /// A member goes. If the log refuses that, it [gets](Self::mend_timers) these timers anew. Those of the classic protocol follow
     /// from no record: they stay set, go with the member and come back with it.
     pub(super) fn cancel_timers(&mut self, group: u32, member: u32) {
@@ -193,12 +185,11 @@ impl GroupCoordinator {
         let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member)) else {
             return;
         };
-        // A member of the classic protocol has to join again within that time.
-        let is_classic = entry.metadata().classic.is_some();
-        if entry.assignment().state == MemberState::Unrevoked && !is_classic {
-            self.expect_revocation(group, member, now);
-        } else {
+        // A member of the classic protocol has to join again within that time instead. It keeps the time-out that a load gave it.
+        if entry.assignment().state != MemberState::Unrevoked {
             self.cancel_timer(timer);
+        } else if entry.metadata().classic.is_none() {
+            self.expect_revocation(group, member, now);
         }
     }
 

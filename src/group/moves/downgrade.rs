@@ -109,8 +109,7 @@ impl GroupCoordinator {
         let classic = self.classic_group_of(group, cause, generation, env);
 
         let ids: Vec<Box<str>> = group.members().map(|(_, member)| member.id().into()).collect();
-        let expressions = group.expressions().map(|(text, _)| Box::<str>::from(text));
-        let expressions: Vec<Box<str>> = expressions.collect();
+        let expressions = group.resolved_expressions();
         // All of this is replaced at once, and taken back at once if the write fails.
         let records = self.journal.records();
         for member in &ids {

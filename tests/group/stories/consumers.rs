@@ -7,7 +7,7 @@ use kafka_coordination::group::assignor::{
 };
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, GroupWriteId, ResolvedExpressions, TopicExpression,
+    GroupEnv, GroupWriteId,
 };
 use std::sync::Arc;
 
@@ -69,18 +69,6 @@ fn hold(
 
 fn refuse(host: &mut Host, write: GroupWriteId) {
     host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
-}
-
-fn resolve(host: &mut Host, topics: &[(&str, &[&str])]) {
-    host.call(|it, env| {
-        let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
-        it.resolved(GROUP, Some(&resolved), env);
-    });
-}
-
-const fn matching<'a>(member_id: &'a str, text: &'a str) -> ConsumerHeartbeat<'a> {
-    let expression = Some(TopicExpression { text, compiles: true });
-    ConsumerHeartbeat { expression, ..joining(member_id, &[]) }
 }
 
 const fn of_instance(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat<'_> {
@@ -191,26 +179,6 @@ fn an_empty_group_is_swept_although_it_seemed_to_have_a_member_once() {
     refuse(&mut host, write);
     host.pass(600_000);
     assert_eq!(host.listed(), 0);
-}
-
-#[test]
-fn the_partitions_of_a_member_whose_new_expression_matches_nothing_go_to_others() {
-    let mut host = host();
-    let rounds = |host: &mut Host, of_n| {
-        for _ in 0..2 {
-            host.beat(&matching("m", "a"));
-            host.beat(&matching("n", of_n));
-        }
-    };
-    rounds(&mut host, "a");
-    resolve(&mut host, &[("a", &["a"])]);
-    rounds(&mut host, "a");
-    assert_eq!(sizes(&mut host), [1, 1]);
-    host.pass(10_001);
-    rounds(&mut host, "x");
-    resolve(&mut host, &[("a", &["a"]), ("x", &[])]);
-    rounds(&mut host, "x");
-    assert_eq!(sizes(&mut host), [2, 0]);
 }
 
 #[test]

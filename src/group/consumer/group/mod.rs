@@ -344,8 +344,14 @@ impl ConsumerGroup {
     }
 
     /// All expressions, by their text.
-    pub(in crate::group) fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
+    pub(super) fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
         self.index.expressions.iter().map(|(text, expression)| (&**text, expression))
+    }
+
+    /// The expressions that have a record, in order.
+    pub(in crate::group) fn resolved_expressions(&self) -> Vec<Box<str>> {
+        let resolved = self.expressions().filter(|(_, it)| it.resolution.is_some());
+        resolved.map(|(text, _)| text.into()).collect()
     }
 
     /// How many expressions members use.
