@@ -238,6 +238,11 @@ impl<U, T> Journal<U, T> {
         self.undo_last(changes, offsets)
     }
 
+    /// The last write that was begun.
+    pub(crate) const fn last_write(&self) -> GroupWriteId {
+        GroupWriteId(self.begun)
+    }
+
     /// Whether [`poll_write`](Self::poll_write) returns something.
     #[inline]
     pub(crate) fn has_write(&self) -> bool {

@@ -117,7 +117,7 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay`](GroupCoordinator::replay) for each record, [`loaded`](GroupCoordinator::loaded). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
+//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded`](GroupCoordinator::loaded). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
 //! | a group has settings of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
 //! | a classic member speaks | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
 //! | a consumer of the next generation (KIP-848) speaks | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
@@ -133,7 +133,7 @@
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then the last effects |
 //!
-//! Call the three `replay` methods only before `loaded`, and go on after a record that they refuse. The coordinator does not check
+//! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing. The coordinator does not check
 //! the epochs of a producer or of a transaction's coordinator: the log does, and refuses the write.
 //!
 //! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both kinds can share a group, which changes its

@@ -116,6 +116,11 @@ impl<K: Copy> Timers<K> {
         None
     }
 
+    /// Whom the timers concern. Some may have gone, and some may come twice.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
+        self.queue.values().copied()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.queue.clear();
     }

@@ -4,7 +4,6 @@ use serde_json::{Map, Value};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-#[cfg(feature = "std")]
 use std::sync::LazyLock;
 
 /// A JSON object that remembers which of its fields were asked for.
@@ -21,7 +20,6 @@ impl<'a> Fields<'a> {
     }
 
     /// An object without fields.
-    #[cfg(feature = "std")]
     pub(crate) fn none() -> Self {
         static NONE: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
         Self { object: &NONE, read: RefCell::default() }

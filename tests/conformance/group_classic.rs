@@ -57,7 +57,7 @@ impl Replay {
         match op {
             "advance" => {
                 step.integer::<i64>("ms")?;
-                driver.advance(goal);
+                driver.advance(goal, |_| {});
             }
             "advance_late" => {
                 step.integer::<i64>("ms")?;
@@ -83,15 +83,7 @@ impl Replay {
         if op != "load" {
             return Err(format!("unknown operation {op}"));
         }
-        let driver = &mut self.driver;
-        driver.begin_load();
-        for (key, value) in &driver.log {
-            let read = driver.coordinator.replay(key, value.as_deref());
-            read.map_err(|error| error.to_string())?;
-        }
-        driver.is_here = true;
-        driver.with(GroupCoordinator::loaded);
-        Ok(())
+        same("damaged records", &Vec::new(), &self.driver.load())
     }
 
     fn compare(&mut self, expect: &Fields<'_>) -> Result<(), String> {

@@ -268,7 +268,7 @@ impl Replay {
                 for record in step.list("records")? {
                     let key = bytes_of(record["key"].as_str().ok_or("no key")?)?;
                     let value = record["value"].as_str().map(bytes_of).transpose()?;
-                    let read = self.coordinator.replay(&key, value.as_deref());
+                    let read = self.coordinator.inspect().replay(&key, value.as_deref());
                     read.map_err(|error| error.to_string())?;
                     self.log.push((key, value));
                 }

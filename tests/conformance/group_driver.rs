@@ -12,7 +12,8 @@ use kafka_coordination::group::{
     GroupCoordinator, GroupEffect, GroupEnv, GroupFilter, GroupProtocol, Heartbeat, JoinGroup,
     LeaveGroup, LeavingMember, MemberAssignment, SyncGroup,
 };
-use kafka_coordination::metadata::{ClusterImage, MetadataImage};
+use kafka_coordination::group_record::GroupRecordError;
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, Random, RequestId, Timestamp};
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
@@ -45,15 +46,16 @@ pub(crate) enum Nulls {
     LeftOut,
 }
 
-/// A group with its expressions, the version of the image, and when it was asked for.
-pub(crate) type Resolution = (Box<str>, Vec<Box<str>>, i64, i64);
+/// A group with its expressions.
+pub(crate) type Resolution = (Box<str>, Vec<Box<str>>);
 
 pub(crate) struct Driver {
     config: GroupConfig,
     pub(crate) coordinator: GroupCoordinator,
     /// Whether this broker has the shard.
     pub(crate) is_here: bool,
-    pub(crate) log: Vec<Record>,
+    /// What compaction has removed is `None`.
+    pub(crate) log: Vec<Option<Record>>,
     pub(crate) image: ClusterImage,
     random: Uuid,
     pub(crate) now: i64,
@@ -108,10 +110,11 @@ impl Driver {
         Ok(())
     }
 
-    /// Lets the clock go from deadline to deadline, and then to its goal.
-    pub(crate) fn advance(&mut self, goal: i64) {
+    /// Lets the clock go from deadline to deadline, and then to its goal. `order` may change the order of equal deadlines.
+    pub(crate) fn advance(&mut self, goal: i64, order: impl Fn(&mut GroupCoordinator)) {
         while let Some(due) = self.next_deadline().filter(|&due| due <= goal) {
             self.now = self.now.max(due);
+            order(&mut self.coordinator);
             self.with(GroupCoordinator::handle_timeout);
         }
         self.now = goal;
@@ -124,6 +127,19 @@ impl Driver {
     /// Another shard takes over, which has yet to read the log.
     pub(crate) fn begin_load(&mut self) {
         self.coordinator = GroupCoordinator::new(self.config.clone());
+    }
+
+    /// Another shard takes over, reads the log and serves. Returns the errors of records that it has left out.
+    pub(crate) fn load(&mut self) -> Vec<GroupRecordError> {
+        self.begin_load();
+        let records = (0..).zip(&self.log).filter_map(|(offset, it)| Some((offset, it.as_ref()?)));
+        let errors = records.filter_map(|(offset, (key, value))| {
+            self.coordinator.replay_at(offset, key, value.as_deref()).err()
+        });
+        let errors = errors.collect();
+        self.is_here = true;
+        self.with(GroupCoordinator::loaded);
+        errors
     }
 
     /// Calls the coordinator, and does what it asks for.
@@ -142,7 +158,7 @@ impl Driver {
                     continue;
                 }
                 GroupEffect::Resolve { group, expressions, .. } => {
-                    self.resolutions.push((group, expressions, self.image.offset(), self.now));
+                    self.resolutions.push((group, expressions));
                     continue;
                 }
                 GroupEffect::Append(write) => write,
@@ -159,7 +175,7 @@ impl Driver {
             }
             self.records.extend(values);
             let first = self.log.len() as i64;
-            self.log.extend(records);
+            self.log.extend(records.into_iter().map(Some));
             self.coordinator.appended(write.id(), Ok(first), env);
             if self.mode == Log::Commits {
                 self.coordinator.committed(self.log.len() as i64, env);
@@ -216,7 +232,7 @@ impl Driver {
             "begin_load" => self.begin_load(),
             "append_record" => {
                 let value = self.text(step, "value")?.map(bytes_of).transpose()?;
-                self.log.push((bytes_of(step.text("key")?)?, value));
+                self.log.push(Some((bytes_of(step.text("key")?)?, value)));
             }
             _ => return Ok(Some(request)),
         }
@@ -287,7 +303,7 @@ impl Driver {
         let mut ids = texts(step, "group_ids")?;
         ids.sort_unstable();
         let groups = ids.into_iter().map(|id| {
-            let (error, state) = match self.coordinator.describe(id) {
+            let error = match self.coordinator.describe(id) {
                 Ok(group) => {
                     let members = group.members().map(|member| {
                         json!({
@@ -305,14 +321,18 @@ impl Driver {
                         "protocol_data": group.protocol(), "members": members.collect::<Vec<_>>(),
                     });
                 }
-                Err(ClassicGroupError::NoSuchGroup) if version < 6 => (ErrorCode::None, "Dead"),
-                Err(error @ ClassicGroupError::NoSuchGroup) => (error.code(), "Dead"),
-                Err(error) => (error.code(), ""),
+                Err(error) => error,
             };
-            let is_unknown = error == ErrorCode::GroupIdNotFound;
+            let message = match error {
+                ClassicGroupError::NoSuchGroup => Some(format!("Group {id} not found.")),
+                ClassicGroupError::NotClassic => Some(format!("Group {id} is not a classic group.")),
+                _ => None,
+            };
+            let state = if message.is_some() { "Dead" } else { "" };
+            let is_silent = message.is_some() && version < 6;
+            let error = if is_silent { ErrorCode::None } else { error.code() };
             json!({
-                "group_id": id, "error": error.name(),
-                "error_message": is_unknown.then(|| format!("Group {id} not found.")),
+                "group_id": id, "error": error.name(), "error_message": message.filter(|_| !is_silent),
                 "state": state, "protocol_type": "", "protocol_data": "", "members": [],
             })
         });

@@ -1,29 +1,30 @@
 //! Groups that change from the classic to the consumer protocol and back, members of both in one group, and what all groups share.
 
-mod deviations;
+mod kafka;
 mod values;
+mod weaknesses;
 
 use crate::fields::{Fields, integer, same};
-use crate::group_classic::patch;
 use crate::group_consumer::{Dealer, group_value, partitions_of};
 use crate::group_driver::{Driver, Nulls, texts};
 use crate::group_protocol;
 use crate::group_records;
 use crate::image::topic_id;
 use crate::runner::{Outcome, Subject};
-use deviations::deviation;
+use kafka::Shard;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch,
 };
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, MemberState,
-    MigrationPolicy, ResolvedExpressions, TopicExpression,
+    ConsumerGroupError, ConsumerHeartbeat, GroupConfig, MemberState, MigrationPolicy,
+    ResolvedExpressions, TopicExpression,
 };
 use kafka_coordination::metadata::{ImageDelta, MetadataImage};
 use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId, partition_of};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
-use values::{classic_value, consumer_member_value, in_order, lean, mixed_answer, patched_group};
+use std::collections::BTreeSet;
+use values::{classic_value, consumer_member_value, drop_repeats, in_order, lean, mixed_answer};
+use weaknesses::Step;
 
 /// Vectors of a shard with all kinds of groups, of the bytes that consumers exchange, and of the partitions of groups.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_moves", documentation: &[], replay };
@@ -44,8 +45,8 @@ struct Replay {
     driver: Driver,
     /// Whether it serves requests.
     is_ready: bool,
-    timers: Map<String, Value>,
-    groups: Map<String, Value>,
+    /// Whether a repair has shown that did not end the comparison.
+    has_deviated: bool,
 }
 
 impl Replay {
@@ -72,38 +73,41 @@ impl Replay {
             .with_consumer_assignment_interval_ms(interval, (0, 15_000))
             .with_consumer_assignors(vec![Dealer::block()]);
         settings.all_read()?;
-        for field in ["note", "known_windows", "repaired"] {
+        for field in ["note", "repaired"] {
             scenario.find(field);
         }
         let driver = Driver::new(config, Nulls::LeftOut, mixed_answer);
-        let mut replay = Self { driver, is_ready: true, timers: Map::new(), groups: Map::new() };
-        let expected = deviation(scenario.text("name")?);
+        let mut replay = Self { driver, is_ready: true, has_deviated: false };
         group_records::check(scenario.value("steps")?, false)?;
-        let steps = scenario.list("steps")?;
+        let (labels, steps) = (scenario.list("known_windows")?, scenario.list("steps")?);
+        let mut before = Shard::default();
         for (number, step) in steps.iter().enumerate() {
-            let step = Fields::of(step)?;
-            let op = step.text("op")?;
-            let result = replay.step(op, &step).and_then(|()| step.all_read());
-            let expected = expected.filter(|(expected, _)| *expected == number);
-            match (result, expected) {
-                (Err(error), Some((_, part))) if error.starts_with(part) => {
-                    return Ok(Outcome::Diverged { steps: steps.len() - number });
+            let failed = |error| format!("step {number} ({}): {error}", step["op"]);
+            let after = before.after(step);
+            let expect = replay.step(step).map_err(failed)?;
+            if let Err(difference) = replay.compare(&expect, &after) {
+                let step =
+                    Step { labels, steps: &steps[..=number], before: &before, after: &after };
+                if !step.shows_weakness() {
+                    return Err(failed(difference));
                 }
-                (Ok(()), Some((_, part))) => {
-                    return Err(format!("step {number} ({op}): {part} as in Kafka"));
-                }
-                (result, _) => result.map_err(|error| format!("step {number} ({op}): {error}"))?,
+                return Ok(Outcome::Diverged { steps: steps.len() - number });
             }
+            expect.all_read().map_err(failed)?;
+            before = after;
         }
-        Ok(Outcome::AsKafka)
+        Ok(if replay.has_deviated { Outcome::Deviated } else { Outcome::AsKafka })
     }
 
-    fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    /// Carries out a step. Returns what it expects.
+    fn step<'a>(&mut self, step: &'a Value) -> Result<Fields<'a>, String> {
+        let step = &Fields::of(step)?;
+        let op = step.text("op")?;
         self.driver.prepare(step)?;
         let goal: i64 = step.integer("now_ms")?;
         if op == "advance" {
             step.integer::<i64>("ms")?;
-            self.driver.advance(goal);
+            self.driver.advance(goal, |groups| groups.inspect().order_timers_by_name());
         } else {
             same("now_ms", &goal, &self.driver.now)?;
             if let Some(request) = self.driver.operate(op, step)? {
@@ -111,10 +115,10 @@ impl Replay {
             }
             self.is_ready &= op != "unload";
         }
-        let nothing = Value::Object(Map::new());
-        let fixed = step.find("expect_fixed");
-        let expect = Fields::of(step.find("expect").unwrap_or(&nothing))?;
-        self.compare(&expect, fixed)
+        self.has_deviated |= step.find("expect_fixed").is_some();
+        let expect = step.find("expect").map_or_else(|| Ok(Fields::none()), Fields::of);
+        step.all_read()?;
+        expect
     }
 
     fn operate(&mut self, op: &str, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
@@ -168,24 +172,16 @@ impl Replay {
         step.find("load_failed");
         let kept = step.text("log")?;
         if kept != "full" {
-            let mut last = BTreeMap::new();
-            for (place, (key, _)) in self.driver.log.iter().enumerate() {
-                last.insert(key.clone(), place);
+            let mut later = BTreeSet::new();
+            for record in self.driver.log.iter_mut().rev() {
+                record.take_if(|(key, value)| {
+                    !later.insert(key.clone()) || value.is_none() && kept != "compacted"
+                });
             }
-            let mut place = 0;
-            self.driver.log.retain(|(key, value)| {
-                place += 1;
-                last[key] == place - 1 && (value.is_some() || kept == "compacted")
-            });
         }
-        self.driver.begin_load();
-        for (key, value) in &self.driver.log {
-            // A host logs what cannot be read, and goes on.
-            _ = self.driver.coordinator.replay(key, value.as_deref());
-        }
-        self.driver.is_here = true;
+        // A host logs what cannot be read, and goes on.
+        self.driver.load();
         self.is_ready = true;
-        self.driver.with(GroupCoordinator::loaded);
         Ok(())
     }
 
@@ -250,9 +246,7 @@ impl Replay {
     }
 
     fn resolve(&mut self) {
-        for (group, expressions, image_offset, started) in
-            std::mem::take(&mut self.driver.resolutions)
-        {
+        for (group, expressions) in std::mem::take(&mut self.driver.resolutions) {
             let found = expressions.iter().map(|expression| {
                 let whole = regex::Regex::new(&format!("^(?:{expression})$")).expect("it compiles");
                 let names = self.driver.image.topics().map(|topic| topic.name().to_owned());
@@ -263,7 +257,8 @@ impl Replay {
             let names: Vec<Vec<&str>> = names.collect();
             let topics = found.iter().zip(&names).map(|((text, _), names)| (*text, &**names));
             let topics: Vec<_> = topics.collect();
-            let started = Timestamp::from_millis(started);
+            let (image_offset, started) =
+                (self.driver.image.offset(), Timestamp::from_millis(self.driver.now));
             let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
             self.driver.with(|it, env| it.resolved(&group, Some(&resolved), env));
         }
@@ -284,13 +279,16 @@ impl Replay {
                     value["state"] = value["group_state"].take();
                     value
                 }
-                Err(error) if id.is_empty() && error == ConsumerGroupError::NoGroup => {
-                    json!({"group_id": id, "error": "INVALID_GROUP_ID"})
-                }
+                Err(_) if id.is_empty() => json!({"group_id": id, "error": "INVALID_GROUP_ID"}),
                 Err(error) => {
-                    let has_message = error == ConsumerGroupError::NoGroup;
-                    let error = error.code().name();
-                    json!({"group_id": id, "error": error, "error_message": has_message})
+                    let message = match error {
+                        ConsumerGroupError::NoGroup => Some(format!("Group {id} not found.")),
+                        ConsumerGroupError::NotConsumer => {
+                            Some(format!("Group {id} is not a consumer group."))
+                        }
+                        _ => None,
+                    };
+                    json!({"group_id": id, "error": error.code().name(), "error_message": message})
                 }
             }
         });
@@ -299,7 +297,7 @@ impl Replay {
         Ok(())
     }
 
-    fn compare(&mut self, expect: &Fields<'_>, fixed: Option<&Value>) -> Result<(), String> {
+    fn compare(&mut self, expect: &Fields<'_>, kafka: &Shard) -> Result<(), String> {
         let sorted = |answers: &[Value]| {
             let mut answers: Vec<Value> = answers.iter().map(lean).collect();
             answers.sort_by_key(|answer| answer["request"].as_str().map(str::to_owned));
@@ -307,19 +305,25 @@ impl Replay {
         };
         let list = |key| expect.find(key).and_then(Value::as_array).cloned().unwrap_or_default();
         let answers = sorted(&std::mem::take(&mut self.driver.answers));
-        same("answers", &sorted(&list("answers")), &answers)?;
+        let mut expected = sorted(&list("answers"));
+        for answer in &mut expected {
+            self.has_deviated |= drop_repeats(answer);
+        }
+        same("answers", &expected, &answers)?;
         let (records, refused) = (&mut self.driver.records, &mut self.driver.refused);
         same("records", &in_order(list("records")), &in_order(std::mem::take(records)))?;
         same("refused", &in_order(list("refused_records")), &in_order(std::mem::take(refused)))?;
 
-        for changes in [expect.find("timers"), fixed.and_then(|fixed| fixed.get("timers"))] {
-            patch(&mut self.timers, changes.unwrap_or(&Value::Null), |_, new| new.clone());
+        // `kafka` has what these say.
+        expect.find("timers");
+        expect.find("groups");
+        let (mut timers, groups) = self.state();
+        same("groups", &lean(&Value::Object(kafka.groups.clone())), &lean(&Value::Object(groups)))?;
+        let mut expected = kafka.timers.clone();
+        for timers in [&mut expected, &mut timers] {
+            timers.retain(|name, _| kafka.is_needed(name));
         }
-        patch(&mut self.groups, expect.find("groups").unwrap_or(&Value::Null), patched_group);
-        let (timers, groups) = self.state();
-        same("groups", &lean(&Value::Object(self.groups.clone())), &lean(&Value::Object(groups)))?;
-        same("timers", &self.timers, &timers)?;
-        expect.all_read()
+        same("timers", &expected, &timers)
     }
 
     /// The timers that can do something, and all groups.
@@ -353,11 +357,12 @@ impl Replay {
             for member in inspect.consumer_members(&id) {
                 let name = &member.member_id;
                 let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
-                let is_watched = is_unrevoked && member.assignment.epoch >= 0;
                 set(format!("session/{id}/{name}"), member.session);
-                set(format!("rebalance/{id}/{name}"), member.rebalance.filter(|_| is_watched));
-                set(format!("join/{id}/{name}"), member.join);
-                set(format!("sync/{id}/{name}"), member.sync);
+                set(format!("rebalance/{id}/{name}"), member.rebalance.filter(|_| is_unrevoked));
+                if member.classic.is_some() {
+                    set(format!("join/{id}/{name}"), member.join);
+                    set(format!("sync/{id}/{name}"), member.sync);
+                }
                 members.insert(name.to_string(), consumer_member_value(&member));
             }
             let value = json!({

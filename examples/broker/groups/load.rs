@@ -42,14 +42,14 @@ fn replay(
     }
     for record in batch.records()? {
         let record = record?;
+        let offset = header.base_offset + i64::from(record.offset_delta);
         let key = record.key.unwrap_or_default();
         let replayed = if header.is_transactional {
             coordinator.replay_staged(header.producer_id, key, record.value)
         } else {
-            coordinator.replay(key, record.value)
+            coordinator.replay_at(offset, key, record.value)
         };
         if let Err(error) = replayed {
-            let offset = header.base_offset + i64::from(record.offset_delta);
             let log = internal::GROUPS;
             DAMAGED.tell(format_args!("{log}, offset {offset}: the record is left out: {error}"));
         }

@@ -79,13 +79,14 @@ impl GroupCoordinator {
     /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is replicated. O(1).
     ///
     /// # Errors
-    /// [`ClassicGroupError::NoSuchGroup`], which is answered with the state `Dead`, and below version 6 without an error; or that the
-    /// coordinator does not serve.
+    /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and [`NotClassic`](ClassicGroupError::NotClassic), which are answered with the
+    /// state `Dead`, and below version 6 without an error; or that the coordinator does not serve.
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
         self.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
         match self.replicated_group(group_id) {
             Some(ReplicatedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
-            _ => Err(ClassicGroupError::NoSuchGroup),
+            Some(_) => Err(ClassicGroupError::NotClassic),
+            None => Err(ClassicGroupError::NoSuchGroup),
         }
     }
 }

@@ -11,9 +11,12 @@ pub enum ClassicGroupError {
     /// The group id is empty.
     #[error("a request without a group id")]
     NoGroupId,
-    /// There is no classic group with this id.
-    #[error("no such classic group")]
+    /// There is no group with this id.
+    #[error("no such group")]
     NoSuchGroup,
+    /// The group that is to be described is of another type.
+    #[error("not a classic group")]
+    NotClassic,
     /// A text has more bytes than a record can hold.
     #[error("a text of {bytes} bytes")]
     TextTooLong {
@@ -89,7 +92,7 @@ impl ClassicGroupError {
             Self::Rebalancing => ErrorCode::RebalanceInProgress,
             Self::MemberIdRequired => ErrorCode::MemberIdRequired,
             Self::Full { .. } => ErrorCode::GroupMaxSizeReached,
-            Self::NoSuchGroup => ErrorCode::GroupIdNotFound,
+            Self::NoSuchGroup | Self::NotClassic => ErrorCode::GroupIdNotFound,
             Self::NotStatic | Self::TextTooLong { .. } => ErrorCode::UnknownServerError,
             Self::Superseded => ErrorCode::NotCoordinator,
             Self::Coordinator { code } => *code,

@@ -146,8 +146,13 @@ impl GroupCoordinator {
     }
 
     /// Sets right what no record says, after the changes of a refused write were taken back. O(changes log changes), and O(members)
-    /// for a group that is back as a whole.
-    pub(in crate::group) fn mend_groups(&mut self, mut changes: Vec<TakenBack>, now: Monotonic) {
+    /// for a group that is back as a whole. `has_new_image` says whether the cluster has changed since the write was decided.
+    pub(in crate::group) fn mend_groups(
+        &mut self,
+        mut changes: Vec<TakenBack>,
+        has_new_image: bool,
+        now: Monotonic,
+    ) {
         changes.retain(|change| self.groups.get(change.group).is_some());
         changes.sort_by_key(|change| self.groups.get(change.group).map(|group| &*group.id));
         for changes in changes.chunk_by(|one, next| one.group == next.group) {
@@ -157,13 +162,15 @@ impl GroupCoordinator {
             else {
                 continue;
             };
+            if has_new_image {
+                // The change of the cluster found the group by the topics that the refused write had given it.
+                group.metadata.request_refresh();
+            }
             if group.is_empty() {
                 // A sweep may have found a member in it, and stopped watching it.
                 self.offsets.watch((**id).into(), None);
             }
             let members = if changes.iter().any(|change| change.is_whole) {
-                // No change of the cluster could find it meanwhile.
-                group.metadata.request_refresh();
                 group.members().map(|(member, _)| member).collect()
             } else {
                 changes.iter().filter_map(|change| change.member).collect()
@@ -180,13 +187,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// The same after changes were taken back. Topics that the group has again may have changed meanwhile, so it compares them.
+    /// The same after changes were taken back.
     pub(in crate::group) fn roll_back_topics(&mut self, number: u32) {
         if let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
             && group.takes_other_topics()
         {
             self.subscriptions.roll_back(id, group.topics());
-            group.metadata.request_refresh();
         }
     }
 

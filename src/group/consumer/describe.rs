@@ -130,7 +130,7 @@ impl GroupCoordinator {
     /// replicated).
     ///
     /// # Errors
-    /// `NoGroup`, `Unavailable`.
+    /// `NoGroup`, `NotConsumer`, `Unavailable`.
     pub fn describe_consumer_group(
         &self,
         group_id: &str,
@@ -141,7 +141,8 @@ impl GroupCoordinator {
             Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) => {
                 Ok(self.description(&group.before(&later), image))
             }
-            _ => Err(ConsumerGroupError::NoGroup),
+            Some(_) => Err(ConsumerGroupError::NotConsumer),
+            None => Err(ConsumerGroupError::NoGroup),
         }
     }
 

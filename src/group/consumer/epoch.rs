@@ -95,6 +95,7 @@ impl GroupCoordinator {
     /// on them).
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.new_topics.on_image(env.image.offset(), changes.created().len());
+        self.last_write_before_image = self.journal.last_write();
         let concerned = self.subscriptions.on_image_changes(changes, env.image);
         let concerned: Vec<u32> = concerned.filter_map(|id| self.groups.find(id)).collect();
         for number in concerned {

@@ -87,9 +87,12 @@ pub enum ConsumerGroupError {
     /// The member votes for an assignor that this broker does not have.
     #[error("the assignor is not supported")]
     Assignor,
-    /// There is no such group, or it is of another type.
+    /// There is no such group, or a heartbeat names one of another type.
     #[error("the consumer group was not found")]
     NoGroup,
+    /// The group that is to be described is of another type.
+    #[error("not a consumer group")]
+    NotConsumer,
     /// The group does not know the member.
     #[error("the member is not in the group")]
     NoMember,
@@ -138,7 +141,7 @@ impl ConsumerGroupError {
         match self {
             Self::Request { .. } => ErrorCode::InvalidRequest,
             Self::Assignor => ErrorCode::UnsupportedAssignor,
-            Self::NoGroup => ErrorCode::GroupIdNotFound,
+            Self::NoGroup | Self::NotConsumer => ErrorCode::GroupIdNotFound,
             Self::NoMember => ErrorCode::UnknownMemberId,
             Self::Full { .. } => ErrorCode::GroupMaxSizeReached,
             Self::Fenced => ErrorCode::FencedInstanceId,

@@ -10,7 +10,6 @@ use super::{
     ReplicatedGroup, Then,
 };
 use crate::error_code::ErrorCode;
-use crate::group::offsets::InspectOffsets;
 use crate::group_record::GroupRecord;
 use crate::request_id::RequestId;
 
@@ -220,28 +219,5 @@ impl GroupCoordinator {
         if let Some(undo) = self.remove_group(number) {
             self.journal.changed(undo);
         }
-    }
-
-    /// What replays of Kafka's own steps need, and hosts do not.
-    #[doc(hidden)]
-    pub const fn inspect(&mut self) -> InspectGroups<'_> {
-        InspectGroups(self)
-    }
-}
-
-/// What is in memory only, and Kafka's sweep.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct InspectGroups<'c>(pub(in crate::group) &'c mut GroupCoordinator);
-
-impl InspectGroups<'_> {
-    /// Sweeps at once.
-    pub fn sweep(&mut self, env: &mut GroupEnv<'_>) {
-        self.0.sweep(env);
-    }
-
-    /// All offsets that are kept.
-    pub fn offsets(&self) -> InspectOffsets {
-        self.0.offsets.inspect()
     }
 }

@@ -1,26 +1,51 @@
 //! Taking a partition over: its log, read from the start.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use alloc::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{ForeignKind, GroupCoordinator, GroupEnv, Kind, Status};
 use crate::group_record::{GroupRecord, GroupRecordError};
 
 impl GroupCoordinator {
-    /// Takes the next record of the partition, from its start to its end. O(bytes).
+    /// Takes the next record of the partition, from its start to its end. Once the partition is [loaded](Self::loaded), records are
+    /// ignored. O(bytes).
     ///
     /// Whatever compaction leaves of a log is fine: old records, tombstones or none, and a log that is compacted while it is read.
+    /// The host of a compacted log should call [`replay_at`](Self::replay_at) instead.
     ///
     /// # Errors
     /// [`GroupRecordError`]. Nothing changed; go on with the next record. [`stats`](Self::stats) says how many were left out.
     /// Deviation: after a damaged record Kafka serves no group of the partition.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
+        self.replay_at(self.loading.offset.wrapping_add(1), key, value)
+    }
+
+    /// [`replay`](Self::replay), with the record's offset in the log.
+    ///
+    /// Offsets show what compaction has removed. Without them, a group that recently changed to the classic protocol may rebalance
+    /// once more than it has to after a load.
+    ///
+    /// # Errors
+    /// [`GroupRecordError`], as of `replay`.
+    pub fn replay_at(
+        &mut self,
+        offset: i64,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), GroupRecordError> {
+        if !self.is_loading() {
+            return Ok(());
+        }
+        self.loading.offset = offset;
         self.take_record(key, value).inspect_err(|_| self.stats.skipped_records += 1)
     }
 
-    fn take_record(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
+    pub(super) fn take_record(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), GroupRecordError> {
         let record = match GroupRecord::decode(key, value) {
             Ok(record) => record,
             Err(error @ GroupRecordError::KeyType { .. }) => {
@@ -76,7 +101,7 @@ impl GroupCoordinator {
         self.offsets_are_loaded(env);
         self.classic_groups_are_loaded(env);
         self.consumer_groups_are_loaded(env);
-        for id in core::mem::take(&mut self.loading).turned_classic() {
+        for id in core::mem::take(&mut self.loading).downgraded {
             let number = self.groups.find(&id);
             if let Some(mut turn) = number.and_then(|number| self.classic(number, env)) {
                 turn.prepare();
@@ -91,37 +116,31 @@ impl GroupCoordinator {
 /// Deviation: the record of such a group says that it is stable, and does not name the members that have left. In Kafka nobody tells the
 /// others if the coordinator moves before their rebalance is over, and the partitions of those that have left have no reader.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Loading(BTreeMap<Box<str>, Move>);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Move {
-    /// The consumer group is gone.
-    Begun,
-    /// The next record was that of a classic group with members.
-    Done,
+pub(super) struct Loading {
+    /// The offset of the record that is being read.
+    offset: i64,
+    /// The consumer group that has ended last, and the offset after its last tombstone.
+    ended: Option<(Box<str>, i64)>,
+    /// Groups whose last record is that of a downgrade.
+    downgraded: BTreeSet<Box<str>>,
 }
 
 impl Loading {
     fn consumer_record(&mut self, id: &str, is_tombstone: bool) {
+        self.downgraded.remove(id);
         if is_tombstone {
-            self.0.insert(id.into(), Move::Begun);
-        } else {
-            self.0.remove(id);
+            self.ended = Some((id.into(), self.offset.wrapping_add(1)));
         }
     }
 
+    /// A downgrade is one write, in which the classic group directly follows the end of the consumer group. After a gap the record is
+    /// that of a later generation, and compaction has removed the earlier ones.
     fn classic_record(&mut self, id: &str, has_members: bool) {
-        if let Some(state) = self.0.get_mut(id) {
-            if *state == Move::Begun && has_members {
-                *state = Move::Done;
-            } else {
-                self.0.remove(id);
-            }
+        let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
+        if has_members && self.ended.as_ref().is_some_and(follows) {
+            self.downgraded.insert(id.into());
+        } else {
+            self.downgraded.remove(id);
         }
-    }
-
-    fn turned_classic(self) -> Vec<Box<str>> {
-        let moved = self.0.into_iter().filter(|(_, state)| *state == Move::Done);
-        moved.map(|(id, _)| id).collect()
     }
 }

@@ -5,6 +5,7 @@ mod effect;
 mod env;
 mod existence;
 mod foreign;
+mod inspect;
 mod load;
 mod offsets;
 mod replicated;
@@ -18,10 +19,10 @@ use hashbrown::HashMap;
 pub use config::GroupConfig;
 pub use effect::{GroupAnswer, GroupEffect};
 pub use env::GroupEnv;
-#[doc(hidden)]
-pub use existence::InspectGroups;
 pub use existence::{DeleteGroupError, GroupFilter, GroupStats, ListedGroup};
 pub(super) use foreign::{ForeignGroup, ForeignKind};
+#[doc(hidden)]
+pub use inspect::InspectGroups;
 pub(super) use replicated::ReplicatedGroup;
 
 use load::Loading;
@@ -83,6 +84,16 @@ pub(super) enum Kind {
 pub(super) enum TimerKey {
     Classic(ClassicTimer),
     Consumer(MemberTimer),
+}
+
+impl TimerKey {
+    /// The number of its group.
+    const fn group(self) -> u32 {
+        match self {
+            Self::Classic(timer) => timer.group(),
+            Self::Consumer(timer) => timer.group,
+        }
+    }
 }
 
 /// Takes one change back.
@@ -221,6 +232,8 @@ pub struct GroupCoordinator {
     /// What groups subscribe to.
     pub(super) subscriptions: Subscriptions,
     pub(super) new_topics: NewTopics,
+    /// The last write that was begun before the last change of the cluster.
+    pub(super) last_write_before_image: GroupWriteId,
     /// The groups whose regular expressions the host looks up.
     pub(super) resolving: BTreeSet<Box<str>>,
     loading: Loading,
@@ -243,6 +256,7 @@ impl GroupCoordinator {
             own_settings: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
             subscriptions: Subscriptions::new(config.offsets.hash_seed),
             new_topics: NewTopics::new(),
+            last_write_before_image: GroupWriteId(0),
             resolving: BTreeSet::new(),
             config,
             status: Status::Loading,
@@ -330,7 +344,7 @@ impl GroupCoordinator {
         self.take_back_all(refused);
         self.follow_failures(env);
         self.lost.clear();
-        self.mend_groups(changed, env.now);
+        self.mend_groups(changed, write <= self.last_write_before_image, env.now);
     }
 
     /// The partition is replicated up to this offset, exclusive: its high watermark. Answers wait for it. A host without replication
@@ -557,11 +571,7 @@ fn earlier(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic
 
 /// Where a group holds a timer.
 fn timer_of(groups: &mut Registry<Group>, key: TimerKey) -> Option<&mut Option<Timer>> {
-    let group = match key {
-        TimerKey::Classic(timer) => timer.group(),
-        TimerKey::Consumer(timer) => timer.group,
-    };
-    match (key, &mut groups.get_mut(group)?.kind) {
+    match (key, &mut groups.get_mut(key.group())?.kind) {
         (TimerKey::Classic(timer), Kind::Classic(group)) => group.timer(timer),
         (TimerKey::Consumer(timer), Kind::Consumer(group)) => group.timer(timer),
         _ => None,

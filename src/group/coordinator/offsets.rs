@@ -19,6 +19,9 @@ use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicIdPartition};
 
+/// The time of the last change of a group that no record describes, until the log is read to its end.
+const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
+
 impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
     ///
@@ -203,6 +206,9 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), crate::group_record::GroupRecordError> {
+        if !self.is_loading() {
+            return Ok(());
+        }
         let record =
             GroupRecord::decode(key, value).inspect_err(|_| self.stats.skipped_records += 1)?;
         self.replay_offset(&record, Some(producer_id));
@@ -211,8 +217,10 @@ impl GroupCoordinator {
 
     /// Takes the control record that ends the transaction of a producer, in its place among the others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        self.offsets.end_transaction(producer_id, is_committed);
-        self.offsets.keep_all();
+        if self.is_loading() {
+            self.offsets.end_transaction(producer_id, is_committed);
+            self.offsets.keep_all();
+        }
     }
 
     /// Takes up the record of an offset, or the end of a group.
@@ -224,7 +232,7 @@ impl GroupCoordinator {
             && self.offsets.knows(group_id)
         {
             // It holds the place until a record of the group comes.
-            self.put_simple_group(id, Timestamp::default());
+            self.put_simple_group(id, NOT_LOADED);
         }
     }
 
@@ -238,6 +246,13 @@ impl GroupCoordinator {
             .collect();
         for id in simple {
             self.put_simple_group(&id, env.time);
+        }
+        for (_, group) in self.groups.iter_mut() {
+            if let Kind::Classic(group) = &mut group.kind
+                && group.changed == Some(NOT_LOADED)
+            {
+                group.changed = Some(env.time);
+            }
         }
         self.vacated = self.groups.numbered().map(|(number, _)| number).collect();
         self.watch_vacated(env);

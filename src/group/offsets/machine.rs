@@ -82,16 +82,20 @@ impl Offsets {
     /// Takes the next record of the partition, from its start to its end, with the producer id of its batch if that is transactional.
     /// Of other records only the end of a group matters. O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        self.store.replay(record, producer_id);
+        if self.status == Status::Loading {
+            self.store.replay(record, producer_id);
+        }
     }
 
     /// Takes the control record that ends the transaction of a producer, in its place among the others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        self.store.end_transaction(producer_id, is_committed);
-        self.store.keep_all();
+        if self.status == Status::Loading {
+            self.store.end_transaction(producer_id, is_committed);
+            self.store.keep_all();
+        }
     }
 
-    /// The partition was read to its end: requests are served from now on. O(offsets).
+    /// The partition was read to its end: requests are served from now on, and further records are ignored. O(offsets).
     pub fn loaded(&mut self) {
         if self.status == Status::Loading {
             self.store.loaded();

@@ -115,13 +115,14 @@ pub fn described_consumer_group(
     let described = DescribedGroup::default().with_group_id(text(group_id).into());
     let group = match result {
         Ok(group) => group,
-        Err(ConsumerGroupError::NoGroup) if group_id.is_empty() => {
-            return described.with_error_code(ErrorCode::InvalidGroupId.code());
-        }
-        Err(ConsumerGroupError::NoGroup) => {
+        Err(error @ (ConsumerGroupError::NoGroup | ConsumerGroupError::NotConsumer)) => {
+            if group_id.is_empty() {
+                return described.with_error_code(ErrorCode::InvalidGroupId.code());
+            }
+            let exists = error == ConsumerGroupError::NotConsumer;
             return described
-                .with_error_code(ErrorCode::GroupIdNotFound.code())
-                .with_error_message(Some(not_found(group_id)));
+                .with_error_code(error.code().code())
+                .with_error_message(Some(not_found(group_id, exists, "consumer")));
         }
         Err(error) => {
             return described

@@ -40,14 +40,15 @@ pub fn described_group(
     let described = DescribedGroup::default().with_group_id(text(group_id).into());
     let group = match result {
         Ok(group) => group,
-        Err(ClassicGroupError::NoSuchGroup) => {
+        Err(error @ (ClassicGroupError::NoSuchGroup | ClassicGroupError::NotClassic)) => {
             let dead = described.with_group_state(StrBytes::from_static_str("Dead"));
             if version < NOT_FOUND {
                 return dead;
             }
+            let exists = error == ClassicGroupError::NotClassic;
             return dead
-                .with_error_code(ErrorCode::GroupIdNotFound.code())
-                .with_error_message(Some(not_found(group_id)));
+                .with_error_code(error.code().code())
+                .with_error_message(Some(not_found(group_id, exists, "classic")));
         }
         Err(error) => return described.with_error_code(error.code().code()),
     };
@@ -67,9 +68,13 @@ pub fn described_group(
         .with_members(members.collect())
 }
 
-/// What Kafka's tools show of a group that does not exist.
-pub(super) fn not_found(group_id: &str) -> StrBytes {
-    StrBytes::from_string(format!("Group {group_id} not found."))
+/// What Kafka's tools show of a group that does not exist, or that is not of the type that the request describes.
+pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
+    StrBytes::from_string(if exists {
+        format!("Group {group_id} is not a {group_type} group.")
+    } else {
+        format!("Group {group_id} not found.")
+    })
 }
 
 /// Calls `call` with the filter of a `ListGroups` request, for [`list`](crate::group::GroupCoordinator::list) of all coordinators of the

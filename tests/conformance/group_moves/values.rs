@@ -47,7 +47,6 @@ pub(super) fn lean(value: &Value) -> Value {
             let fields = fields.iter().filter(|(key, value)| !is_default(key, value));
             let fields = fields.map(|(key, value)| {
                 let value = match (key.as_str(), value) {
-                    ("error_message", _) => Value::Bool(true),
                     // The vectors have what members are told in an order of its own.
                     ("assignment", Value::String(bytes)) => told(bytes),
                     ("assignments", Value::Object(members)) => {
@@ -79,12 +78,31 @@ fn told(bytes: &str) -> Value {
     json!([assignment.version.min(HIGHEST_VERSION), topics, assignment.user_data])
 }
 
-/// Neighbouring records of one type, which concern several members, in the order of their keys.
+/// Takes out what Kafka has twice in a list of groups, or of the members of a consumer group, after a deletion that the log has refused
+/// (`twice_after_failed_write`). Returns whether there was any.
+pub(super) fn drop_repeats(answer: &mut Value) -> bool {
+    let before = answer.clone();
+    if let Some(Value::Array(groups)) = answer.get_mut("groups") {
+        groups.dedup_by(|one, other| one == other && one.get("type").is_some());
+        let members = groups.iter_mut().filter_map(|it| it.get_mut("members")?.as_array_mut());
+        members.for_each(Vec::dedup);
+    }
+    *answer != before
+}
+
+/// Neighbouring records that concern several members, in the order of their keys: those of one type, and the tombstones of members
+/// that are removed together. Kafka has them in the order of a hash table.
 pub(super) fn in_order(mut records: Vec<Value>) -> Vec<Value> {
     let key = |record: &Value| record["key"].as_str().unwrap_or_default().to_owned();
     let kind = |record: &Value| key(record)[..4].to_owned();
     for run in records.chunk_by_mut(|one, next| kind(one) == kind(next)) {
         run.sort_by_key(key);
+    }
+    let buries_member = |record: &Value| {
+        record["value"].is_null() && ["0005", "0007", "0008"].contains(&&*kind(record))
+    };
+    for run in records.chunk_by_mut(|one, next| buries_member(one) && buries_member(next)) {
+        run.sort_by_key(|record| key(record)[4..].to_owned());
     }
     records
 }

@@ -1,7 +1,10 @@
 //! Logs that are damaged, or compacted while they are read.
 
-use super::host::{Host, commit, joining};
-use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};
+use super::host::{GROUP, Host, commit, joining};
+use kafka_coordination::Timestamp;
+use kafka_coordination::group::{
+    ClassicGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
+};
 
 /// The start of the key of a consumer group's epoch.
 const EPOCH: [u8; 2] = [0, 3];
@@ -78,4 +81,54 @@ fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
     let members = host.group().members;
     let owned: Vec<_> = members.iter().map(|it| (it.target.len(), it.assignment.len())).collect();
     assert_eq!(owned, [(1, 1), (1, 0), (0, 1)]);
+}
+
+#[test]
+fn a_group_that_has_only_offsets_dates_from_the_load() {
+    let mut host = Host::new(GroupConfig::default());
+    host.call(commit(GROUP, 0..1));
+    host.pass(5_000);
+    host.reload();
+    let inspect = host.groups.inspect();
+    assert_eq!(inspect.classic().next().unwrap().changed, Some(Timestamp::from_millis(6_000)));
+}
+
+#[test]
+fn records_that_come_after_the_load_are_ignored() {
+    let mut host = Host::new(GroupConfig::default());
+    host.call(commit("other", 0..1));
+    host.beat(&joining("m", &["a"]));
+    let records = std::mem::take(&mut host.log);
+    host.reload();
+    for (key, value) in &records {
+        host.groups.replay(key, value.as_deref()).unwrap();
+        host.groups.replay_staged(7, key, value.as_deref()).unwrap();
+    }
+    host.groups.replay_end(7, true);
+    assert_eq!((host.listed(), host.fetch("other", None)), (0, Ok(Vec::new())));
+}
+
+#[test]
+fn a_load_resumes_the_rebalance_of_a_downgrade_only_if_it_was_not_over() {
+    for (is_over, state) in
+        [(false, ClassicGroupState::PreparingRebalance), (true, ClassicGroupState::Stable)]
+    {
+        let mut host = Host::new(GroupConfig::default());
+        host.beat(&joining("m", &["a"]));
+        host.join("i", &["a"], &[]);
+        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        if is_over {
+            host.join("i", &["a"], &[]);
+            host.sync("i", &[("a", &[0, 1])]);
+        }
+        host.groups = GroupCoordinator::new(GroupConfig::default());
+        for (offset, (key, value)) in host.log.iter().enumerate() {
+            let is_compacted = host.log[offset + 1..].iter().any(|(later, _)| later == key);
+            if !is_compacted {
+                host.groups.replay_at(offset as i64, key, value.as_deref()).unwrap();
+            }
+        }
+        host.call(GroupCoordinator::loaded);
+        assert_eq!(host.groups.describe(GROUP).unwrap().state(), state);
+    }
 }

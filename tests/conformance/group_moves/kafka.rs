@@ -1,0 +1,58 @@
+//! What Kafka's shard holds, as far as the steps of a scenario have told.
+
+use super::values::patched_group;
+use crate::group_classic::patch;
+use serde_json::{Map, Value};
+
+/// Timers by name and groups by id.
+#[derive(Clone, Default)]
+pub(super) struct Shard {
+    pub(super) timers: Map<String, Value>,
+    pub(super) groups: Map<String, Value>,
+    /// The timers that groups had when they changed their type. Kafka lets them run.
+    pub(super) left_over: Map<String, Value>,
+}
+
+impl Shard {
+    /// The shard after a step.
+    pub(super) fn after(&self, step: &Value) -> Self {
+        let mut next = self.clone();
+        for part in ["expect", "expect_fixed"] {
+            patch(&mut next.timers, &step[part]["timers"], |_, new| new.clone());
+        }
+        patch(&mut next.groups, &step["expect"]["groups"], patched_group);
+        let has_moved = |name: &String| {
+            let id = parts_of(name).1;
+            next.group(id)["type"] != self.group(id)["type"]
+        };
+        let moved = self.timers.iter().filter(|(name, _)| has_moved(name));
+        let moved: Vec<_> = moved.map(|(name, at)| (name.clone(), at.clone())).collect();
+        next.left_over.extend(moved);
+        next.left_over.retain(|name, at| {
+            let is_replaced = next.timers.get(name).is_some_and(|now| now != at);
+            step["op"] != "unload" && at.as_i64() > step["now_ms"].as_i64() && !is_replaced
+        });
+        next
+    }
+
+    /// `Null` if there is none.
+    pub(super) fn group(&self, id: &str) -> &Value {
+        self.groups.get(id).unwrap_or(&Value::Null)
+    }
+
+    /// Whether the crate must have a timer as Kafka has it. It has none of a former type of the group, and none but that of the session
+    /// for a static member that is away.
+    pub(super) fn is_needed(&self, timer: &str) -> bool {
+        let (kind, group, member) = parts_of(timer);
+        let is_away = self.group(group)["members"][member]["epoch"] == -2;
+        let is_left_over = self.left_over.contains_key(timer) && self.timers.contains_key(timer);
+        !(is_left_over || kind == "rebalance" && is_away)
+    }
+}
+
+/// The kind, the group and the member in the name of a timer. The last may be empty.
+fn parts_of(timer: &str) -> (&str, &str, &str) {
+    let mut parts = timer.splitn(3, '/');
+    let mut next = || parts.next().unwrap_or_default();
+    (next(), next(), next())
+}
