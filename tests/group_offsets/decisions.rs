@@ -204,6 +204,28 @@ fn offsets_under_names_that_are_not_utf_8_go_with_their_own_tombstone() {
 
 /// A member whose epoch has risen while its commit was under way keeps what it had been assigned (KIP-1251).
 #[test]
+fn a_group_that_has_only_offsets_is_listed_until_it_is_deleted() {
+    let mut offsets = loaded(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
+    assert!(offsets.groups().eq(["g"]));
+    assert!(offsets.delete_group(RequestId(2), "g", None, NOW, at(0)));
+    assert_eq!(offsets.groups().count(), 0);
+}
+
+#[test]
+fn records_that_come_after_the_load_are_ignored() {
+    let mut offsets = loaded(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
+    let Some(OffsetsEffect::Append(write)) = offsets.poll_effect() else { panic!("no write") };
+    let mut offsets = loaded(OffsetsConfig::default());
+    for (key, value) in write.records() {
+        offsets.replay(&GroupRecord::decode(key, value).unwrap(), None);
+    }
+    fetch(&mut offsets, 2, false);
+    assert_eq!(answer(offsets.poll_effect()), (2, fetched(None)));
+}
+
+#[test]
 fn a_member_commits_at_a_former_epoch_what_it_had_then() {
     let assignment_epoch =
         |offset: &OffsetToCommit<'_>| (offset.partition < 2).then_some(5 + offset.partition);

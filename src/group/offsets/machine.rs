@@ -266,6 +266,12 @@ impl Offsets {
         }
     }
 
+    /// The groups for which offsets were committed or staged, replicated or not, in no particular order. `ListGroups` names those that
+    /// the host does not have as empty classic groups without a protocol type. O(groups).
+    pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
+        self.store.known()
+    }
+
     /// Tells that a group of the host has become empty, or was empty when the host has loaded it. If it has no offsets, the next sweep
     /// removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {

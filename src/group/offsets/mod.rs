@@ -96,6 +96,7 @@
 //! | a group of the host becomes empty, or was loaded empty | [`group_is_empty`](Offsets::group_is_empty) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
 //! | an administrator deletes offsets or a group | [`delete`](Offsets::delete), [`delete_group`](Offsets::delete_group). If that returns `true`, drop the host's group |
+//! | an administrator lists groups | [`groups`](Offsets::groups), for those that have nothing but offsets |
 //! | the log has answered a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
 //! | topics are deleted | [`delete_topics`](Offsets::delete_topics) |
 //! | [`next_deadline`](Offsets::next_deadline) has come | [`handle_timeout`](Offsets::handle_timeout) |
