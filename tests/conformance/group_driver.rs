@@ -228,6 +228,7 @@ impl Driver {
             "unload" => {
                 self.with(GroupCoordinator::close);
                 self.is_here = false;
+                self.resolutions.clear();
             }
             "begin_load" => self.begin_load(),
             "append_record" => {
