@@ -42,6 +42,8 @@ pub(in crate::group) struct Return {
     former_timeouts: (i32, i32),
     /// The leader before the request, which may be the member itself.
     former_leader: Option<Arc<str>>,
+    /// The generation to which it came back.
+    generation: i32,
     can_skip_assignment: bool,
 }
 
@@ -385,6 +387,7 @@ impl Turn<'_> {
             former_protocols,
             former_timeouts,
             former_leader,
+            generation: self.group.generation,
             can_skip_assignment,
         };
         ClassicThen::Returned(self.key, Box::new(returned))
@@ -402,6 +405,8 @@ impl Turn<'_> {
                     self.welcome_back(parked, &it);
                 }
             }
+            // Deviation: a later generation has begun with the new id. Kafka puts the former one back, which fences the client.
+            Err(_) if it.generation != self.group.generation => {}
             Err(code) => {
                 if let Some(parked) = parked {
                     let error = ClassicGroupError::Coordinator { code };
@@ -412,7 +417,7 @@ impl Turn<'_> {
                     self.group.members.set_join(it.seat, None);
                     self.answer_join(parked, answer);
                 }
-                self.group.members.set_protocols(it.seat, it.former_protocols);
+                self.group.members.restore_protocols(it.seat, it.former_protocols);
                 self.group.members.set_timeouts(it.seat, it.former_timeouts);
                 if self.group.members.find(&it.former_id).is_none() {
                     self.rename(it.seat, &it.former_id);

@@ -463,12 +463,18 @@ impl Members {
         former
     }
 
-    /// Gives a member protocols that it has had before. O(protocols).
-    pub(in crate::group) fn set_protocols(&mut self, number: u32, protocols: Vec<Protocol>) {
+    /// Gives a member protocols that it has had before, unless the others have none of them in common any more. O(protocols).
+    ///
+    /// Deviation: Kafka does not check that, and then no protocol can be selected.
+    pub(in crate::group) fn restore_protocols(&mut self, number: u32, former: Vec<Protocol>) {
+        let others = self.len().saturating_sub(1);
         let member = self.seats.get_mut(number).and_then(|seat| seat.member.as_deref_mut());
         if let Some(member) = member {
-            self.protocols.add(&protocols);
-            self.protocols.remove(&core::mem::replace(&mut member.protocols, protocols));
+            self.protocols.remove(&member.protocols);
+            if former.iter().any(|protocol| self.protocols.is_listed_by(&protocol.name, others)) {
+                member.protocols = former;
+            }
+            self.protocols.add(&member.protocols);
         }
     }
 

@@ -294,3 +294,66 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
         assert_eq!(validate_member("m", instance, owner, is_member), expected);
     }
 }
+
+/// A stable group whose static member "i" lists `range`. It comes back with `sticky` as well, and the log has not answered yet.
+/// Returns also that request.
+fn static_member_returns(other: Option<&'static str>) -> (Host, u64) {
+    let member = |id: &'static str| GroupMetadataMember {
+        member_id: id.into(),
+        instance_id: Some(id.into()),
+        client_id: "c".into(),
+        client_host: "/10.0.0.1".into(),
+        rebalance_timeout_ms: 20_000,
+        session_timeout_ms: 10_000,
+        subscription: &SUBSCRIPTION,
+        assignment: &[],
+    };
+    let members: Vec<_> = ["i"].into_iter().chain(other).map(member).collect();
+    let value = Some(GroupMetadataValue {
+        protocol_type: "consumer".into(),
+        generation: 4,
+        protocol: Some("range".into()),
+        leader: Some("i".into()),
+        state_time: None,
+        members: List::from(&*members),
+    });
+    let log = [GroupRecord::GroupMetadata { group_id: "g".into(), value }];
+    let mut host = Host::new(GroupConfig::default(), &log);
+    let request = join_as(&mut host, ("", "i"), &["range", "sticky"]);
+    (host, request)
+}
+
+fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&str]) -> u64 {
+    let protocols = names.iter().map(|name| GroupProtocol { name, metadata: &SUBSCRIPTION });
+    let protocols: Vec<_> = protocols.collect();
+    host.join(&JoinGroup { member_id, instance_id: Some(instance_id), ..consumer("c", &protocols) })
+}
+
+#[test]
+fn a_static_member_that_is_in_a_new_generation_keeps_its_id_when_its_return_is_refused() {
+    let (mut host, request) = static_member_returns(None);
+    join_as(&mut host, ("", "new"), &["sticky"]);
+    let id = host.given_id(request);
+    host.written(Err(ErrorCode::NotEnoughReplicas));
+    let again = join_as(&mut host, (&id, "i"), &["range", "sticky"]);
+    assert_eq!(host.code(again), Some(ErrorCode::None));
+}
+
+/// GC-9.
+#[test]
+fn a_refused_return_leaves_the_members_a_protocol_in_common() {
+    let (mut host, request) = static_member_returns(Some("j"));
+    // The pending id keeps the join phase from ending.
+    let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
+    host.join(&consumer("pending", &protocols));
+    join_as(&mut host, ("j", "j"), &["range", "sticky"]);
+    join_as(&mut host, ("j", "j"), &["sticky"]);
+    host.written(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable));
+    let again = join_as(&mut host, ("", "i"), &["range", "sticky"]);
+    host.now = 10_000;
+    while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
+        host.call(GroupCoordinator::handle_timeout);
+    }
+    assert_eq!(host.join_answer(again).and_then(|it| it.protocol.as_deref()), Some("sticky"));
+}
