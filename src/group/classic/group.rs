@@ -194,7 +194,11 @@ impl GroupCoordinator {
         let Self { config, groups, lost, journal, effects, timers, vacated, .. } = self;
         let is_it = |group: &&mut Group| group.born == key.born;
         let here = groups.get_mut(key.number).filter(is_it);
-        let group = here.or_else(|| lost.iter_mut().find(is_it))?;
+        // Changes are taken back newest first, so `lost` is in descending order of birth.
+        let group = here.or_else(|| {
+            let place = lost.binary_search_by(|group| key.born.cmp(&group.born)).ok()?;
+            lost.get_mut(place)
+        })?;
         Turn::new(key.number, group, config, (journal, effects, timers, vacated), env)
     }
 

@@ -357,3 +357,16 @@ fn a_refused_return_leaves_the_members_a_protocol_in_common() {
     }
     assert_eq!(host.join_answer(again).and_then(|it| it.protocol.as_deref()), Some("sticky"));
 }
+
+#[test]
+fn who_waits_in_one_of_many_groups_that_the_log_refuses_together_hears_so() {
+    let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
+    let mut host = Host::new(GroupConfig::default(), &[]);
+    for group_id in (0..100).map(|it| it.to_string()) {
+        host.join(&JoinGroup { version: 3, group_id: &group_id, ..consumer("a", &protocols) });
+    }
+    host.written(Err(ErrorCode::NotEnoughReplicas));
+    for request in 1..=100 {
+        assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable), "{request}");
+    }
+}
