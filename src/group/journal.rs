@@ -398,6 +398,11 @@ impl<U, T> Journal<U, T> {
     pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &U> {
         self.undo.iter()
     }
+
+    /// The same, to keep up to date what a refusal would put back.
+    pub(crate) fn changes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
+        self.undo.iter_mut()
+    }
 }
 
 #[cfg(test)]
