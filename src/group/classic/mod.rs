@@ -69,4 +69,5 @@ pub(super) use group::{ClassicGroup, ClassicTimer, Turn};
 pub(super) use join::SKIP_ASSIGNMENT;
 pub(super) use members::{Member, Parked};
 pub(super) use protocols::{Protocol, ProtocolCounts};
+pub(super) use request::rebalance_timeout;
 pub(super) use then::ClassicThen;

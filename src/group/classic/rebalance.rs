@@ -175,12 +175,12 @@ impl Turn<'_> {
             });
             self.replace_absent_leader();
         }
+        self.group.initial = None;
         if !self.group.members.is_empty() && self.group.members.joining() == 0 {
             // Only static members that are silent. They may still come, until their sessions end.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase(timeout_ms.max(1));
         }
-        self.group.initial = None;
         // Deviation: Kafka goes on with negative numbers, which stand for "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         if self.group.members.is_empty() {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::embedded::{CONSUMER, assignment_bytes};
 use crate::group::classic::{
     ClassicGroup, ClassicGroupState, ClassicThen, JoinGroup, Member, Parked, SKIP_ASSIGNMENT, Turn,
+    rebalance_timeout,
 };
 use crate::group::consumer::{Change, ConsumerGroup, MemberState};
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
@@ -164,7 +165,7 @@ impl GroupCoordinator {
             let mut seat = Member::idle(
                 metadata.instance_id.as_deref().map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
-                metadata.rebalance_timeout_ms,
+                rebalance_timeout(metadata.rebalance_timeout_ms, about.session_timeout_ms),
                 about.protocols.clone(),
                 Bytes::new(),
             );

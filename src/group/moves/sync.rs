@@ -6,10 +6,12 @@ use alloc::vec::Vec;
 
 use super::embedded::{CONSUMER, assignment_bytes};
 use crate::group::classic::{
-    ClassicGroupError, Heartbeat, LeaveAnswer, LeaveGroup, SyncAnswer, SyncGroup,
+    ClassicGroupError, Heartbeat, LeaveAnswer, LeaveGroup, SyncAnswer, SyncGroup, rebalance_timeout,
 };
 use crate::group::consumer::{ConsumerGroupError, ConsumerThen, Lapse, MemberState, MemberTimer};
-use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Then};
+use crate::group::coordinator::{
+    GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Kind, Then, Undo,
+};
 use crate::group::journal::WriteFailure;
 use crate::request_id::RequestId;
 
@@ -168,10 +170,39 @@ impl GroupCoordinator {
             .classic
             .as_ref()
             .is_some_and(|timers| timers.first().is_some_and(Option::is_some));
-        let timeout = entry.metadata().rebalance_timeout_ms;
-        if !is_expected {
+        if !is_expected && let Some(about) = &entry.metadata().classic {
+            let timeout =
+                rebalance_timeout(entry.metadata().rebalance_timeout_ms, about.session_timeout_ms);
             let timer = MemberTimer { group, member, lapse: Lapse::Join };
             self.set_timer(timer, env.now.saturating_add(timeout.into()));
+        }
+    }
+
+    /// The log has refused changes of a group. Members that were to join again only for those need not: they have not heard of them.
+    ///
+    /// Deviation: Kafka removes them when the time to join is over.
+    pub(in crate::group) fn mend_join_timers(&mut self, group: u32) {
+        let Some(entry) = self.consumer_group(group) else { return };
+        let timed = entry.members().filter(|(_, member)| member.timers.classic.is_some());
+        let calm = timed.map(|(member, _)| member).filter(|&it| !self.has_news(group, it));
+        for member in calm.collect::<Vec<_>>() {
+            self.cancel_timer(MemberTimer { group, member, lapse: Lapse::Join });
+        }
+    }
+
+    /// Ends a timer in a group that a downgrade has replaced, in case the log refuses that. O(changes that are not replicated).
+    fn cancel_displaced_timer(&mut self, key: GroupKey, member_id: &str, lapse: Lapse) {
+        let displaced = self.journal.changes_mut().find_map(|undo| match undo {
+            Undo::Group { before: Some(group), .. } if group.born == key.born => {
+                Some(&mut group.kind)
+            }
+            _ => None,
+        });
+        if let Some(Kind::Consumer(group)) = displaced
+            && let Some(member) = group.find(member_id)
+            && let Some(timer) = group.timer(MemberTimer { group: key.number, member, lapse })
+        {
+            self.timers.cancel(timer);
         }
     }
 
@@ -194,9 +225,11 @@ impl GroupCoordinator {
             }
             return self.reply(request, answer.refused(failure.code()));
         }
-        if let Some(member) = member {
+        let ended = if sync_ms.is_some() { Lapse::Join } else { Lapse::Sync };
+        if !is_same {
+            self.cancel_displaced_timer(key, &member_id, ended);
+        } else if let Some(member) = member {
             let timer = |lapse| MemberTimer { group: key.number, member, lapse };
-            let ended = if sync_ms.is_some() { Lapse::Join } else { Lapse::Sync };
             self.cancel_timer(timer(ended));
             self.set_timer(timer(Lapse::Session), env.now.saturating_add(session_ms.into()));
             if let Some(sync_ms) = sync_ms {
