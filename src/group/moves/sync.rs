@@ -182,7 +182,8 @@ impl GroupCoordinator {
     ///
     /// Deviation: Kafka removes them when the time to join is over.
     pub(in crate::group) fn mend_join_timers(&mut self, group: u32) {
-        let Some(entry) = self.consumer_group(group) else { return };
+        let mixed = self.consumer_group(group).filter(|entry| entry.classic_members() > 0);
+        let Some(entry) = mixed else { return };
         let timed = entry.members().filter(|(_, member)| member.timers.classic.is_some());
         let calm = timed.map(|(member, _)| member).filter(|&it| !self.has_news(group, it));
         for member in calm.collect::<Vec<_>>() {

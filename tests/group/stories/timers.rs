@@ -1,8 +1,46 @@
 //! Each member has a whole session and no more, whatever the log does.
 
-use super::host::{Host, SESSION_MS, commit, joining};
+use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::group::{GroupConfig, GroupCoordinator, GroupEffect};
+use kafka_coordination::group::{
+    ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
+    GroupEnv, Heartbeat, SyncGroup,
+};
+
+/// A consumer group of the member "m", which the classic member "i" has joined. It has not synced yet.
+fn mixed_group(rebalance_timeout_ms: i32) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    host.rebalance_timeout_ms = rebalance_timeout_ms;
+    host.beat(&joining("m", &["a"]));
+    host.join("i", &["a"], &[]);
+    host
+}
+
+/// The id and the generation of the only classic member of the consumer group.
+fn classic_member(host: &mut Host) -> (Box<str>, i32) {
+    let mut members = host.groups.inspect().consumer_members(GROUP).into_iter();
+    let member = members.find(|it| it.classic.is_some()).expect("it is a member");
+    (member.member_id, member.assignment.epoch)
+}
+
+/// The `Heartbeat` of that member.
+fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_>) + use<> {
+    let (id, generation) = classic_member(host);
+    move |groups, env| {
+        let beat = Heartbeat { group_id: GROUP, member_id: &id, instance_id: None, generation };
+        groups.heartbeat(REQUEST, &beat, env);
+    }
+}
+
+/// The log works again. For half a minute the classic member sends heartbeats, and none is refused.
+fn assert_it_stays(host: &mut Host) {
+    (host.max_bytes, host.replicates) = (usize::MAX, true);
+    let heartbeat = heartbeat(host);
+    for _ in 0..10 {
+        host.pass(3_000);
+        assert_eq!(host.call(&heartbeat), [GroupAnswer::Heartbeat(Ok(()))]);
+    }
+}
 
 #[test]
 fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
@@ -71,4 +109,84 @@ fn a_member_that_does_not_sync_goes_although_its_removal_is_refused_late() {
     assert_eq!(host.group().members.len(), 2);
     host.pass(7_000);
     assert_eq!(host.group().members.len(), 1);
+}
+
+#[test]
+fn a_classic_member_need_not_join_for_a_target_that_the_log_has_refused() {
+    let mut host = mixed_group(20_000);
+    host.sync("i", &[]);
+    let heartbeat = heartbeat(&mut host);
+    host.max_bytes = 0;
+    let answers = host.call(|it, env| {
+        it.consumer_heartbeat(REQUEST, &joining("n", &["a"]), env);
+        heartbeat(it, env);
+    });
+    let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
+    assert_eq!(answers.last(), Some(&GroupAnswer::Heartbeat(Err(unavailable))));
+    assert_it_stays(&mut host);
+}
+
+#[test]
+fn a_sync_counts_that_is_answered_during_a_downgrade_that_the_log_refuses() {
+    let mut host = mixed_group(20_000);
+    let (id, generation) = classic_member(&mut host);
+    let sync = SyncGroup {
+        group_id: GROUP,
+        member_id: &id,
+        instance_id: None,
+        generation,
+        protocol_type: None,
+        protocol: None,
+        assignments: &[],
+    };
+    host.replicates = false;
+    host.call(commit("other", [0]));
+    host.max_bytes = 0;
+    let end = host.log.len() as i64;
+    let answers = host.call(|it, env| {
+        it.sync(REQUEST, &sync, env);
+        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
+        it.consumer_heartbeat(REQUEST, &leaves, env);
+        it.committed(end, env);
+    });
+    assert!(matches!(answers[1], GroupAnswer::Sync(Ok(_))), "{answers:?}");
+    assert_it_stays(&mut host);
+}
+
+/// Kafka writes the time-out as the client says it.
+#[test]
+fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
+    const MARK: i32 = 0x1234_5678;
+    let other_joins = joining("n", &["a"]);
+    let group_turns = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
+    for (news, members) in [(other_joins, 3), (group_turns, 1)] {
+        let mut host = mixed_group(MARK);
+        host.sync("i", &[]);
+        for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
+            if let Some(at) = value.windows(4).position(|it| it == MARK.to_be_bytes()) {
+                value[at..at + 4].fill(0);
+            }
+        }
+        host.reload();
+        let heartbeat = heartbeat(&mut host);
+        host.beat(&news);
+        let rebalancing = GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing));
+        assert_eq!(host.call(heartbeat), [rebalancing]);
+        host.pass(1);
+        host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(1_000))));
+        assert_eq!(host.groups.stats().members, members);
+    }
+}
+
+#[test]
+fn the_wait_for_first_members_ends_in_time_after_a_refused_upgrade() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join("i", &["a"], &[]);
+    host.max_bytes = 0;
+    host.beat(&joining("m", &["a"]));
+    host.max_bytes = usize::MAX;
+    // The member was told to join again, and does so when the wait is over.
+    host.pass(3_000);
+    host.join("i", &["a"], &[]);
+    host.sync("i", &[]);
 }
