@@ -100,7 +100,7 @@ pub struct Subscription<'a> {
     pub topics: List<'a, Text<'a>>,
     /// What the client's assignor has added.
     pub user_data: Option<&'a [u8]>,
-    /// The partitions that the consumer has. Versions 1 and up have them. If a topic comes twice, the last one counts.
+    /// The partitions that the consumer has. Versions 1 and up have them. A topic may come more than once.
     pub owned: List<'a, TopicPartitions<'a>>,
     /// The generation in which it got them; -1 if that is not known. Versions 2 and up have it.
     pub generation: i32,

@@ -67,8 +67,14 @@ impl Turn<'_> {
                 }
                 self.has_synced(seat);
                 // Deviation: Kafka writes what a leader says while its first word is on the way, and hands out the first.
-                if self.group.is_leader(seat) && !self.group.is_assigning {
-                    return Ok(Some(self.assign(sync)));
+                if self.group.is_leader(seat) {
+                    if !self.group.is_assigning {
+                        return Ok(Some(self.assign(sync)));
+                    }
+                    if former.is_none() {
+                        // An upgrade has dismissed it, and was refused. The result of its first record may have come meanwhile.
+                        self.prepare();
+                    }
                 }
                 Ok(Some(self.waits(seat, request)))
             }

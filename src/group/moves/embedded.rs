@@ -11,28 +11,21 @@ use crate::topic::TopicIdPartition;
 /// The protocol type of consumers.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// Partitions of topics that exist, in order and each once. Of a topic that comes twice the last entry counts.
-pub(super) fn known_partitions(
-    topics: &List<'_, TopicPartitions<'_>>,
+/// Partitions of topics that exist, in order and each once.
+pub(super) fn known_partitions<'a>(
+    topics: impl Iterator<Item = TopicPartitions<'a>>,
     image: &dyn MetadataImage,
 ) -> Vec<TopicIdPartition> {
-    let mut known: Vec<(usize, TopicIdPartition)> = Vec::new();
-    for (place, topic) in topics.iter().enumerate() {
+    let mut known = Vec::new();
+    for topic in topics {
         let id = topic.topic.as_str().and_then(|name| image.topic_by_name(name));
         if let Some(id) = id.map(TopicView::id) {
-            let partitions = topic.partitions.iter();
-            known.extend(partitions.map(|it| (place, TopicIdPartition::new(id, it))));
+            known.extend(topic.partitions.iter().map(|it| TopicIdPartition::new(id, it)));
         }
     }
-    known.sort_unstable_by_key(|&(place, partition)| (partition.topic_id, place, partition));
-    let topics = known.chunk_by(|(_, one), (_, next)| one.topic_id == next.topic_id);
-    let last = topics.flat_map(|topic| {
-        let last = topic.last().map(|&(place, _)| place);
-        topic.iter().filter(move |(place, _)| Some(*place) == last).map(|&(_, partition)| partition)
-    });
-    let mut partitions: Vec<TopicIdPartition> = last.collect();
-    partitions.dedup();
-    partitions
+    known.sort_unstable();
+    known.dedup();
+    known
 }
 
 /// An assignment for a member with this subscription, without topics that do not exist.

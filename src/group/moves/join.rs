@@ -114,7 +114,7 @@ impl GroupCoordinator {
             return then.ok_or(ClassicGroupError::UnknownMember);
         }
         self.assign(number, env).map_err(failed)?;
-        let owned = known_partitions(&subscription.owned, env.image);
+        let owned = known_partitions(subscription.owned.iter(), env.image);
         let owned: Vec<(TopicId, [i32; 1])> =
             owned.iter().map(|it| (it.topic_id, [it.partition])).collect();
         let owned: Vec<(TopicId, &[i32])> =

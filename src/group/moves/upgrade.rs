@@ -1,6 +1,7 @@
 //! A classic group becomes a consumer group, because a member of the consumer protocol joins it.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -30,15 +31,23 @@ struct Converted {
     owned: Vec<TopicIdPartition>,
 }
 
-/// Why a member may own a partition.
+/// Why a member may own a partition, the strongest reason first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// It reads the partition, and is to go on.
     Keeps,
     /// It may still read the partition, and is to give it up.
     Releases,
+    /// It has reported the partition, and was told since then to give it up. It may not have done so yet.
+    Reported,
     /// It was assigned the partition, and may not know yet.
     Awaits,
+}
+
+impl Claim {
+    const fn is_leaving(self) -> bool {
+        matches!(self, Self::Releases | Self::Reported)
+    }
 }
 
 /// What a member that joins a classic group has to know of it.
@@ -78,6 +87,8 @@ impl GroupCoordinator {
         // Members are never in epoch 0, which is that of clients that join.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_settled = classic.state == ClassicGroupState::Stable
+            && !is_moving
+            && classic.members.have_all_synced()
             && classic.members.iter().all(|(_, _, member)| member.told.is_some());
 
         let id = group.id.clone();
@@ -180,8 +191,6 @@ fn break_off(
     group: &mut ClassicGroup,
     answers: &mut Vec<(crate::request_id::RequestId, GroupAnswer)>,
 ) {
-    // Whoever waited for the assignment comes back, the leader too.
-    group.is_assigning = false;
     let error = ClassicGroupError::Rebalancing;
     let seats: Vec<u32> = group.members.iter().map(|(seat, _, _)| seat).collect();
     for seat in seats {
@@ -196,8 +205,9 @@ fn break_off(
     }
 }
 
-/// The members by id. `None` if what one of them says cannot be read, or if its assignor has said more than the coordinator can keep.
-fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Converted>> {
+/// The members by id, and whether one of them keeps a partition that it has to give up. `None` if what one of them says cannot be
+/// read, or if its assignor has said more than the coordinator can keep.
+fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut seats: Vec<_> = group.members.iter().collect();
     seats.sort_unstable_by_key(|&(_, seat, _)| &seat.id);
@@ -228,35 +238,40 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<Vec<Conver
     });
     let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
     claimed.sort_unstable();
+    let mut is_moving = false;
     for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // The first member owns the partition, unless it has to wait until another one lets go.
-        let is_held = rivals.iter().any(|&(.., claim)| claim == Claim::Releases);
-        let &(partition, place, _) =
-            rivals.iter().find(|&&(.., claim)| !is_held || claim != Claim::Awaits)?;
+        // Of members that were all assigned the partition, the first owns it. Otherwise the one that most certainly reads it does.
+        let is_held = rivals.iter().any(|&(.., claim)| claim.is_leaving());
+        let &(partition, place, claim) =
+            rivals.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
+        is_moving |= claim.is_leaving();
         members.get_mut(place)?.owned.push(partition);
     }
-    Some(members)
+    Some((members, is_moving))
 }
 
 /// What a member was assigned, and what it may still read.
 ///
-/// Deviation: a member that was not told its assignment yet goes on with what it had. Kafka takes that for free, and gives it to the
-/// new member at once.
+/// Deviation: a member goes on with what it had until it has heard and carried out its assignment, which it shows by joining again.
+/// Kafka takes that for free, and gives it to the new member at once.
 fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
     image: &dyn MetadataImage,
 ) -> Option<Vec<(TopicIdPartition, Claim)>> {
     let assigned = partitions_in(&member.assignment, image)?;
-    let read = match &member.told {
-        Some(told) => partitions_in(told, image)?,
-        None => known_partitions(&subscription.owned, image),
+    let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
+    let reported = known_partitions(subscription.owned.iter(), image);
+    let (read, reported) = match &member.told {
+        Some(told) => (partitions_in(told, image)?, reported),
+        None => (reported, Vec::new()),
     };
-    let read = read.into_iter().map(|partition| {
-        let is_assigned = assigned.binary_search(&partition).is_ok();
-        (partition, if is_assigned { Claim::Keeps } else { Claim::Releases })
-    });
-    Some(read.chain(assigned.iter().map(|&partition| (partition, Claim::Awaits))).collect())
+    let read = read
+        .into_iter()
+        .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
+    let reported = reported.into_iter().filter(|it| !is_assigned(it));
+    let reported = reported.map(|it| (it, Claim::Reported));
+    Some(read.chain(reported).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }
 
 /// The partitions of an assignment, in order. `None` if it cannot be read, or has user data.
@@ -266,5 +281,10 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
     }
     let assignment = Assignment::decode(bytes).ok()?;
     let is_plain = assignment.user_data.is_none_or(<[u8]>::is_empty);
-    is_plain.then(|| known_partitions(&assignment.partitions, image))
+    // Of a topic that comes twice the last entry counts.
+    let mut topics = BTreeMap::new();
+    for topic in &assignment.partitions {
+        topics.insert(topic.topic, topic);
+    }
+    is_plain.then(|| known_partitions(topics.into_values(), image))
 }

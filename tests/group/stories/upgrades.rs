@@ -1,7 +1,11 @@
 //! Who owns what when a classic group becomes a consumer group.
 
-use super::host::{GROUP, Host, Partitions, commit, joining};
-use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
+use super::host::{GROUP, Host, Partitions, REQUEST, commit, joining};
+use bytes::Bytes;
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv, MemberAssignment,
+    SyncGroup,
+};
 
 const BOTH: &[&str] = &["a", "b"];
 const ALL: Partitions<'_> = &[("a", &[0, 1]), ("b", &[0, 1])];
@@ -80,4 +84,89 @@ fn moves_change_no_committed_offset() {
     assert_eq!(host.groups.inspect().offsets().committed, before);
     host.reload();
     assert_eq!(host.groups.inspect().offsets().committed, before);
+}
+
+#[test]
+fn a_static_member_that_has_missed_a_generation_does_not_get_its_former_partitions() {
+    for absent in ["!", "~"] {
+        let mut host = Host::new(GroupConfig::default());
+        host.rebalance_timeout_ms = 1_000;
+        host.join(absent, BOTH, &[]);
+        host.pass(3_000);
+        host.sync(absent, ALL);
+        host.join("reader", BOTH, &[]);
+        host.pass(1_000);
+        host.sync("reader", ALL);
+        host.beat(&ConsumerHeartbeat { instance_id: Some(absent), ..joining("m", BOTH) });
+        assert_eq!([absent, "reader"].map(|it| owned(&mut host, it)), [0, 4], "{absent}");
+    }
+}
+
+#[test]
+fn a_loaded_member_may_not_have_heard_what_it_has_to_give_up() {
+    let mut host = group("i", BOTH, ALL);
+    host.join("i", BOTH, ALL);
+    // The log does not say whether this was answered.
+    host.sync("i", &[("a", &[0, 1])]);
+    host.reload();
+    host.beat(&ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", BOTH) });
+    assert_eq!(["i", "new"].map(|it| owned(&mut host, it)), [4, 0]);
+}
+
+#[test]
+fn a_member_owns_all_that_it_reports_though_it_names_a_topic_twice() {
+    for report in [[0, 1], [1, 0]] {
+        let mut host = group("i", &["a"], &[("a", &[0, 1])]);
+        let other = ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", &["a"]) };
+        host.beat(&other);
+        host.join("i", &["a"], &[("a", &report[..1]), ("a", &report[1..])]);
+        let member_epoch = host.group().assignment_epoch;
+        host.beat(&ConsumerHeartbeat { member_epoch, ..other });
+        assert_eq!(owned(&mut host, "new"), 0, "{report:?}");
+    }
+}
+
+#[test]
+fn of_a_topic_that_is_assigned_twice_the_last_entry_counts() {
+    let mut host = group("i", BOTH, &[("a", &[0, 1]), ("b", &[0, 1]), ("a", &[]), ("b", &[1])]);
+    host.beat(&joining("m", BOTH));
+    assert_eq!(owned(&mut host, "i"), 1);
+}
+
+/// GC-12, GC-13.
+#[test]
+fn a_leader_that_assigns_again_after_a_refused_upgrade_hears_only_what_the_log_has() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join("i", BOTH, &[]);
+    host.pass(3_000);
+    let leader = host.groups.inspect().classic().find_map(|it| it.leader).unwrap();
+    let sync = |groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>, assignment| {
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id: &leader,
+            instance_id: None,
+            generation: 1,
+            protocol_type: None,
+            protocol: None,
+            assignments: &[MemberAssignment { member_id: &leader, assignment }],
+        };
+        groups.sync(REQUEST, &sync, env);
+    };
+    let words = [b"1", b"2"].map(|word| Bytes::from_static(word));
+    host.replicates = false;
+    host.call(|it, env| sync(it, env, &words[0]));
+    host.max_bytes = 0;
+    host.beat(&joining("m", BOTH));
+    host.join("i", BOTH, &[]);
+    let end = host.log.len() as i64;
+    let answers = host.call(|it, env| {
+        sync(it, env, &words[1]);
+        it.committed(end, env);
+    });
+    let [GroupAnswer::Sync(answer)] = &*answers else { panic!("{answers:?}") };
+    assert!(!answer.as_ref().is_ok_and(|it| it.assignment != words[0]), "{answer:?}");
+
+    (host.max_bytes, host.replicates) = (usize::MAX, true);
+    host.join("i", BOTH, &[]);
+    host.sync("i", ALL);
 }
