@@ -87,6 +87,9 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) phase: Option<Timer>,
     /// Only while the first members of an empty group are gathered.
     pub(super) initial: Option<InitialDelay>,
+    /// It was loaded from the record of a downgrade, and no generation has begun since. That record has the target, and not what
+    /// members read.
+    pub(super) is_from_target: bool,
 }
 
 impl ClassicGroup {
@@ -104,6 +107,7 @@ impl ClassicGroup {
             phase: None,
             initial: None,
             is_assigning: false,
+            is_from_target: false,
         }
     }
 
@@ -115,6 +119,11 @@ impl ClassicGroup {
     /// Whether it is without members, and no rebalance is under way.
     pub(in crate::group) const fn is_empty(&self) -> bool {
         matches!(self.state, ClassicGroupState::Empty)
+    }
+
+    /// Whether it is known what each member may read. O(1), but O(members) after the load of a downgrade.
+    pub(in crate::group) fn knows_readers(&self) -> bool {
+        !self.is_from_target || self.members.iter().all(|(_, _, member)| member.told.is_none())
     }
 
     #[inline]

@@ -181,6 +181,7 @@ impl Turn<'_> {
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase(timeout_ms.max(1));
         }
+        self.group.is_from_target = false;
         // Deviation: Kafka goes on with negative numbers, which stand for "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         if self.group.members.is_empty() {

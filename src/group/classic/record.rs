@@ -27,6 +27,12 @@ impl Turn<'_> {
         self.write(|member| &member.next_assignment);
     }
 
+    /// Takes up the rebalance of a group whose last record was written by a downgrade.
+    pub(in crate::group) fn resume_downgrade(&mut self) {
+        self.group.is_from_target = true;
+        self.prepare();
+    }
+
     fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
@@ -157,6 +163,7 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
         phase: None,
         initial: None,
         is_assigning: false,
+        is_from_target: false,
     };
     group.read_topics();
     group

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::embedded::{CONSUMER, known_partitions};
+use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupError, ClassicGroupState, ClassicTimer, JoinAnswer, Member,
 };
@@ -67,7 +68,8 @@ impl GroupCoordinator {
     /// the protocol of the last generation, and if the leader has given a partition to two members.
     ///
     /// # Errors
-    /// `NoGroup`, if the policy, the size or the members of the group do not permit it.
+    /// `NoGroup`, if the policy, the size or the members of the group do not permit it. `Unavailable`, until the members of a
+    /// group that was loaded right after a downgrade have joined again.
     pub(in crate::group) fn upgrade(
         &mut self,
         number: u32,
@@ -83,7 +85,12 @@ impl GroupCoordinator {
         {
             return Err(refused);
         }
-        let members = convert(classic, env.image).ok_or(refused)?;
+        // Deviation: Kafka takes the target for what members read, and gives a partition to a second reader.
+        if !classic.knows_readers() {
+            let code = ErrorCode::CoordinatorLoadInProgress;
+            return Err(ConsumerGroupError::Unavailable { code });
+        }
+        let (members, is_moving) = convert(classic, env.image).ok_or(refused)?;
         // Members are never in epoch 0, which is that of clients that join.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_settled = classic.state == ClassicGroupState::Stable
