@@ -104,7 +104,7 @@ impl GroupCoordinator {
         for id in core::mem::take(&mut self.loading).downgraded {
             let number = self.groups.find(&id);
             if let Some(mut turn) = number.and_then(|number| self.classic(number, env)) {
-                turn.prepare();
+                turn.resume_downgrade();
             }
         }
         self.decided(None, env);

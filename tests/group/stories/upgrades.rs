@@ -170,3 +170,21 @@ fn a_leader_that_assigns_again_after_a_refused_upgrade_hears_only_what_the_log_h
     host.join("i", BOTH, &[]);
     host.sync("i", ALL);
 }
+
+#[test]
+fn a_partition_stays_with_its_reader_when_the_coordinator_moves_between_two_moves() {
+    let mut host = group("reader", BOTH, ALL);
+    host.beat(&joining("m", BOTH));
+    host.join("waits", BOTH, &[]);
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
+    host.reload();
+    // The consumer tries again until it is let in.
+    host.beat(&joining("n", BOTH));
+    host.join("waits", BOTH, &[]);
+    host.beat(&joining("n", BOTH));
+    host.join("reader", BOTH, ALL);
+    host.beat(&joining("n", BOTH));
+    let members = host.group().members;
+    let others = members.iter().filter(|it| it.instance_id.as_deref() != Some("reader"));
+    assert_eq!(others.map(|it| it.assignment.len()).collect::<Vec<_>>(), [0, 0]);
+}
