@@ -1,9 +1,10 @@
 //! GC-1 to GC-25 under random operations. `watch` names the invariant that is broken.
 
 use crate::classic::world::{Fault, Op, World};
+use crate::mixed::one_in;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
-use proptest::test_runner::{Config, TestRunner};
+use proptest::test_runner::TestRunner;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// What happens most: clients do their work, time passes, the log keeps up.
@@ -35,12 +36,6 @@ fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> World {
     }
     world.fall_silent();
     world
-}
-
-/// A share of the usual cases, of which `PROPTEST_CASES` makes more.
-fn one_in(share: u32) -> Config {
-    let usual = Config::default();
-    Config { cases: usual.cases.div_ceil(share), ..usual }
 }
 
 proptest! {
@@ -98,13 +93,11 @@ proptest! {
 fn planted_faults_are_found() {
     let faults = [
         (Fault::ByClientId, "is taken for"),
-        (Fault::EarlyJoin, "GC-2"),
-        (Fault::EarlySync, "GC-1"),
-        (Fault::StaleTimer, "GC-2"),
-        (Fault::Immortal, "GC-17"),
+        (Fault::EarlyJoin, "GC-24:"),
+        (Fault::EarlySync, "GC-12:"),
+        (Fault::StaleTimer, "GC-21:"),
+        (Fault::Immortal, "GC-17:"),
     ];
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
     let mut found = Vec::new();
     for (fault, _) in faults {
         let mut runner = TestRunner::deterministic();
@@ -116,7 +109,6 @@ fn planted_faults_are_found() {
             Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
         }));
     }
-    std::panic::set_hook(hook);
     for ((fault, invariant), found) in faults.into_iter().zip(found) {
         let found = found.unwrap_or_else(|| panic!("{fault:?} is not found"));
         assert!(found.contains(invariant), "{fault:?}: {found}");

@@ -11,6 +11,6 @@
 
 mod invariants;
 mod rules;
-mod seen;
-mod watch;
+pub(crate) mod seen;
+pub(crate) mod watch;
 mod world;

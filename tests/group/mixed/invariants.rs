@@ -36,6 +36,27 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
     ]
 }
 
+/// Three clients of the first group, of which the first is static.
+const FEW: [u8; 3] = [1, 2, 3];
+
+/// Single steps of these clients, which change their protocol often, and a log that fails often.
+fn small_step() -> impl Strategy<Value = Op> {
+    let client = || prop::sample::select(&FEW[..]);
+    prop_oneof![
+        24 => client().prop_map(Op::GoOn),
+        12 => client().prop_map(Op::Act),
+        5 => (client(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
+        3 => client().prop_map(Op::Leave),
+        1 => client().prop_map(Op::Lose),
+        3 => (100_u16..700).prop_map(Op::Pass),
+        1 => (3_000_u16..10_000).prop_map(Op::Pass),
+        3 => Just(Op::Written),
+        3 => any::<u8>().prop_map(Op::Refused),
+        3 => Just(Op::Replicated),
+        3 => any::<u64>().prop_map(Op::Move),
+    ]
+}
+
 fn policy() -> impl Strategy<Value = MigrationPolicy> {
     prop_oneof![
         6 => Just(MigrationPolicy::Bidirectional),
@@ -58,7 +79,7 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
 }
 
 /// A share of the usual cases, of which `PROPTEST_CASES` makes more. They are the same in each run: `PROPTEST_RNG_SEED` picks others.
-pub(super) fn one_in(share: u32) -> Config {
+pub(crate) fn one_in(share: u32) -> Config {
     let usual = Config::default();
     let rng_seed = match usual.rng_seed {
         RngSeed::Random => RngSeed::Fixed(1),
@@ -123,6 +144,26 @@ proptest! {
     }
 }
 
+proptest! {
+    #![proptest_config(one_in(2))]
+
+    /// GM-1, GM-10: moves in the middle of a rebalance, which whole rolls and long stories seldom hit.
+    #[test]
+    fn they_hold_when_a_group_moves_between_any_two_steps(
+        mut operations in proptest::collection::vec(small_step(), 1..60),
+        speaks in any::<[u8; 3]>(),
+    ) {
+        // The first client has all partitions when the others come.
+        let restarts = FEW.into_iter().zip(speaks).map(|(client, to)| Op::Restart(client, to));
+        let first = [Op::GoOn(1), Op::Pass(500), Op::GoOn(1), Op::GoOn(1)];
+        operations.splice(..0, restarts.chain(first));
+        let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
+        world.retire(0);
+        world.retire(4);
+        run_in(world, &operations);
+    }
+}
+
 /// What the protocols leave to clients. Random operations come upon each once in hundreds of cases.
 #[test]
 fn they_hold_in_rare_cases() {
@@ -169,8 +210,6 @@ fn planted_faults_are_found() {
         (Fault::Forgetful, "GN-12"),
         (Fault::ShortLoad, "GN-3"),
     ];
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
     let mut found = Vec::new();
     for (fault, _) in faults {
         let mut runner = TestRunner::deterministic();
@@ -183,7 +222,6 @@ fn planted_faults_are_found() {
             Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
         }));
     }
-    std::panic::set_hook(hook);
     for ((fault, invariant), found) in faults.into_iter().zip(found) {
         let found = found.unwrap_or_else(|| panic!("{fault:?} is not found"));
         assert!(found.contains(invariant), "{fault:?}: {found}");

@@ -36,7 +36,7 @@
 //! - GM-10: a refused request or write leaves group, members and timers as they were.
 //! - GM-11: each request is answered once, whatever becomes of its group.
 //! - GM-12: no timer from before a move has an effect after it.
-//! - GM-13: each member has a session; a classic one that has to join or to sync has a time-out for that.
+//! - GM-13: each member has a session; a classic one that has to join or to sync has a time-out for that, and no other has.
 //! - GM-14: what a classic member is told to read has no other owner.
 //! - GM-15: what was written for a consumer is read as it was; no bytes panic.
 //! - GM-16: no answer depends on the order of a hash table.
@@ -48,3 +48,5 @@ mod invariants;
 mod seen;
 mod watch;
 mod world;
+
+pub(crate) use invariants::one_in;

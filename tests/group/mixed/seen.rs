@@ -1,5 +1,6 @@
 //! Groups as they are inside, and as a log makes them.
 
+use kafka_coordination::TopicIdPartition;
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerGroupDescription, GroupConfig, GroupCoordinator,
     InspectedClassicGroup, InspectedConsumerMember,
@@ -66,6 +67,13 @@ impl Seen {
             Self::Classic(group) => group.members.contains_key(member_id),
             Self::Consumer(_, members) => members.iter().any(|it| &*it.member_id == member_id),
         }
+    }
+
+    /// Whether this member of a consumer group has to give this partition up.
+    pub(crate) fn revokes(&self, member_id: &str, partition: &TopicIdPartition) -> bool {
+        let Self::Consumer(_, members) = self else { return false };
+        let member = members.iter().filter(|it| &*it.member_id == member_id);
+        member.flat_map(|it| it.assignment.pending.iter()).any(|it| it.partition == *partition)
     }
 
     /// Its epoch or generation, and how many members it has.

@@ -1,5 +1,6 @@
 //! What must hold of groups after every call.
 
+use crate::classic;
 use crate::mixed::client::Partitions;
 use crate::mixed::seen::{Record, Seen};
 use kafka_coordination::group::{
@@ -13,9 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The epoch of a static member that is away.
 const AWAY: i32 = -2;
 
-/// What holds of each consumer group at any time.
+/// What holds of each group at any time.
 pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
     let inspect = coordinator.inspect();
+    for group in inspect.classic() {
+        classic::watch::Watch::state(&classic::seen::Seen::of(&group), usize::MAX, has_writes);
+    }
     for id in inspect.consumer_groups() {
         let group = inspect.consumer_group(&id, image).unwrap();
         let members = inspect.consumer_members(&id);

@@ -64,7 +64,7 @@ const GROUPS: [&str; 2] = ["a", "b"];
 const CLIENTS: usize = 8;
 const DELAY_MS: i32 = 500;
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
-const PROTOCOLS: [&[&str]; 4] = [&["x", "y"], &["y", "x"], &["y"], &["x", "y", "x"]];
+const PROTOCOLS: [&[&str]; 5] = [&["x", "y"], &["y", "x"], &["y"], &["x", "y", "x"], &["x"]];
 
 #[derive(Clone, Debug, Default)]
 struct Client {

@@ -159,7 +159,8 @@ impl World {
             1 => self.heartbeat(client, "stranger", own.generation),
             2 => self.join(client, "stranger", None),
             3 => self.join(client, &own_id, Some("unknown")),
-            4 => self.sync(client, &own_id, own.generation + 1, &[]),
+            // The next generation may have begun without it.
+            4 => self.sync(client, &own_id, own.generation + 1_000, &[]),
             _ => self.join(client, &other, instance_of(client).as_deref()),
         }
     }

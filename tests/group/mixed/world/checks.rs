@@ -124,6 +124,12 @@ impl World {
                 let member = answer.member_id.as_deref().and_then(member);
                 assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
             }
+            // It has synced, and has nothing to do. Nothing but silence may remove it.
+            GroupAnswer::Heartbeat(Ok(())) if !has_waited => {
+                let member = member(&client.member_id);
+                let is_timed = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
+                assert!(!is_timed, "GM-10, GM-13: {member:?}");
+            }
             // If the answer had to wait, so may an earlier JoinGroup, which ends the timer.
             GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
             | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))

@@ -37,6 +37,8 @@ pub(crate) enum Fault {
 pub(crate) enum Op {
     /// A client does what it has to do next.
     Act(u8),
+    /// The same, and the log catches up.
+    GoOn(u8),
     /// It says that it is alive, whatever it was told to do.
     Beat(u8),
     /// The answer that a client waits for is lost.
@@ -288,8 +290,11 @@ impl World {
                 }
                 let is_fenced = matches!(answer, Err(ConsumerGroupError::Epoch { .. }));
                 let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
+                // A second lost answer may have taken something away. With that, the former epoch does not count.
+                let group = groups.get(group_of(number));
+                let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
-                    !is_fenced || client.is_outcast || !is_known,
+                    !is_fenced || client.is_outcast || !is_known || client.holds().any(keeps),
                     "GN-12: {answer:?} {client:?}"
                 );
                 client.heartbeat_answered(answer);
@@ -333,6 +338,7 @@ impl World {
         let client = |number: u8| usize::from(number) % CLIENTS;
         match op {
             Op::Act(number) => self.act(client(number)),
+            Op::GoOn(number) => self.go_on(client(number)),
             Op::Beat(number) => {
                 let number = client(number);
                 let client = &self.clients[number];
@@ -517,7 +523,7 @@ impl World {
         self.unsure.clear();
         // A second lost answer is known to the former coordinator only.
         for client in self.clients.iter_mut().filter(|client| client.says_all) {
-            client.is_outcast = true;
+            client.is_outcast |= client.speaks == Speaks::Consumer;
         }
         self.call(GroupCoordinator::loaded);
     }
