@@ -75,6 +75,8 @@ pub(crate) struct Client {
     pub(crate) phase: Phase,
     /// The state of the cluster for which it has assigned the others, if it leads.
     pub(crate) leads: Option<i64>,
+    /// The same for its last `SyncGroup`, if that holds nothing back. It counts once it is answered.
+    pub(crate) completes: Option<i64>,
     /// It comes back to a group whose leader may have counted on it to give something up and to join again.
     pub(crate) is_back: bool,
     /// It has changed its topics, and was not assigned for them yet.

@@ -199,6 +199,19 @@ fn they_hold_in_rare_cases() {
     for operations in cases {
         run(operations, Fault::None, MigrationPolicy::Bidirectional, 1);
     }
+    // A load loses the second round of a cooperative rebalance, and the static member that had let go restarts.
+    let operations = [
+        Roll(215, 43, 4_096_941_714_176_646_740),
+        Move(0),
+        Settle,
+        Roll(19, 131, 3_701_777_508_434_745_623),
+        Move(0),
+        Subscribe(6, 188),
+        Settle,
+        Roll(254, 0, 2_342_134_086_493_914_899),
+        Restart(5, 44),
+    ];
+    run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
 }
 
 /// Tests of the tests: each of these faults breaks an invariant.

@@ -310,7 +310,12 @@ impl World {
                     client.leads = Some(made.unwrap_or(-1));
                 }
             }
-            GroupAnswer::Sync(Ok(answer)) => client.sync_answered(&answer.assignment, &self.image),
+            GroupAnswer::Sync(Ok(answer)) => {
+                if client.completes.is_some() {
+                    self.made.insert(group_of(number), client.completes);
+                }
+                client.sync_answered(&answer.assignment, &self.image);
+            }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
                 client.classic_error(error);
             }

@@ -92,9 +92,14 @@ impl World {
         let others = all.iter().filter(|it| *it.member_id != *client.member_id);
         self.clients[number].others_own =
             others.flat_map(|it| it.assignment.owned()).map(|it| it.partition).collect();
+        self.clients[number].completes = None;
         let assignments = members.map(|members| {
             let (assignments, is_complete) = lead(members, &self.image);
-            self.made.insert(group_of(number), is_complete.then(|| self.image.offset()));
+            if is_complete {
+                self.clients[number].completes = Some(self.image.offset());
+            } else {
+                self.made.insert(group_of(number), None);
+            }
             assignments
         });
         let assignments = assignments.unwrap_or_default();
