@@ -42,8 +42,6 @@ pub(in crate::group) struct Return {
     former_timeouts: (i32, i32),
     /// The leader before the request, which may be the member itself.
     former_leader: Option<Arc<str>>,
-    /// The generation to which it came back.
-    generation: i32,
     can_skip_assignment: bool,
 }
 
@@ -387,7 +385,6 @@ impl Turn<'_> {
             former_protocols,
             former_timeouts,
             former_leader,
-            generation: self.group.generation,
             can_skip_assignment,
         };
         ClassicThen::Returned(self.key, Box::new(returned))
@@ -405,8 +402,6 @@ impl Turn<'_> {
                     self.welcome_back(parked, &it);
                 }
             }
-            // Deviation: a later generation has begun with the new id. Kafka puts the former one back, which fences the client.
-            Err(_) if it.generation != self.group.generation => {}
             Err(code) => {
                 if let Some(parked) = parked {
                     let error = ClassicGroupError::Coordinator { code };

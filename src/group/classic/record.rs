@@ -137,13 +137,14 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
         let protocols = { protocol.iter().cloned() }
             .map(|name| Protocol { name, metadata: share(member.subscription) });
         let session_ms = member.session_timeout_ms;
-        let member = Member::idle(
+        let mut member = Member::idle(
             instance_id,
             (&*text(member.client_id), &*text(member.client_host)),
             rebalance_timeout(member.rebalance_timeout_ms, session_ms),
             protocols.collect(),
             share(member.assignment),
         );
+        member.is_loaded = true;
         members.insert(&id, session_ms, member);
     }
     let leader = record.leader.map(text).and_then(|leader| members.find(&leader));

@@ -104,7 +104,7 @@ impl Turn<'_> {
         else {
             return;
         };
-        member.told = Some(member.assignment.clone());
+        (member.told, member.is_loaded) = (Some(member.assignment.clone()), false);
         let answer = GroupAnswer::Sync(Ok(SyncAnswer {
             protocol_type: self.group.protocol_type.clone(),
             protocol: self.group.protocol.clone(),

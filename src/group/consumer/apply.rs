@@ -146,8 +146,7 @@ impl GroupCoordinator {
     }
 
     /// Sets right what no record says, after the changes of a refused write were taken back. O(changes log changes), and O(members)
-    /// for a group that is back as a whole or has classic members. `has_new_image` says whether the cluster has changed since the write
-    /// was decided.
+    /// for a group that is back as a whole. `has_new_image` says whether the cluster has changed since the write was decided.
     pub(in crate::group) fn mend_groups(
         &mut self,
         mut changes: Vec<TakenBack>,
@@ -159,7 +158,6 @@ impl GroupCoordinator {
         for changes in changes.chunk_by(|one, next| one.group == next.group) {
             let Some(number) = changes.first().map(|change| change.group) else { continue };
             self.mend_classic_sessions(number, now);
-            self.mend_join_timers(number);
             let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
             else {
                 continue;

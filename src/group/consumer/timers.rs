@@ -51,6 +51,8 @@ pub(in crate::group) struct EndedTimer {
 pub(in crate::group) enum ConsumerThen {
     /// A timer has ended. If its member was not removed, it is set again.
     TimerEnded(EndedTimer),
+    /// The answer to a heartbeat is to tell a member of the classic protocol to join again, and its time for that has begun.
+    ToldToJoin { group: Box<str>, member: Box<str> },
     /// A member of the classic protocol gets its answer.
     Classic(Box<ClassicMemberThen>),
 }
@@ -260,13 +262,15 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &mut GroupEnv<'_>,
     ) {
+        // After a time-out nothing is taken back. A member that was removed is still gone: one that has its id has joined again.
+        let is_refused =
+            matches!(result, Err(WriteFailure::Refused(_) | WriteFailure::RefusedWithOthers));
         match then {
-            ConsumerThen::TimerEnded(ended) => {
-                // After a time-out the member is still gone: one that has its id has joined again.
-                if let Err(WriteFailure::Refused(_) | WriteFailure::RefusedWithOthers) = result {
-                    self.set_again(&ended, env.now);
-                }
+            ConsumerThen::TimerEnded(ended) if is_refused => self.set_again(&ended, env.now),
+            ConsumerThen::ToldToJoin { group, member } if is_refused => {
+                self.excuse_join(&group, &member);
             }
+            ConsumerThen::TimerEnded(_) | ConsumerThen::ToldToJoin { .. } => {}
             ConsumerThen::Classic(then) => self.follow_classic_member(*then, result, env),
         }
     }

@@ -134,7 +134,10 @@ impl GroupCoordinator {
             }
         }
         if self.has_news(number, member) {
-            self.expect_join(number, member, env);
+            if self.expect_join(number, member, env) && !self.journal.is_idle() {
+                let (group, member) = (heartbeat.group_id.into(), heartbeat.member_id.into());
+                self.note(Some(Then::Consumer(ConsumerThen::ToldToJoin { group, member })), env);
+            }
             return Err(ClassicGroupError::Rebalancing);
         }
         Ok(())
@@ -161,32 +164,31 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member was told to join again, and has its rebalance time-out for that.
-    fn expect_join(&mut self, group: u32, member: u32, env: &GroupEnv<'_>) {
+    /// A member was told to join again, and has its rebalance time-out for that. Returns whether that time begins now.
+    fn expect_join(&mut self, group: u32, member: u32, env: &GroupEnv<'_>) -> bool {
         let entry = self.consumer_group(group).and_then(|group| group.member(member));
-        let Some(entry) = entry else { return };
+        let Some(entry) = entry else { return false };
         let is_expected = entry
             .timers
             .classic
             .as_ref()
             .is_some_and(|timers| timers.first().is_some_and(Option::is_some));
-        if !is_expected && let Some(about) = &entry.metadata().classic {
-            let timeout =
-                rebalance_timeout(entry.metadata().rebalance_timeout_ms, about.session_timeout_ms);
-            let timer = MemberTimer { group, member, lapse: Lapse::Join };
-            self.set_timer(timer, env.now.saturating_add(timeout.into()));
-        }
+        let metadata = entry.metadata();
+        let Some(about) = metadata.classic.as_ref().filter(|_| !is_expected) else { return false };
+        let timeout = rebalance_timeout(metadata.rebalance_timeout_ms, about.session_timeout_ms);
+        let timer = MemberTimer { group, member, lapse: Lapse::Join };
+        self.set_timer(timer, env.now.saturating_add(timeout.into()));
+        true
     }
 
-    /// The log has refused changes of a group. Members that were to join again only for those need not: they have not heard of them.
+    /// A member has not heard that it is to join again, because the log has refused what was written before its heartbeat. If that was
+    /// the reason, it need not. O(target of the member).
     ///
-    /// Deviation: Kafka removes them when the time to join is over.
-    pub(in crate::group) fn mend_join_timers(&mut self, group: u32) {
-        let mixed = self.consumer_group(group).filter(|entry| entry.classic_members() > 0);
-        let Some(entry) = mixed else { return };
-        let timed = entry.members().filter(|(_, member)| member.timers.classic.is_some());
-        let calm = timed.map(|(member, _)| member).filter(|&it| !self.has_news(group, it));
-        for member in calm.collect::<Vec<_>>() {
+    /// Deviation: Kafka removes it when the time to join is over.
+    pub(in crate::group) fn excuse_join(&mut self, group_id: &str, member_id: &str) {
+        let Some(group) = self.groups.find(group_id) else { return };
+        let member = self.consumer_group(group).and_then(|group| group.find(member_id));
+        if let Some(member) = member.filter(|&member| !self.has_news(group, member)) {
             self.cancel_timer(MemberTimer { group, member, lapse: Lapse::Join });
         }
     }

@@ -39,7 +39,7 @@ enum Claim {
     Keeps,
     /// It may still read the partition, and is to give it up.
     Releases,
-    /// It has reported the partition, and was told since then to give it up. It may not have done so yet.
+    /// It has reported the partition, and the log does not say whether it has heard that it is to give it up.
     Reported,
     /// It was assigned the partition, and may not know yet.
     Awaits,
@@ -259,8 +259,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
 
 /// What a member was assigned, and what it may still read.
 ///
-/// Deviation: a member goes on with what it had until it has heard and carried out its assignment, which it shows by joining again.
-/// Kafka takes that for free, and gives it to the new member at once.
+/// Deviation: a member goes on with what it had until it has heard its assignment. Kafka takes that for free, and gives it to the new
+/// member at once.
 fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
@@ -276,7 +276,7 @@ fn claims(
     let read = read
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
-    let reported = reported.into_iter().filter(|it| !is_assigned(it));
+    let reported = reported.into_iter().filter(|it| member.is_loaded && !is_assigned(it));
     let reported = reported.map(|it| (it, Claim::Reported));
     Some(read.chain(reported).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }

@@ -295,9 +295,9 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
     }
 }
 
-/// A stable group whose static member "i" lists `range`. It comes back with `sticky` as well, and the log has not answered yet.
+/// A stable group whose static members "i" and "j" list `range`. The first comes back with `sticky` as well, and the log has not answered yet.
 /// Returns also that request.
-fn static_member_returns(other: Option<&'static str>) -> (Host, u64) {
+fn static_member_returns() -> (Host, u64) {
     let member = |id: &'static str| GroupMetadataMember {
         member_id: id.into(),
         instance_id: Some(id.into()),
@@ -308,14 +308,14 @@ fn static_member_returns(other: Option<&'static str>) -> (Host, u64) {
         subscription: &SUBSCRIPTION,
         assignment: &[],
     };
-    let members: Vec<_> = ["i"].into_iter().chain(other).map(member).collect();
+    let members = ["i", "j"].map(member);
     let value = Some(GroupMetadataValue {
         protocol_type: "consumer".into(),
         generation: 4,
         protocol: Some("range".into()),
         leader: Some("i".into()),
         state_time: None,
-        members: List::from(&*members),
+        members: List::from(&members),
     });
     let log = [GroupRecord::GroupMetadata { group_id: "g".into(), value }];
     let mut host = Host::new(GroupConfig::default(), &log);
@@ -329,20 +329,10 @@ fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&st
     host.join(&JoinGroup { member_id, instance_id: Some(instance_id), ..consumer("c", &protocols) })
 }
 
-#[test]
-fn a_static_member_that_is_in_a_new_generation_keeps_its_id_when_its_return_is_refused() {
-    let (mut host, request) = static_member_returns(None);
-    join_as(&mut host, ("", "new"), &["sticky"]);
-    let id = host.given_id(request);
-    host.written(Err(ErrorCode::NotEnoughReplicas));
-    let again = join_as(&mut host, (&id, "i"), &["range", "sticky"]);
-    assert_eq!(host.code(again), Some(ErrorCode::None));
-}
-
 /// GC-9.
 #[test]
 fn a_refused_return_leaves_the_members_a_protocol_in_common() {
-    let (mut host, request) = static_member_returns(Some("j"));
+    let (mut host, request) = static_member_returns();
     // The pending id keeps the join phase from ending.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     host.join(&consumer("pending", &protocols));

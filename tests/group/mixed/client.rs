@@ -65,8 +65,6 @@ pub(crate) struct Client {
     pub(crate) reads: Partitions,
     /// What it was told to read, and has not taken up yet.
     pub(crate) goal: Option<Partitions>,
-    /// What its last `SyncGroup` has taken away. It has let go of that when it joins again.
-    pub(crate) releases: Partitions,
     /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
     pub(crate) others_own: Partitions,
     /// Its next heartbeat repeats everything.
@@ -94,7 +92,7 @@ pub(crate) struct Client {
 impl Client {
     /// All that it reads, or takes up at any moment.
     pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
-        self.reads.iter().chain(self.goal.iter().flatten()).chain(&self.releases)
+        self.reads.iter().chain(self.goal.iter().flatten())
     }
 
     pub(crate) fn topics(&self, image: &ClusterImage) -> Vec<String> {
@@ -107,7 +105,6 @@ impl Client {
     /// It must not read any more, and joins anew.
     pub(crate) fn forget(&mut self) {
         self.reads.clear();
-        self.releases.clear();
         (self.goal, self.leads, self.phase) = (None, None, Phase::Out);
         (self.epoch, self.says_all, self.is_outcast) = (0, true, false);
     }
@@ -204,10 +201,6 @@ impl Client {
             return;
         }
         let gives_up = !self.reads.is_subset(&told);
-        // What an outcast has read on its own is another member's already.
-        if !self.is_outcast {
-            self.releases = &self.reads - &told;
-        }
         self.goal = Some(told);
         self.take_up();
         // What it has given up can go to another member now.

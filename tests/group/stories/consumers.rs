@@ -1,6 +1,6 @@
 //! Consumer groups whose requests or writes are refused, and whose hosts or clients go beyond the usual.
 
-use super::host::{GROUP, Host, REQUEST, joining};
+use super::host::{Host, REQUEST, joining};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,

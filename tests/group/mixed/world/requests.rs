@@ -56,7 +56,6 @@ impl World {
     pub(super) fn join(&mut self, number: usize) {
         let request = self.ask(number);
         let client = &mut self.clients[number];
-        client.releases.clear();
         if client.speaks == Speaks::Eager {
             client.reads.clear();
         }
