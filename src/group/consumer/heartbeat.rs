@@ -142,7 +142,7 @@ impl GroupCoordinator {
 
         let update = self.update_member(request, number, sender, member_id, heartbeat, env)?;
         self.raise_epoch(number, update.bumps || is_unfinished, env)?;
-        self.assign(number, env)?;
+        self.assign(number, update.without_target(), env)?;
         let member = update.member;
         let has_other_assignment = self.reconcile_member(
             number,

@@ -34,6 +34,23 @@ pub(in crate::group) struct Update {
     pub(in crate::group) has_new_expression: bool,
     /// The group needs a new assignment.
     pub(in crate::group) bumps: bool,
+    pub(in crate::group) replaced: Replaced,
+}
+
+/// What was found when a static member took the place of its former self.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::group) struct Replaced {
+    /// Its new id was another member of the group, which is gone now.
+    takes_two_places: bool,
+    /// Its former self had no target, as opposed to an empty one.
+    lacked_target: bool,
+}
+
+impl Update {
+    /// The member, if the empty target that was written for it stands for none.
+    pub(in crate::group) fn without_target(&self) -> Option<u32> {
+        self.replaced.lacked_target.then_some(self.member)
+    }
 }
 
 impl ConsumerGroup {
@@ -226,9 +243,9 @@ impl GroupCoordinator {
         heartbeat: &ConsumerHeartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) -> Result<Update, ConsumerGroupError> {
-        let takes_two_places = match sender {
+        let replaced = match sender {
             Sender::Replaces(former) => self.replace_member(number, former, member_id),
-            Sender::Member(_) | Sender::New => false,
+            Sender::Member(_) | Sender::New => Replaced::default(),
         };
         let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
         let member = match sender {
@@ -245,29 +262,29 @@ impl GroupCoordinator {
             &unknown
         };
         let metadata = before.updated(heartbeat);
-        if let (Some(member), None, false) = (member, &metadata, takes_two_places)
+        if let (Some(member), None, false) = (member, &metadata, replaced.takes_two_places)
             && group.used_expressions() == 0
         {
-            return Ok(Update { member, ..Update::default() });
+            return Ok(Update { member, replaced, ..Update::default() });
         }
         let compiles = heartbeat.expression.is_none_or(|expression| expression.compiles);
-        let expressions = group.expressions_now();
-        let mut update = self.change_metadata(number, member_id, metadata, compiles)?;
-        self.resolve_if_due(request, number, expressions, update.has_new_expression, env);
-        update.bumps |= takes_two_places;
-        Ok(update)
+        let update = self.change_metadata(request, number, member_id, metadata, compiles, env)?;
+        Ok(Update { bumps: update.bumps || replaced.takes_two_places, replaced, ..update })
     }
 
     /// Writes what a member has said, if that is new, and all that follows for the regular expressions of its group.
     pub(in crate::group) fn change_metadata(
         &mut self,
+        request: RequestId,
         number: u32,
         member_id: &str,
         metadata: Option<MemberMetadata>,
         compiles: bool,
+        env: &GroupEnv<'_>,
     ) -> Result<Update, ConsumerGroupError> {
         let no_group = ConsumerGroupError::NoGroup;
         let group = self.consumer_group(number).ok_or(no_group)?;
+        let expressions = group.expressions_now();
         let mut update = Update::default();
         if let Some(metadata) = metadata {
             if !metadata.fits_record() {
@@ -297,25 +314,26 @@ impl GroupCoordinator {
         }
         let group = self.consumer_group(number).ok_or(no_group)?;
         update.member = group.find(member_id).ok_or(ConsumerGroupError::NoMember)?;
+        self.resolve_if_due(request, number, expressions, update.has_new_expression, env);
         Ok(update)
     }
 
-    /// Puts a static member that comes back in the place of its former self, with all that it had. Returns whether the new id was
-    /// another member of the group, which is gone then.
+    /// Puts a static member that comes back in the place of its former self, with all that it had.
     ///
-    /// Deviation: Kafka makes one member of the two, with the target of the absent one. What the other had belongs to nobody until the
-    /// next assignment.
+    /// Deviation: if the new id was another member of the group, that one goes. Kafka makes one member of the two, with the target of
+    /// the absent one. What the other had belongs to nobody until the next assignment.
     pub(in crate::group) fn replace_member(
         &mut self,
         number: u32,
         former: u32,
         member_id: &str,
-    ) -> bool {
-        let Some(group) = self.consumer_group(number) else { return false };
-        let Some(entry) = group.member(former) else { return false };
+    ) -> Replaced {
+        let Some(group) = self.consumer_group(number) else { return Replaced::default() };
+        let Some(entry) = group.member(former) else { return Replaced::default() };
         let former_id = Box::<str>::from(entry.id());
         let metadata = entry.metadata().clone();
-        let target = entry.target_record().cloned().unwrap_or_default();
+        let target = entry.target_record().cloned();
+        let lacked_target = target.is_none();
         let assignment =
             CurrentAssignment { epoch: 0, former_epoch: 0, ..entry.assignment().clone() };
         let other = group.find(member_id).filter(|&other| other != former);
@@ -328,9 +346,9 @@ impl GroupCoordinator {
         }
         self.bury_member(number, &former_id);
         self.write(number, Change::Metadata(member_id, Some(Box::new(metadata))));
-        self.write(number, Change::Target(member_id, Some(target)));
+        self.write(number, Change::Target(member_id, Some(target.unwrap_or_default())));
         self.write(number, Change::Assignment(member_id, Some(assignment)));
-        other.is_some()
+        Replaced { takes_two_places: other.is_some(), lacked_target }
     }
 
     /// Writes that a member is gone.

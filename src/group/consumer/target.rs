@@ -23,13 +23,15 @@ impl GroupCoordinator {
         self.config.consumer.preferred_place(self.consumer_group(number)?)
     }
 
-    /// Makes the target assignment of a group anew if it is out of date, and old enough.
+    /// Makes the target assignment of a group anew if it is out of date, and old enough. Only targets that change are written, and that
+    /// of the member `without_target`.
     ///
     /// # Errors
     /// `Failed`, if the assignor fails.
     pub(in crate::group) fn assign(
         &mut self,
         number: u32,
+        without_target: Option<u32>,
         env: &GroupEnv<'_>,
     ) -> Result<(), ConsumerGroupError> {
         let Some(group) = self.consumer_group(number) else { return Ok(()) };
@@ -45,9 +47,9 @@ impl GroupCoordinator {
         })?;
         let changed: Vec<(Box<str>, SharedList<TopicIdPartition>)> = { group.members() }
             .enumerate()
-            .filter_map(|(place, (_, member))| {
+            .filter_map(|(place, (seat, member))| {
                 let now = || input.partitions(&assignment, place);
-                let is_same = { member.target_record() }
+                let is_same = { member.target_record().filter(|_| without_target != Some(seat)) }
                     .is_some_and(|before| before.iter().copied().eq(now()));
                 (!is_same).then(|| (member.id().into(), now().collect()))
             })

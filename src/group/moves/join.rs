@@ -9,8 +9,8 @@ use super::sync::ClassicMemberThen;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, JoinGroup, Protocol};
 use crate::group::consumer::{
-    ClassicMetadata, ConsumerGroup, MAX_KEY_TEXT, Member, MemberMetadata, MigrationPolicy, Sender,
-    draw_member_id, sorted_topics,
+    ClassicMetadata, ConsumerGroup, MAX_KEY_TEXT, Member, MemberMetadata, MigrationPolicy,
+    Replaced, Sender, Update, draw_member_id, sorted_topics,
 };
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Then};
 use crate::group::protocol::Subscription;
@@ -101,19 +101,22 @@ impl GroupCoordinator {
             Subscription::decode(first.metadata).map_err(|_| ClassicGroupError::Protocols)?;
         let failed = |_| ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError };
         let generation = self.consumer_group(number).map_or(0, ConsumerGroup::epoch);
-        let mut turns_classic = false;
-        if let Sender::Replaces(former) = sender {
-            turns_classic = self.is_last_consumer_member(number, former);
-            self.replace_member(number, former, member_id);
-        }
+        let (turns_classic, replaced) = match sender {
+            Sender::Replaces(former) => (
+                self.is_last_consumer_member(number, former),
+                self.replace_member(number, former, member_id),
+            ),
+            Sender::Member(_) | Sender::New => (false, Replaced::default()),
+        };
         let metadata = self.classic_metadata(number, member_id, join, &subscription);
-        let update = self.change_metadata(number, member_id, metadata, true).map_err(failed)?;
+        let update = self.change_metadata(request, number, member_id, metadata, true, env);
+        let update = Update { replaced, ..update.map_err(failed)? };
         self.raise_epoch(number, update.bumps, env).map_err(failed)?;
         if turns_classic {
             let then = self.downgrade_by_joiner(request, number, member_id, generation, join, env);
             return then.ok_or(ClassicGroupError::UnknownMember);
         }
-        self.assign(number, env).map_err(failed)?;
+        self.assign(number, update.without_target(), env).map_err(failed)?;
         let owned = known_partitions(subscription.owned.iter(), env.image);
         let owned: Vec<(TopicId, [i32; 1])> =
             owned.iter().map(|it| (it.topic_id, [it.partition])).collect();

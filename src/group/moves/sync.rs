@@ -127,8 +127,8 @@ impl GroupCoordinator {
         // has changed waits until one joins.
         let is_alone = self.consumer_group(number).is_some_and(|it| !it.has_consumer_member());
         if is_alone {
-            let made =
-                { self.raise_epoch(number, false, env) }.and_then(|()| self.assign(number, env));
+            let made = { self.raise_epoch(number, false, env) }
+                .and_then(|()| self.assign(number, None, env));
             if made.is_err() {
                 self.abandon();
             }

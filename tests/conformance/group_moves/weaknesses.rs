@@ -47,7 +47,7 @@ impl Step<'_> {
             }
             "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting(group),
             "upgrade_frees_partitions_in_use" => {
-                converts && (group["state"] != "Stable" || self.awaits_sync())
+                converts && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
             }
             "upgrade_keeps_unfinished_assignment" => converts && !self.adds_member(),
             "nobody_makes_the_target" => {
@@ -61,7 +61,7 @@ impl Step<'_> {
             }
             "classic_session_after_load" => {
                 (self.is("advance") || self.is("consumer_heartbeat"))
-                    && self.steps.iter().any(|step| step["op"] == "load")
+                    && self.was_loaded()
                     && self.has_member(|member| member["classic"].is_object())
                     || self.is("load") && self.step()["expect_fixed"].is_null()
             }
@@ -169,6 +169,10 @@ impl Step<'_> {
 
     fn is(&self, op: &str) -> bool {
         self.step()["op"] == op
+    }
+
+    fn was_loaded(&self) -> bool {
+        self.steps.iter().any(|step| step["op"] == "load")
     }
 
     fn group_id(&self) -> &str {
