@@ -6,6 +6,7 @@ mod state;
 mod values;
 
 use crate::fields::{Fields, integer, same};
+use crate::group_driver::Uuid;
 use crate::group_records;
 use crate::image::topic_id;
 use crate::runner::{Outcome, Subject};
@@ -16,9 +17,7 @@ use kafka_coordination::group::{
     OwnedPartition, ResolvedExpressions, TopicExpression, may_commit,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
-use kafka_coordination::{
-    ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicIdPartition,
-};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId, TopicIdPartition};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -50,19 +49,18 @@ struct Replay {
     compared: usize,
     now: i64,
     requests: u64,
-    random: SeededRandom,
     /// What the scenario has said of groups and time-outs so far.
     groups: BTreeMap<String, Value>,
     deadlines: BTreeMap<String, i64>,
     settings: BTreeMap<String, GroupSettings>,
     /// What the present step has to answer, if it is no heartbeat.
     expected_codes: Option<Vec<i16>>,
-    /// The id that the coordinator has made, for which the scenario has another one.
-    drawn: Option<String>,
+    /// The ids that the coordinator has drawn, each with the one that the scenario has in its place.
+    drawn: BTreeMap<String, String>,
 }
 
-/// The id that scenarios have for a member whose id was drawn. It is as long as one.
-const DRAWN: &str = "drawn-member-id-000001";
+/// The bits that base64 writes as `drawn-me`. Ids that begin with them sort among the others as those of the scenarios do.
+const DRAWN: u128 = 0x76b6_b09f_e99e << 80;
 
 /// What a step has put out.
 #[derive(Default)]
@@ -88,12 +86,11 @@ impl Replay {
             compared: 0,
             now: 0,
             requests: 0,
-            random: SeededRandom::new(7),
             groups: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             settings: BTreeMap::new(),
             expected_codes: None,
-            drawn: None,
+            drawn: BTreeMap::new(),
         };
         replay.with(GroupCoordinator::loaded);
         let mut outcome = Outcome::AsKafka;
@@ -120,7 +117,7 @@ impl Replay {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
             image: &self.image,
-            random: &mut self.random,
+            random: &mut Uuid(DRAWN | u128::from(self.requests) << 16),
         };
         call(&mut self.coordinator, &mut env)
     }
@@ -137,8 +134,12 @@ impl Replay {
             same("errors", &expected, &codes_of(answer.ok_or("no answer")?))?;
         }
         if let Some(GroupAnswer::ConsumerHeartbeat(answer)) = answer {
-            let answer = self.answer_value(step, answer)?;
             let mut expected = expect.value("response")?.clone();
+            let drawn = answer.as_ref().ok().and_then(|answer| answer.new_member_id.as_deref());
+            if let Some((drawn, name)) = drawn.zip(expected["member_id"].as_str()) {
+                self.drawn.insert(drawn.to_owned(), name.to_owned());
+            }
+            let answer = answer_value(step, answer)?;
             if let Some(message) = expected.get_mut("error_message") {
                 *message = Value::from(!message.is_null());
             }
@@ -370,12 +371,11 @@ impl Replay {
         let expression =
             text("subscribed_topic_regex").map(|text| TopicExpression { text, compiles });
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
+        let member_id = request.text("member_id")?;
+        let drawn = self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
             group_id: request.text("group_id")?,
-            member_id: match &self.drawn {
-                Some(drawn) if request.text("member_id")? == DRAWN => &drawn.clone(),
-                _ => request.text("member_id")?,
-            },
+            member_id: drawn.as_deref().unwrap_or(member_id),
             member_epoch: request.integer("member_epoch")?,
             instance_id: text("instance_id"),
             rack_id: text("rack_id"),
@@ -392,37 +392,6 @@ impl Replay {
         let id = RequestId(self.requests);
         self.with(|coordinator, env| coordinator.consumer_heartbeat(id, &heartbeat, env));
         Ok(())
-    }
-
-    fn answer_value(
-        &mut self,
-        step: &Fields<'_>,
-        answer: &Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
-    ) -> Result<Value, String> {
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) => {
-                let code = error.code();
-                let has_message = code != ErrorCode::UnknownServerError;
-                return Ok(json!({"error": code.code(), "error_message": has_message}));
-            }
-        };
-        if let Some(drawn) = &answer.new_member_id {
-            self.drawn = Some(drawn.to_string());
-        }
-        let request = step.object("request")?;
-        let member_id = answer.new_member_id.as_deref().unwrap_or(request.text("member_id")?);
-        let partitions = |owned: &[OwnedPartition]| {
-            by_topic(owned.iter().map(|owned| owned.partition), |id| {
-                Some(format!("{:032x}", id.as_u128()))
-            })
-        };
-        Ok(json!({
-            "member_id": member_id,
-            "member_epoch": answer.member_epoch,
-            "heartbeat_interval_ms": answer.heartbeat_interval_ms,
-            "assignment": answer.assignment.as_deref().map(partitions),
-        }))
     }
 
     fn resolved(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -466,13 +435,40 @@ impl Replay {
         same("error", &expect.integer("error")?, &code)
     }
 
-    /// The same with the scenario's id in place of the drawn one, as text and in records.
+    /// The same with the scenario's ids in place of the drawn ones, as text and in records. Both are of one length.
     fn renamed(&self, value: &Value) -> Value {
-        let Some(drawn) = &self.drawn else { return value.clone() };
-        let text = value.to_string().replace(drawn, DRAWN);
-        let text = text.replace(&hex(drawn.as_bytes()), &hex(DRAWN.as_bytes()));
+        let text = self.drawn.iter().fold(value.to_string(), |text, (drawn, name)| {
+            text.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
+        });
         serde_json::from_str(&text).expect("names do not matter")
     }
+}
+
+fn answer_value(
+    step: &Fields<'_>,
+    answer: &Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
+) -> Result<Value, String> {
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(error) => {
+            let code = error.code();
+            let has_message = code != ErrorCode::UnknownServerError;
+            return Ok(json!({"error": code.code(), "error_message": has_message}));
+        }
+    };
+    let request = step.object("request")?;
+    let member_id = answer.new_member_id.as_deref().unwrap_or(request.text("member_id")?);
+    let partitions = |owned: &[OwnedPartition]| {
+        by_topic(owned.iter().map(|owned| owned.partition), |id| {
+            Some(format!("{:032x}", id.as_u128()))
+        })
+    };
+    Ok(json!({
+        "member_id": member_id,
+        "member_epoch": answer.member_epoch,
+        "heartbeat_interval_ms": answer.heartbeat_interval_ms,
+        "assignment": answer.assignment.as_deref().map(partitions),
+    }))
 }
 
 fn codes_of(answer: &GroupAnswer) -> Vec<i16> {

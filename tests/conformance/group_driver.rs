@@ -29,7 +29,7 @@ enum Log {
 }
 
 /// Draws one UUID, sixteen bits at a time.
-struct Uuid(u128);
+pub(crate) struct Uuid(pub(crate) u128);
 
 impl Random for Uuid {
     fn below(&mut self, bound: NonZeroU32) -> u32 {

@@ -12,11 +12,7 @@ use serde_json::{Value, json};
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_offset_records", documentation: &[], replay };
 
-/// Where Kafka reads a tagged field beyond its size.
-const STRICTER: &str = "value_tag_of_wrong_size";
-
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let name = scenario.text("name")?;
     if let Some(fields) = scenario.find("encode") {
         let cannot_write = scenario.find("error").is_some();
         match encode(fields)? {
@@ -35,7 +31,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let value = scenario.value("value_bytes")?.as_str().map(bytes_of).transpose()?;
     let record = GroupRecord::decode(&key, value.as_deref());
     let expected = scenario.value("decode")?;
-    if name == STRICTER {
+    if has_short_topic_id(scenario.value("value_bytes")?, expected) {
         same("read", &Err(GroupRecordError::Truncated), &record)?;
         return Ok(Outcome::Deviated);
     }
@@ -58,6 +54,16 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         same("the key that was read", &hex(&again), &hex(&key[..again.len()]))?;
     }
     Ok(Outcome::AsKafka)
+}
+
+/// Whether Kafka has read the topic id beyond the size of its tagged field.
+fn has_short_topic_id(value_bytes: &Value, read: &Value) -> bool {
+    let texts = value_bytes.as_str().zip(read["value"]["topic_id"].as_str());
+    let before = texts.and_then(|(bytes, id)| bytes_of(bytes.strip_suffix(id)?).ok());
+    // One tagged field: its tag, and its size.
+    read["value"]["version"] == 4
+        && matches!(before.as_deref(), Some([.., 1, 0, 0..16]))
+        && read["value"]["topic_id"] != "0".repeat(32)
 }
 
 /// A key and a value.

@@ -223,7 +223,7 @@ impl GroupCoordinator {
         let member = group.and_then(|group| group.find(&member_id));
         if let Err(failure) = result {
             if let Some(member) = member.filter(|_| failure == WriteFailure::TimedOut) {
-                // What it was to hear may still count, and then it is a member.
+                // Deviation: what it was to hear may still count, and then it is a member. Kafka gives it no session.
                 self.begin_session(key.number, member, env.now);
             }
             return self.reply(request, answer.refused(failure.code()));

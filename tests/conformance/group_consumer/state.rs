@@ -1,6 +1,6 @@
 //! Compares groups and time-outs with what the scenario has said of them so far.
 
-use super::{DRAWN, Replay, group_value};
+use super::{Replay, group_value};
 use crate::fields::{Fields, integer, same};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,10 @@ impl Replay {
                 let timers = [("session", member.session), ("rebalance", member.rebalance)];
                 for (name, at) in timers {
                     if let Some(at) = at {
-                        let is_drawn = self.drawn.as_deref() == Some(&*member.member_id);
-                        let id = if is_drawn { DRAWN } else { &*member.member_id };
+                        let id = self
+                            .drawn
+                            .get(&*member.member_id)
+                            .map_or(&*member.member_id, String::as_str);
                         let name = format!("{name}/{group}/{id}");
                         deadlines.insert(name, at.as_millis());
                     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{ClassicGroupError, ConsumerGroupError, JoinAnswer, JoinedMember};
 use kafka_coordination::wire::group::{
-    consumer_heartbeat_response, described_consumer_group, join_group_response,
+    consumer_heartbeat_response, described_consumer_group, described_group, join_group_response,
     leave_group_response, named_groups, with_consumer_heartbeat, with_join_group, with_leave_group,
     with_sync_group,
 };
@@ -162,4 +162,26 @@ fn a_group_is_described_once() {
     let nameless = host.groups.describe_consumer_group("", &host.image);
     let nameless = described_consumer_group("", nameless, &host.image);
     assert_eq!(nameless.error_code, ErrorCode::InvalidGroupId.code());
+}
+
+#[test]
+fn a_group_of_the_other_type_is_told_from_a_missing_one() {
+    let mut host = Host::new();
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(GroupId("next".into()))
+        .with_member_id("m".into())
+        .with_rebalance_timeout_ms(1_000)
+        .with_subscribed_topic_names(Some(Vec::new()))
+        .with_topic_partitions(Some(Vec::new()));
+    host.serve(join.into(), 1);
+
+    let classic = |id| described_group(id, host.groups.describe(id), 6).error_message;
+    assert_eq!(classic("next").as_deref(), Some("Group next is not a classic group."));
+    assert_eq!(classic("none").as_deref(), Some("Group none not found."));
+    let consumer = |id| {
+        let group = host.groups.describe_consumer_group(id, &host.image);
+        described_consumer_group(id, group, &host.image).error_message
+    };
+    assert_eq!(consumer("billing").as_deref(), Some("Group billing is not a consumer group."));
+    assert_eq!(consumer("none").as_deref(), Some("Group none not found."));
 }
