@@ -35,6 +35,7 @@ pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 #[cfg(feature = "std")]
 pub(crate) use writer::Fixed;
 pub(crate) use writer::{
-    check_short_text, put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count,
-    put_long_tag, put_short_text, put_tag, put_text, put_uvarint, put_varlong,
+    SHORT_TEXT_MAX, check_short_text, put_bytes, put_compact_bytes, put_compact_count,
+    put_compact_text, put_count, put_long_tag, put_short_text, put_tag, put_text, put_uvarint,
+    put_varlong,
 };

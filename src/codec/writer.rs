@@ -86,6 +86,9 @@ pub(crate) fn put_short_text(
     Ok(())
 }
 
+/// The most bytes that fit behind a plain length of 16 bits.
+pub(crate) const SHORT_TEXT_MAX: usize = i16::MAX as usize;
+
 /// Whether a text fits behind a plain length of 16 bits.
 ///
 /// # Errors
@@ -93,7 +96,7 @@ pub(crate) fn put_short_text(
 #[inline]
 pub(crate) const fn check_short_text(text: &[u8], field: &'static str) -> Result<(), TextTooLong> {
     let bytes = text.len();
-    if bytes > i16::MAX as usize { Err(TextTooLong { field, bytes }) } else { Ok(()) }
+    if bytes > SHORT_TEXT_MAX { Err(TextTooLong { field, bytes }) } else { Ok(()) }
 }
 
 /// Bytes behind a plain length of 32 bits, or null.

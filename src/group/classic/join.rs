@@ -12,6 +12,7 @@ use super::members::Parked;
 use super::protocols::Protocol;
 use super::request::{JoinAnswer, JoinGroup};
 use super::then::ClassicThen;
+use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::coordinator::{
     ForeignKind, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv, Kind,
@@ -140,13 +141,12 @@ impl GroupConfig {
 
 /// Whether all texts fit into the group's record, with the member id that is made of them.
 fn check_texts(join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
-    const LONGEST: usize = i16::MAX as usize;
     let name = join.instance_id.unwrap_or(join.client_id);
     let texts = [join.group_id, join.client_id, join.client_host, join.protocol_type];
     let longest =
         texts.iter().fold(name.len() + 1 + Hyphenated::LENGTH, |most, it| most.max(it.len()));
     let longest = join.protocols.iter().fold(longest, |most, it| most.max(it.name.len()));
-    if longest > LONGEST {
+    if longest > SHORT_TEXT_MAX {
         return Err(ClassicGroupError::TextTooLong { bytes: longest });
     }
     Ok(())

@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use super::assignment::{CurrentAssignment, OwnedReport, find};
 use super::group::{Change, ConsumerGroup, Member, MemberMetadata};
 use super::records::sorted_topics;
-use super::request::{ConsumerGroupError, ConsumerHeartbeat, MAX_KEY_TEXT};
+use super::request::{ConsumerGroupError, ConsumerHeartbeat};
+use crate::codec::SHORT_TEXT_MAX;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
@@ -191,7 +192,7 @@ impl MemberMetadata {
             .chain([&*self.client_id, &*self.client_host])
             .chain(self.topics.iter().map(TopicName::as_str))
             .chain(protocols.map(|protocol| &*protocol.name))
-            .all(|text| text.len() <= MAX_KEY_TEXT)
+            .all(|text| text.len() <= SHORT_TEXT_MAX)
     }
 
     /// What the member has said with this request; `None` if that is what it had said before.

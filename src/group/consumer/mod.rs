@@ -38,5 +38,4 @@ pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Former, Member, M
 pub(super) use heartbeat::draw_member_id;
 pub(super) use members::{Replaced, Sender, Update};
 pub(super) use records::sorted_topics;
-pub(super) use request::MAX_KEY_TEXT;
 pub(super) use timers::{ConsumerThen, Lapse, MemberTimer};

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use thiserror::Error;
 
 use super::assignment::{OwnedPartition, OwnedReport};
+use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::shared_list::SharedList;
 
@@ -11,9 +12,6 @@ use crate::group::shared_list::SharedList;
 pub(super) const JOIN: i32 = 0;
 /// That of a member that leaves.
 pub(super) const LEAVE: i32 = -1;
-
-/// The longest text that the key of a record can hold, in bytes.
-pub(in crate::group) const MAX_KEY_TEXT: usize = 32_767;
 
 /// `ConsumerGroupHeartbeat`: all that a member of the consumer protocol ever sends. `None` is null, which says that nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,7 +195,7 @@ impl ConsumerHeartbeat<'_> {
             return error("MemberEpoch", "is invalid");
         }
         let expression = self.expression.map_or("", |expression| expression.text);
-        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > MAX_KEY_TEXT) {
+        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > SHORT_TEXT_MAX) {
             return Err(ConsumerGroupError::Failed);
         }
         Ok(())

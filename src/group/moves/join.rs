@@ -6,11 +6,12 @@ use alloc::vec::Vec;
 
 use super::embedded::{CONSUMER, known_partitions};
 use super::sync::ClassicMemberThen;
+use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, JoinGroup, Protocol};
 use crate::group::consumer::{
-    ClassicMetadata, ConsumerGroup, MAX_KEY_TEXT, Member, MemberMetadata, MigrationPolicy,
-    Replaced, Sender, Update, draw_member_id, sorted_topics,
+    ClassicMetadata, ConsumerGroup, Member, MemberMetadata, MigrationPolicy, Replaced, Sender,
+    Update, draw_member_id, sorted_topics,
 };
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Then};
 use crate::group::protocol::Subscription;
@@ -51,7 +52,7 @@ impl GroupCoordinator {
         let group = self.consumer_group(number);
         let group = group.ok_or_else(|| refused(ClassicGroupError::UnknownMember))?;
         let bytes = join.member_id.len();
-        if bytes > MAX_KEY_TEXT {
+        if bytes > SHORT_TEXT_MAX {
             return Err(refused(ClassicGroupError::TextTooLong { bytes }));
         }
         if self.config.consumer.migration == MigrationPolicy::Disabled {
