@@ -268,17 +268,17 @@ fn claims(
 ) -> Option<Vec<(TopicIdPartition, Claim)>> {
     let assigned = partitions_in(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
-    let reported = known_partitions(subscription.owned.iter(), image);
-    let (read, reported) = match &member.told {
-        Some(told) => (partitions_in(told, image)?, reported),
-        None => (reported, Vec::new()),
+    let reported = || known_partitions(subscription.owned.iter(), image);
+    let (read, unsure) = match &member.told {
+        Some(told) if member.is_loaded => (partitions_in(told, image)?, reported()),
+        Some(told) => (partitions_in(told, image)?, Vec::new()),
+        None => (reported(), Vec::new()),
     };
     let read = read
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
-    let reported = reported.into_iter().filter(|it| member.is_loaded && !is_assigned(it));
-    let reported = reported.map(|it| (it, Claim::Reported));
-    Some(read.chain(reported).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
+    let unsure = unsure.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
+    Some(read.chain(unsure).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }
 
 /// The partitions of an assignment, in order. `None` if it cannot be read, or has user data.
@@ -287,11 +287,13 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
         return Some(Vec::new());
     }
     let assignment = Assignment::decode(bytes).ok()?;
-    let is_plain = assignment.user_data.is_none_or(<[u8]>::is_empty);
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        return None;
+    }
     // Of a topic that comes twice the last entry counts.
     let mut topics = BTreeMap::new();
     for topic in &assignment.partitions {
         topics.insert(topic.topic, topic);
     }
-    is_plain.then(|| known_partitions(topics.into_values(), image))
+    Some(known_partitions(topics.into_values(), image))
 }
