@@ -202,7 +202,6 @@ fn offsets_under_names_that_are_not_utf_8_go_with_their_own_tombstone() {
     assert_eq!(offsets.inspect().committed.len(), 0);
 }
 
-/// A member whose epoch has risen while its commit was under way keeps what it had been assigned (KIP-1251).
 #[test]
 fn a_group_that_has_only_offsets_is_listed_until_it_is_deleted() {
     let mut offsets = loaded(OffsetsConfig::default());
@@ -225,6 +224,7 @@ fn records_that_come_after_the_load_are_ignored() {
     assert_eq!(answer(offsets.poll_effect()), (2, fetched(None)));
 }
 
+/// A member whose epoch has risen while its commit was under way keeps what it had been assigned (KIP-1251).
 #[test]
 fn a_member_commits_at_a_former_epoch_what_it_had_then() {
     let assignment_epoch =

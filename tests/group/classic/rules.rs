@@ -199,29 +199,45 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     assert_eq!(codes, [("g", true), ("h", false)]);
 }
 
-/// Kafka never writes such a record. With it a load would fail, or nobody could join the group any more.
-#[test]
-fn a_damaged_record_gives_a_group_that_works() {
-    let member = |id: &'static str, instance: Option<&'static str>| GroupMetadataMember {
+/// A member as the record of its group has it.
+fn stored_member(
+    id: &'static str,
+    instance_id: Option<&'static str>,
+    rebalance_timeout_ms: i32,
+) -> GroupMetadataMember<'static> {
+    GroupMetadataMember {
         member_id: id.into(),
-        instance_id: instance.map(Into::into),
+        instance_id: instance_id.map(Into::into),
         client_id: "c".into(),
         client_host: "/10.0.0.1".into(),
-        rebalance_timeout_ms: -1,
+        rebalance_timeout_ms,
         session_timeout_ms: 10_000,
         subscription: &SUBSCRIPTION,
         assignment: &[],
-    };
-    let members =
-        [member("a", Some("i")), member("b", None), member("b", None), member("d", Some("i"))];
-    let value = GroupMetadataValue {
+    }
+}
+
+/// The record of a group that has agreed on `range`.
+fn stored_group<'a>(
+    leader: &'a str,
+    members: &'a [GroupMetadataMember<'a>],
+) -> GroupMetadataValue<'a> {
+    GroupMetadataValue {
         protocol_type: "consumer".into(),
         generation: 4,
         protocol: Some("range".into()),
-        leader: Some("nobody".into()),
+        leader: Some(leader.into()),
         state_time: None,
-        members: List::from(&members),
-    };
+        members: List::from(members),
+    }
+}
+
+/// Kafka never writes such a record. With it a load would fail, or nobody could join the group any more.
+#[test]
+fn a_damaged_record_gives_a_group_that_works() {
+    let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
+        .map(|(id, instance_id)| stored_member(id, instance_id, -1));
+    let value = stored_group("nobody", &members);
     let other = GroupMetadataValue { protocol: None, ..value };
     let log = [("g", value), ("h", other)]
         .map(|(id, value)| GroupRecord::GroupMetadata { group_id: id.into(), value: Some(value) });
@@ -298,25 +314,8 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
 /// A stable group whose static members "i" and "j" list `range`. The first comes back with `sticky` as well, and the log has not answered yet.
 /// Returns also that request.
 fn static_member_returns() -> (Host, u64) {
-    let member = |id: &'static str| GroupMetadataMember {
-        member_id: id.into(),
-        instance_id: Some(id.into()),
-        client_id: "c".into(),
-        client_host: "/10.0.0.1".into(),
-        rebalance_timeout_ms: 20_000,
-        session_timeout_ms: 10_000,
-        subscription: &SUBSCRIPTION,
-        assignment: &[],
-    };
-    let members = ["i", "j"].map(member);
-    let value = Some(GroupMetadataValue {
-        protocol_type: "consumer".into(),
-        generation: 4,
-        protocol: Some("range".into()),
-        leader: Some("i".into()),
-        state_time: None,
-        members: List::from(&members),
-    });
+    let members = ["i", "j"].map(|id| stored_member(id, Some(id), 20_000));
+    let value = Some(stored_group("i", &members));
     let log = [GroupRecord::GroupMetadata { group_id: "g".into(), value }];
     let mut host = Host::new(GroupConfig::default(), &log);
     let request = join_as(&mut host, ("", "i"), &["range", "sticky"]);

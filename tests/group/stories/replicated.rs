@@ -19,6 +19,14 @@ fn act(host: &mut Host, (member, action): (usize, u8)) {
     }
 }
 
+fn host_after(actions: Vec<(usize, u8)>) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    for action in actions {
+        act(&mut host, action);
+    }
+    host
+}
+
 proptest! {
     /// GO-13. The error names the member's epoch, and differs between the protocols.
     #[test]
@@ -26,10 +34,7 @@ proptest! {
         replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
         later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
     ) {
-        let mut host = Host::new(GroupConfig::default());
-        for action in replicated {
-            act(&mut host, action);
-        }
+        let mut host = host_after(replicated);
         let members = host.groups.inspect().consumer_members(GROUP);
         let ids = members.iter().map(|member| &*member.member_id).chain(MEMBERS);
         let fetch = |host: &mut Host| -> Vec<_> {
@@ -48,10 +53,7 @@ proptest! {
         replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
         later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
     ) {
-        let mut host = Host::new(GroupConfig::default());
-        for action in replicated {
-            act(&mut host, action);
-        }
+        let mut host = host_after(replicated);
         let shown = |host: &mut Host| {
             let mut group = None;
             host.call(|it, env| group = it.describe_consumer_group(GROUP, env.image).ok());
