@@ -3,6 +3,7 @@
 use crate::fields::{Fields, each_step, integer, same};
 use crate::group_shard::{Group, Kind, Member, Shard};
 use crate::image::{Image, Topic, replicas, topic_id};
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::value::optional_text;
 use kafka_coordination::group::{GroupChange, GroupUpdate, MetadataHash};
@@ -27,7 +28,6 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut replay = Replay {
         shard: Shard::new(),
         windows: windows.filter_map(Value::as_str).collect(),
-        is_exact: true,
         has_equal_hash: false,
         shown: BTreeMap::new(),
         shown_hashes: json!({}),
@@ -37,16 +37,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         replay.step(op, step, expect)?;
         replay.compare(expect)
     })?;
-    let is_as_kafka = replay.is_exact && !replay.has_equal_hash;
-    Ok(if is_as_kafka { Outcome::AsKafka } else { Outcome::Deviated })
+    Ok(Outcome::AsKafka)
 }
 
 struct Replay<'a> {
     shard: Shard,
     windows: BTreeSet<&'a str>,
-    /// Whether no weakness of Kafka's came into play that the crate repairs, so everything must be equal. After that
-    /// only the crate's own rules are checked: each hash against one that is computed from nothing.
-    is_exact: bool,
     /// Whether a streams group computed an equal hash, which Kafka does not remember: deadlines of streams groups differ.
     has_equal_hash: bool,
     /// What was last shown of each group, of hashes and of the index.
@@ -56,19 +52,10 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Notes that a weakness of Kafka's comes into play.
+    /// Fails unless the scenario is labelled with this defect of Kafka's.
     fn meet(&self, window: &str) -> Result<(), String> {
         let is_known = self.windows.contains(window);
         if is_known { Ok(()) } else { Err(format!("{window} in a scenario without it")) }
-    }
-
-    fn equal<T: PartialEq + std::fmt::Debug>(
-        &self,
-        what: &str,
-        expected: &T,
-        actual: &T,
-    ) -> Result<(), String> {
-        if self.is_exact { same(what, expected, actual) } else { Ok(()) }
     }
 
     fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
@@ -83,7 +70,7 @@ impl Replay<'_> {
                 same("error", &expect.text("error")?, &"NONE")?;
                 let updates = self.shard.resolve()?;
                 let records = updates.iter().map(|(id, update)| self.record(id, update)).collect();
-                self.records(expect, records)
+                Self::records(expect, records)
             }
             "advance_time" => self.advance_time(step, expect),
             "commit" => {
@@ -130,7 +117,7 @@ impl Replay<'_> {
         let racks = changed_racks(&self.shard.image, &image);
         if self.shard.has_topic_on(&image, &racks, &names) {
             self.meet(RACK_CHANGE)?;
-            self.is_exact = false;
+            pins::diverge(RACK_CHANGE);
         }
         let groups = self.shard.update(image, created.len(), &names, &racks);
         let expected: BTreeSet<String> = expect
@@ -139,7 +126,7 @@ impl Replay<'_> {
             .filter_map(Value::as_str)
             .map(str::to_owned)
             .collect();
-        self.equal("refresh requested", &expected, &groups)
+        pins::same("refresh requested", &expected, &groups)
     }
 
     fn heartbeat(
@@ -184,15 +171,15 @@ impl Replay<'_> {
         let is_streams = self.shard.groups.get(id).is_some_and(|group| group.kind == Kind::Streams);
         if !(is_streams && self.has_equal_hash) {
             let had_expired = expect.value("had_expired")?;
-            self.equal("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
+            pins::same("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
         }
         let is_taken = expect.text("error")? == "NONE";
         if !is_taken {
             expect.value("had_expired")?;
             expect.find("member_record_written");
-            self.equal("member epoch", expect.value("member_epoch")?, &Value::Null)?;
-            self.equal("bumped", &expect.boolean("group_epoch_bumped")?, &false)?;
-            self.records(expect, Vec::new())?;
+            pins::same("member epoch", expect.value("member_epoch")?, &Value::Null)?;
+            pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &false)?;
+            Self::records(expect, Vec::new())?;
         }
         Ok(is_taken)
     }
@@ -206,10 +193,10 @@ impl Replay<'_> {
     ) -> Result<(), String> {
         expect.value("had_expired")?;
         let bumped = update.is_some_and(|update| update.is_bump());
-        self.equal("bumped", &expect.boolean("group_epoch_bumped")?, &bumped)?;
+        pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &bumped)?;
         let epoch = self.shard.groups.get(id).map(|group| group.epoch);
-        self.equal("member epoch", expect.value("member_epoch")?, &json!(epoch))?;
-        self.records(expect, records)
+        pins::same("member epoch", expect.value("member_epoch")?, &json!(epoch))?;
+        Self::records(expect, records)
     }
 
     fn streams_heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
@@ -236,11 +223,12 @@ impl Replay<'_> {
         let had_expired = self.shard.has_expired(id);
         let change = if change { GroupChange::Changed } else { GroupChange::Unchanged };
         let update = self.shard.streams_heartbeat(id, member_id, topology, change)?;
-        if self.is_exact
+        if !pins::has_diverged()
             && had_expired == Some(true)
             && update.is_some_and(|update| !update.is_bump())
         {
             self.meet(EQUAL_HASH)?;
+            pins::deviate(EQUAL_HASH);
             self.has_equal_hash = true;
         }
         let group = self.shard.groups.get_mut(id).ok_or("no group")?;
@@ -253,9 +241,9 @@ impl Replay<'_> {
 
     /// Notes that a leave meets a weakness of Kafka's.
     fn note_leave(&mut self, id: &str, member: &str) -> Result<(), String> {
-        if self.is_exact && self.shard.hides_a_lost_refresh(id, member) {
+        if !pins::has_diverged() && self.shard.hides_a_lost_refresh(id, member) {
             self.meet(LEAVE_AFTER_FAILED_BUMP)?;
-            self.is_exact = false;
+            pins::diverge(LEAVE_AFTER_FAILED_BUMP);
         }
         Ok(())
     }
@@ -269,10 +257,10 @@ impl Replay<'_> {
         expect.find("member_record_written");
         self.note_leave(id, member_id)?;
         let update = self.shard.leave(id, member_id)?;
-        self.equal("bumped", &expect.boolean("group_epoch_bumped")?, &update.is_some())?;
-        self.equal("member epoch", expect.value("member_epoch")?, &json!(-1))?;
+        pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &update.is_some())?;
+        pins::same("member epoch", expect.value("member_epoch")?, &json!(-1))?;
         let records = update.map(|update| self.record(id, &update)).into_iter().collect();
-        self.records(expect, records)
+        Self::records(expect, records)
     }
 
     fn advance_time(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
@@ -284,7 +272,7 @@ impl Replay<'_> {
                 records.push(self.record(&id, &update));
             }
         }
-        self.records(expect, records)
+        Self::records(expect, records)
     }
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -309,14 +297,14 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn records(&self, expect: &Fields<'_>, records: Vec<Value>) -> Result<(), String> {
+    fn records(expect: &Fields<'_>, records: Vec<Value>) -> Result<(), String> {
         // Which of several groups comes first follows a hash map.
         let by_group = |mut records: Vec<Value>| {
             records.sort_by_key(|record| record["group_id"].to_string());
             records
         };
         let expected = expect.find("records").map_or(Ok(Vec::new()), list)?;
-        self.equal("records", &by_group(expected), &by_group(records))
+        pins::same("records", &by_group(expected), &by_group(records))
     }
 
     /// The metadata record of an update.
@@ -373,18 +361,19 @@ impl Replay<'_> {
             let mut expected = self.shown.get(id).cloned().unwrap_or_default();
             let mut actual = self.shard.shown(id);
             if self.has_equal_hash && actual.get("required_topics").is_some() {
+                pins::output("refresh deadline", &actual["refresh_deadline"]);
                 for shown in [&mut expected, &mut actual] {
                     shown["refresh_deadline"] = Value::Null;
                     shown["has_expired"] = Value::Null;
                 }
             }
-            self.equal("group", &expected, &actual)?;
+            pins::same("group", &expected, &actual)?;
         }
         let (hashes, index) = (self.shard.shown_hashes(), self.shard.shown_index());
         replace(&mut self.shown_hashes, expect.value("topic_hash_cache")?);
         replace(&mut self.shown_index, expect.value("groups_by_topics")?);
-        self.equal("topic hashes", &self.shown_hashes, &hashes)?;
-        self.equal("groups by topics", &self.shown_index, &index)
+        pins::same("topic hashes", &self.shown_hashes, &hashes)?;
+        pins::same("groups by topics", &self.shown_index, &index)
     }
 }
 

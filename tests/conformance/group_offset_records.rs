@@ -1,6 +1,7 @@
 //! The records of committed offsets, field by field.
 
 use crate::fields::{Fields, same};
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group_record::{
@@ -33,7 +34,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let expected = scenario.value("decode")?;
     if has_short_topic_id(scenario.value("value_bytes")?, expected) {
         same("read", &Err(GroupRecordError::Truncated), &record)?;
-        return Ok(Outcome::Deviated);
+        pins::deviate("truncated topic id");
+        return Ok(Outcome::AsKafka);
     }
     let actual = match &record {
         Ok(GroupRecord::OffsetCommit { key, value }) => {

@@ -1,6 +1,7 @@
 //! `kraft_control_log`: what is read of a log and its snapshots, as they change.
 
 use crate::fields::{Fields, same};
+use crate::pins;
 use crate::quorum::voters;
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::Timestamp;
@@ -27,7 +28,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
         let mut run = || {
             let step = Fields::of(step)?;
-            step.find("deviation");
+            pins::deviate_as_labelled(&step);
             let goes_on = replay.step(&step)?;
             step.all_read()?;
             Ok::<_, String>(goes_on)

@@ -1,6 +1,7 @@
 //! The folder `kraft_leader`: what a leader tracks.
 
 use crate::fields::{Fields, integer, same};
+use crate::pins;
 use crate::quorum::{Answer, endpoints_value, key, key_value, node, voters, voters_value};
 use crate::runner::{Outcome, Subject};
 use crate::value::optional_integer;
@@ -28,8 +29,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         return Ok(Outcome::AsKafka);
     };
     same("creation", create_error, &Value::Null)?;
-    let mut replay =
-        Replay { log, next_offset: leader.epoch_start_offset(), leader, outcome: Outcome::AsKafka };
+    let mut replay = Replay { log, next_offset: leader.epoch_start_offset(), leader };
     let state = replay.state();
     same("initial state", &comparable(initial_state), &comparable(&state))?;
     for (number, op) in ops.iter().enumerate() {
@@ -40,7 +40,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         };
         run().map_err(|error| format!("op {} ({}): {error}", number + 1, op["op"]))?;
     }
-    Ok(replay.outcome)
+    Ok(Outcome::AsKafka)
 }
 
 fn create(init: &Fields<'_>) -> Result<Result<Leader, LeaderError>, String> {
@@ -89,7 +89,6 @@ struct Replay {
     log: ControlLog,
     /// Where the next record would be written.
     next_offset: i64,
-    outcome: Outcome,
 }
 
 impl Replay {
@@ -134,8 +133,8 @@ impl Replay {
                 recorded(None)?;
             }
         }
-        if deviation.is_some() {
-            self.outcome = Outcome::Deviated;
+        if pins::deviate_as_labelled(step) {
+            pins::output("response", &actual);
         }
         let Some(first) = alternatives.first() else { return Ok(()) };
         let actual = comparable(&actual);

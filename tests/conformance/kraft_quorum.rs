@@ -2,6 +2,7 @@
 
 use crate::fields::{Fields, integer, same};
 use crate::kraft_quorum_state::{election_state, file_as_json};
+use crate::pins;
 use crate::quorum::{
     endpoints, endpoints_value, key, key_value, keys, optional_directory, supported_versions,
     voters,
@@ -25,20 +26,20 @@ pub(crate) const SUBJECT: Subject = Subject { folder: "kraft_quorum", documentat
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut replica = Replica::of(scenario)?;
     let last = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
-    let mut deviated = last.is_some();
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
-        if last.is_some_and(|last| number >= last) {
-            break;
+        if last == Some(number) {
+            pins::diverge("deviation_from_step");
         }
         let mut run = || {
             let step = Fields::of(step)?;
-            deviated |= step.find("deviation").is_some();
             replica.step(&step)?;
             step.all_read()
         };
-        run().map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
+        run()
+            .or_else(pins::step_error)
+            .map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
     }
-    Ok(if deviated { Outcome::Deviated } else { Outcome::AsKafka })
+    Ok(Outcome::AsKafka)
 }
 
 /// The draws of a step, in order.
@@ -47,6 +48,9 @@ struct Script(VecDeque<u32>);
 
 impl Random for Script {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
+        if pins::has_diverged() {
+            return self.0.pop_front().unwrap_or(0) % bound;
+        }
         let draw = self.0.pop_front().expect("a draw that Kafka does not make");
         assert!(draw < bound.get(), "{draw} is not below {bound}");
         draw
@@ -123,7 +127,7 @@ impl Replica {
     }
 
     fn step(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let deviates = step.find("deviation").is_some();
+        let deviates = pins::deviate_as_labelled(step);
         let fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
         let expected = |member: &str| {
             let recorded = step.find(member);
@@ -139,14 +143,19 @@ impl Replica {
         let file = expected("file").filter(|file| !file.is_null());
         if let Some(fixed) = &fixed {
             fixed.all_read()?;
-        } else if deviates {
-            return Ok(());
         }
 
         let (actual_result, actual_error) = match outcome {
             Ok(result) => (result, Value::Null),
             Err(error) => (Value::Null, json!(error)),
         };
+        let actual_state =
+            self.quorum.as_ref().map(|quorum| state_value(quorum, self.latest(), self.now));
+        if pins::has_diverged() || deviates && fixed.is_none() {
+            let actual = json!([actual_result, actual_error, self.writes, actual_state, self.file]);
+            pins::output(step.text("op")?, actual);
+            return Ok(());
+        }
         same("error", &error, &Some(&actual_error))?;
         same("result", &result, &Some(&actual_result))?;
         same("draws left", &0, &random.0.len())?;
@@ -156,11 +165,7 @@ impl Replica {
         let expected = file.map_or_else(|| said(&before), |file| Ok(Some(normalised(file))))?;
         same("file", &expected, &said(&self.file)?)?;
         let state = state.map(normalised).filter(|state| !state.is_null());
-        same(
-            "state",
-            &state,
-            &self.quorum.as_ref().map(|quorum| state_value(quorum, self.latest(), self.now)),
-        )
+        same("state", &state, &actual_state)
     }
 
     fn run(

@@ -1,6 +1,7 @@
 //! The persisted election state and its file: Kafka's `ElectionState` and `FileQuorumStateStore`.
 
 use crate::fields::{Fields, integer, same};
+use crate::pins;
 use crate::producer_state::bytes_of;
 use crate::quorum::{key, optional_key};
 use crate::runner::{Outcome, Subject};
@@ -84,7 +85,10 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
             same("is an unsupported version", &expected, &(unsupported && !quirk))?;
         }
         // What Kafka's JSON reader lets pass need not pass here.
-        (Err(_), None) | (Ok(_), Some(_)) if quirk => return Ok(Outcome::Deviated),
+        (actual @ Err(_), None) | (actual @ Ok(_), Some(_)) if quirk => {
+            pins::deviate("lenient JSON reader");
+            pins::output("result", format_args!("{actual:?}"));
+        }
         (actual, _) => return Err(format!("expected {result} or {error}, got {actual:?}")),
     }
     Ok(Outcome::AsKafka)

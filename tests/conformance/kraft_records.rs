@@ -2,6 +2,7 @@
 
 use crate::fields::{Fields, same};
 use crate::kraft_voter_set::{record_bytes, record_value};
+use crate::pins;
 use crate::producer_state::bytes_of;
 use crate::quorum::{uuid, uuid_text, voters};
 use crate::runner::{Outcome, Subject};
@@ -152,7 +153,8 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let decoded = decode_value(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
         // It may be refused.
-        return Ok(Outcome::Deviated);
+        pins::deviate("host is not UTF-8");
+        return Ok(Outcome::AsKafka);
     }
     let Ok(value) = decoded else {
         same("error", &true, &error.is_string())?;

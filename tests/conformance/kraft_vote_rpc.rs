@@ -6,6 +6,7 @@ mod messages;
 use crate::fields::{Fields, integer, same};
 use crate::kraft_quorum::{normalised, state_value};
 use crate::kraft_quorum_state::election_state;
+use crate::pins;
 use crate::quorum::{endpoints, key_value, optional_directory, voters};
 use crate::runner::{Outcome, Subject};
 use crate::value::optional_integer;
@@ -28,22 +29,26 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut random = script(&initial, None)?;
     let mut host = start(scenario, &mut random)?;
     let end = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
-    let mut deviated = end.is_some();
     let mut last = Last::default();
     host.carry_out(&mut random);
     last.compare(&initial, None, &mut host, &random)
         .map_err(|error| format!("initial: {error}"))?;
     initial.all_read()?;
     let steps = scenario.list("ops")?;
-    for (number, step) in steps.iter().enumerate().take(end.unwrap_or(steps.len())) {
+    for (number, step) in steps.iter().enumerate() {
+        if end == Some(number) {
+            pins::diverge("deviation_from_step");
+        }
         let mut run = || {
             let step = Fields::of(step)?;
-            deviated |= run_step(&step, &mut host, &mut last)?;
+            run_step(&step, &mut host, &mut last)?;
             step.all_read()
         };
-        run().map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
+        run()
+            .or_else(pins::step_error)
+            .map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
     }
-    Ok(if deviated { Outcome::Deviated } else { Outcome::AsKafka })
+    Ok(Outcome::AsKafka)
 }
 
 fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
@@ -108,6 +113,9 @@ pub(crate) struct Script(VecDeque<(u32, u32)>);
 
 impl Random for Script {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
+        if pins::has_diverged() {
+            return self.0.pop_front().map_or(0, |(_, draw)| draw % bound);
+        }
         let (expected, draw) = self.0.pop_front().expect("a draw that Kafka does not make");
         assert_eq!(bound.get(), expected, "the bound of a draw");
         draw
@@ -126,16 +134,15 @@ fn expected<'a>(member: &str, step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> 
     fixed.and_then(|fixed| fixed.find(member)).or(recorded).filter(|value| !value.is_null())
 }
 
-/// Runs a step. Says whether it deviates.
-fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<bool, String> {
-    let deviates = step.find("deviation").is_some();
+fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), String> {
+    let deviates = pins::deviate_as_labelled(step);
     let fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
     let fixed = fixed.as_ref();
     let mut random = script(step, fixed)?;
 
     if step.text("op")? == "advance_time" {
         host.advance(step.integer("ms")?);
-        return Ok(false);
+        return Ok(());
     }
     let appended = match step.text("op")? {
         "append" => Some(host.append(step.integer("count")?)),
@@ -150,7 +157,7 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<bool,
     }
     host.carry_out(&mut random);
 
-    if deviates && fixed.is_none() {
+    if pins::has_diverged() || deviates && fixed.is_none() {
         for member in ["sent", "responses", "leader_changes", "writes", "persisted", "state"] {
             step.find(member);
         }
@@ -158,8 +165,12 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<bool,
             step.find(member);
         }
         last.forget();
-        host.forget();
-        return Ok(true);
+        let (seen, replica) = (host.take_seen(), &host.replica);
+        let state = state_value(replica.inspect(), replica.latest_voters(), host.now());
+        let log = (replica.log().end_offset(), replica.log().high_watermark());
+        let actual = json!([seen.responses, seen.sent, seen.leader_changes, deadline, state, log]);
+        pins::output(step.text("op")?, actual);
+        return Ok(());
     }
     if let Some(appended) = appended {
         let result = optional_integer(step.value("result")?)?;
@@ -171,7 +182,7 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<bool,
     if let Some(fixed) = fixed {
         fixed.all_read()?;
     }
-    Ok(deviates)
+    Ok(())
 }
 
 /// The milliseconds after which the replica wants to be woken, after the first part of a step.

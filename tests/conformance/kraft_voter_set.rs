@@ -24,7 +24,7 @@ const CONFIG_EXCEPTION: &str = "CONFIG_EXCEPTION";
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut current = voters(scenario.list("voters")?)?;
-    let deviated = each_operation(scenario, |op, step| {
+    each_operation(scenario, |op, step| {
         if let Some(answer) = change(op, step, &current)? {
             return Ok(answer.map(|changed| {
                 let Some(voters) = changed else { return Value::Null };
@@ -38,7 +38,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         plain(op, step)
     })?;
     same("final voters", &voters(scenario.list("final_voters")?)?, &current)?;
-    Ok(if deviated { Outcome::Deviated } else { Outcome::AsKafka })
+    Ok(Outcome::AsKafka)
 }
 
 /// What an operation that changes the set makes of it: a set, a refusal or an error.

@@ -5,6 +5,8 @@
 //! `CONFORMANCE_VECTORS` names. Each folder is a test of its name, so `cargo test --test conformance fetch` replays those of
 //! fetch sessions.
 //!
+//! Where the crate deviates from Kafka, its own output is pinned: see [`pins`].
+//!
 //! To teach the replayer a folder, write a module of its name with a `SUBJECT` and add it to [`one_test_a_folder`].
 
 #![allow(
@@ -49,6 +51,7 @@ mod kraft_records;
 mod kraft_vote_rpc;
 mod kraft_voter_history;
 mod kraft_voter_set;
+mod pins;
 mod producer_batches;
 #[cfg(feature = "std")]
 mod producer_snapshot;

@@ -1,6 +1,7 @@
 //! Producer snapshot files: their bytes and their names.
 
 use crate::fields::{Fields, same};
+use crate::pins;
 use crate::producer_state::{bytes_of, normal, producer};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::producer::{
@@ -68,7 +69,10 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
             let expected: Vec<_> = expect.list("producers")?.iter().map(normal).collect();
             expect.all_read()?;
             match Snapshot::parse(&bytes) {
-                Err(_) if may_refuse => return Ok(Outcome::Deviated),
+                Err(error) if may_refuse => {
+                    pins::deviate("snapshot refused");
+                    pins::output("error", format_args!("{error:?}"));
+                }
                 Err(error) => return Err(error.to_string()),
                 Ok(snapshot) => {
                     let entries: Vec<_> = snapshot.iter().collect();
@@ -136,7 +140,8 @@ fn parse_file_name(scenario: &Fields<'_>) -> Result<Outcome, String> {
         expect.find("offset").map_or(Ok(None), crate::value::optional_integer)?;
     expect.all_read()?;
     if may_refuse && offset.is_none() {
-        return Ok(Outcome::Deviated);
+        pins::deviate("file name refused");
+        return Ok(Outcome::AsKafka);
     }
     same("error", &error, &"NONE")?;
     same("is a snapshot", &is_snapshot, &offset.is_some())?;

@@ -1,6 +1,7 @@
 //! Values that the folders on the quorum share: replica keys, endpoints, voter sets, and steps with a result or an error.
 
 use crate::fields::{Fields, same};
+use crate::pins;
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
 };
@@ -9,42 +10,39 @@ use serde_json::{Value, json};
 /// What a step of Kafka's ended with: a result, or the name of an error.
 pub(crate) type Answer = Result<Value, &'static str>;
 
-/// Runs `replay` on each operation of a scenario and compares its answer; says whether one deviated from Kafka.
+/// Runs `replay` on each operation of a scenario and compares its answer.
 ///
 /// `refused` is the error of Kafka that an answer stands for which is none in Kafka.
 pub(crate) fn each_operation(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>) -> Result<Answer, String>,
-) -> Result<bool, String> {
-    let mut deviated = false;
+) -> Result<(), String> {
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
         let mut run = || {
             let step = Fields::of(step)?;
             let answer = replay(step.text("op")?, &step)?;
-            deviated |= compare(&step, &answer)?;
+            compare(&step, &answer)?;
             step.all_read()
         };
         run().map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
     }
-    Ok(deviated)
+    Ok(())
 }
 
 /// Compares a step's answer with what is expected, put right where Kafka is wrong.
-fn compare(step: &Fields<'_>, answer: &Answer) -> Result<bool, String> {
+fn compare(step: &Fields<'_>, answer: &Answer) -> Result<(), String> {
     let (mut result, mut error) = (step.value("result")?, step.value("error")?);
-    if step.find("deviation").is_some() {
+    if pins::deviate_as_labelled(step) {
         let Some(fixed) = step.find("expect_fixed") else {
-            return Ok(true);
+            pins::output("response", as_text(answer));
+            return Ok(());
         };
         let fixed = Fields::of(fixed)?;
         result = fixed.find("result").unwrap_or(result);
         error = fixed.find("error").unwrap_or(error);
         fixed.all_read()?;
-        same("answer", &expected(result, error), &as_text(answer))?;
-        return Ok(true);
     }
-    same("answer", &expected(result, error), &as_text(answer))?;
-    Ok(false)
+    same("answer", &expected(result, error), &as_text(answer))
 }
 
 fn expected(result: &Value, error: &Value) -> String {

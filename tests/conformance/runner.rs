@@ -1,6 +1,7 @@
 //! Finds the vectors of a folder, hands each scenario to its replay and counts.
 
 use crate::fields::Fields;
+use crate::pins::{self, FilePin, Recording};
 use serde_json::Value;
 use std::fmt;
 use std::fs;
@@ -21,9 +22,9 @@ pub(crate) struct Subject {
 /// How a replay that found no difference went.
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
-    /// Everything was as in Kafka.
+    /// Everything was as in Kafka, apart from the rules that were reported to [`pins`].
     AsKafka,
-    /// Everything was as expected, and some of it is marked as a deviation from Kafka.
+    /// Everything was as expected, and the vector itself marks some of it as a deviation.
     Deviated,
     /// Everything was as in Kafka up to a step that differs on purpose. The vectors have only Kafka's answers from there on.
     Diverged {
@@ -38,6 +39,7 @@ pub(crate) enum Outcome {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Tally {
     found: usize,
+    left_out: usize,
     failed: usize,
     replayed: usize,
     deviated: usize,
@@ -49,7 +51,7 @@ pub(crate) struct Tally {
 impl Tally {
     /// Scenarios that were found but neither replayed nor reported as failed.
     fn skipped(&self) -> usize {
-        self.found - self.replayed - self.failed
+        self.found - self.left_out - self.replayed - self.failed
     }
 }
 
@@ -79,13 +81,15 @@ impl fmt::Display for Tally {
 /// The environment variable that names a second place of such folders.
 const MORE_VECTORS: &str = "CONFORMANCE_VECTORS";
 
+/// The repository's own vectors.
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+
 /// How many failures are written out.
 const SHOWN: usize = 20;
 
 /// The places where folders of vectors lie.
 fn places() -> impl Iterator<Item = PathBuf> {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    std::iter::once(golden).chain(std::env::var_os(MORE_VECTORS).map(PathBuf::from))
+    std::iter::once(PathBuf::from(GOLDEN)).chain(std::env::var_os(MORE_VECTORS).map(PathBuf::from))
 }
 
 /// The folders that have vectors, in all places.
@@ -103,10 +107,13 @@ pub(crate) fn replay_folder(subject: &Subject) {
     };
     let mut tally = Tally::default();
     let mut failures = Vec::new();
-    for folder in places().map(|place| place.join(subject.folder)).filter(|folder| folder.is_dir())
-    {
+    let mut pinned = Vec::new();
+    for (index, place) in places().enumerate() {
+        let folder = place.join(subject.folder);
         for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
-            replay_file(&file, subject, &mut tally, &mut failures);
+            let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
+            // Only the first place has pins.
+            pinned.extend((index == 0).then_some(pin));
         }
     }
 
@@ -117,22 +124,40 @@ pub(crate) fn replay_folder(subject: &Subject) {
     assert!(failures.is_empty(), "{} failures, among them\n{}", failures.len(), shown.join("\n"));
     assert!(tally.replayed > 0, "no vectors of {}", subject.folder);
     assert_eq!(tally.skipped(), 0);
+    // The pins are those of a build that replays every scenario.
+    if tally.left_out == 0 {
+        pins::check(subject.folder, &pinned).unwrap_or_else(|difference| panic!("{difference}"));
+    }
 }
 
-fn replay_file(file: &Path, subject: &Subject, tally: &mut Tally, failures: &mut Vec<String>) {
+fn replay_file(
+    folder: &Path,
+    file: &Path,
+    subject: &Subject,
+    tally: &mut Tally,
+    failures: &mut Vec<String>,
+) -> FilePin {
     let text =
         fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let mut pin = FilePin::new(file.strip_prefix(folder).expect("it is below its folder"), &text);
     for (number, line) in text.lines().enumerate() {
         if line.trim().is_empty() {
             continue;
         }
         tally.found += 1;
         let (name, result) = replay_line(line, subject);
+        let mut recording = Recording::take();
         match result {
-            Ok(Outcome::LeftOut) => tally.found -= 1,
+            Ok(Outcome::LeftOut) => tally.left_out += 1,
             Ok(outcome) => {
                 tally.replayed += 1;
-                tally.deviated += usize::from(!matches!(outcome, Outcome::AsKafka));
+                if !matches!(outcome, Outcome::AsKafka) {
+                    recording.default_rule("marked in the vector");
+                }
+                if !recording.is_empty() {
+                    tally.deviated += 1;
+                    pin.push(number + 1, name, recording);
+                }
                 if let Outcome::Diverged { steps } = outcome {
                     tally.diverged += 1;
                     tally.uncompared += steps;
@@ -144,6 +169,7 @@ fn replay_file(file: &Path, subject: &Subject, tally: &mut Tally, failures: &mut
             }
         }
     }
+    pin
 }
 
 fn replay_line(line: &str, subject: &Subject) -> (String, Result<Outcome, String>) {

@@ -1,6 +1,7 @@
 //! `topology_backoff`: windows of groups, one map a scenario.
 
 use crate::fields::{Fields, each_step, same};
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use core::num::NonZeroU32;
 use kafka_coordination::topology::{Backoff, BackoffConfig, BackoffWindow};
@@ -34,7 +35,6 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         .map_err(|error| error.to_string())?;
     given.all_read()?;
     let mut backoff = Backoff::new(config, 0);
-    let mut outcome = Outcome::AsKafka;
     each_step(scenario, |op, step, expect| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
         let group = step.text("group_id")?;
@@ -68,11 +68,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         {
             // Kafka's floating point ends a millisecond short of a maximum that no power leads to.
             actual.ends = expected.ends;
-            outcome = Outcome::Deviated;
+            pins::deviate("maximum delay reached exactly");
         }
         same("entry", &expected, &actual)
     })?;
-    Ok(outcome)
+    Ok(Outcome::AsKafka)
 }
 
 /// A window, or none.

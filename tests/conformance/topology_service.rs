@@ -18,6 +18,7 @@
 //! | `join_of_a_streams_group_with_a_member_id` | the join is refused without calling the plugin |
 
 use crate::fields::{Fields, each_step, same};
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::streams_broker::{Behaviour, Broker, CallNumber, Event, Gate, Group, Response};
 use crate::topology_backoff::{window, without_jitter};
@@ -42,7 +43,6 @@ struct Replay {
     windows: BTreeMap<String, BackoffWindow>,
     /// Groups whose window is another one here, or none, for a reason.
     differing: BTreeSet<String>,
-    has_differed: bool,
     /// The number here of each call of Kafka's.
     calls: BTreeMap<CallNumber, CallNumber>,
     /// Kafka's calls that were not answered, each with its group.
@@ -81,36 +81,49 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         ids,
         windows: BTreeMap::new(),
         differing: BTreeSet::new(),
-        has_differed: false,
         calls: BTreeMap::new(),
         open: BTreeMap::new(),
         outlived: BTreeSet::new(),
         answered: None,
         leaves_out: false,
     };
-    let (mut outcome, mut has_diverged) = (Outcome::AsKafka, false);
     each_step(scenario, |op, step, expect| {
         step.integer::<i64>("now_ms")?;
         let before = replay.states();
         replay.act(op, step)?;
+        let broker = &replay.broker;
+        let events = format!("{:?} {:?}", broker.events, broker.responses);
         let compared = replay.compare(&before, expect);
         replay.leaves_out &= !matches!(op, "commit" | "restart_broker");
-        if !has_diverged && let Err(difference) = compared {
-            if !may_differ && !replay.broker.has_overlapped && !replay.goes_on_in_kafka(op) {
+        if !pins::has_diverged()
+            && let Err(difference) = compared
+        {
+            pins::diverge(if may_differ {
+                "labelled defect"
+            } else if replay.broker.has_overlapped {
+                "overlapping operations"
+            } else if replay.goes_on_in_kafka(op) {
+                "operation outlives its shard"
+            } else {
                 return Err(difference);
-            }
-            has_diverged = true;
+            });
+        }
+        if pins::has_diverged() || !replay.differing.is_empty() {
+            let manager = &replay.broker.manager;
+            let windows = replay
+                .ids
+                .iter()
+                .map(|id| (manager.push_window(id), manager.conversion_window(id)));
+            let windows: Vec<_> = windows.collect();
+            pins::output(op, format_args!("{events} {} {windows:?}", json!(replay.states())));
         }
         expect.entries().for_each(drop);
         Ok(())
     })?;
-    if has_diverged || replay.has_differed {
-        outcome = Outcome::Deviated;
-    }
     if has_plugin {
         replay.check_promises()?;
     }
-    Ok(outcome)
+    Ok(Outcome::AsKafka)
 }
 
 impl Replay {
@@ -271,7 +284,9 @@ impl Replay {
         let gone = self.windows.keys().filter(|id| !is_there(id));
         self.differing.extend(gone.cloned().chain(answered));
         self.differing.retain(|id| self.windows.get(id) != manager.push_window(id));
-        self.has_differed |= !self.differing.is_empty();
+        if !self.differing.is_empty() {
+            pins::deviate("back-off window differs");
+        }
         Ok(())
     }
 

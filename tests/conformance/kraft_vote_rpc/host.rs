@@ -165,9 +165,4 @@ impl Host {
         seen.responses = seen.responses.iter().map(messages::plain).collect();
         seen
     }
-
-    /// What was seen is not compared.
-    pub(super) fn forget(&mut self) {
-        self.take_seen();
-    }
 }

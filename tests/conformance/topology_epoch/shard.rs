@@ -3,6 +3,7 @@
 
 use super::{current, error};
 use crate::fields::{Fields, each_step, same};
+use crate::pins;
 use crate::runner::Outcome;
 use kafka_coordination::group_record::{
     AssignmentConfig, GroupRecordKey, GroupRecordType, StreamsGroupMetadataValue,
@@ -94,7 +95,6 @@ struct Replay {
     has_plugin: bool,
     latest: Shard,
     committed: Shard,
-    outcome: Outcome,
 }
 
 pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -107,7 +107,7 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let has_plugin = scenario.boolean("plugin_configured")?;
     let is_committed_at_once = scenario.boolean("auto_commit")?;
     let committed = latest.clone();
-    let mut replay = Replay { has_plugin, latest, committed, outcome: Outcome::AsKafka };
+    let mut replay = Replay { has_plugin, latest, committed };
     each_step(scenario, |op, step, expect| {
         let before = (replay.latest.clone(), replay.committed.clone());
         replay.step(op, step, expect)?;
@@ -120,7 +120,7 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let changed = changes(&before.0, &replay.latest, latest_state);
         same("latest", expect.value("changed_groups")?, &changed)
     })?;
-    Ok(replay.outcome)
+    Ok(Outcome::AsKafka)
 }
 
 impl Replay {
@@ -241,7 +241,7 @@ impl Replay {
             (None, _) => {
                 // Kafka takes -1 for an epoch, and by the greater of the two records that nothing is stored. Here
                 // such a push cannot be expressed, see `validate`.
-                self.outcome = Outcome::Deviated;
+                pins::deviate("push of epoch -1 recorded");
                 Belief::from_record(pushed, -1).map_err(|error| error.to_string())?
             }
         };
@@ -265,7 +265,7 @@ impl Replay {
             Ok(_) => Answer::default(),
             Err(PushError::WrongEpoch { pushed: -1, current: None }) => {
                 // Kafka lets a push of no epoch pass for a group without topology.
-                self.outcome = Outcome::Deviated;
+                pins::deviate("push of epoch -1 refused");
                 Answer::default()
             }
             Err(error) => Answer::refused(error.code()),
