@@ -68,7 +68,7 @@ fn create_one(
     let name = &wanted.name;
     check_name(name).map_err(|why| Refusal::of(ErrorCode::InvalidTopicException, &why))?;
     let exists = || {
-        let text = format_args!("Topic '{}' already exists.", &**name);
+        let text = format!("Topic '{}' already exists.", &**name);
         Refusal::of(ErrorCode::TopicAlreadyExists, &text)
     };
     let topics = broker.topics();
@@ -76,7 +76,7 @@ fn create_one(
         return Err(exists());
     }
     if let Some(other) = topics.find_similar(name) {
-        let text = format_args!("Topic '{}' collides with existing topic: {other}", &**name);
+        let text = format!("Topic '{}' collides with existing topic: {other}", &**name);
         return Err(Refusal::of(ErrorCode::InvalidTopicException, &text));
     }
     let given = given(wanted)?;
