@@ -1,18 +1,18 @@
-//! The fetch sessions of a broker, and a fetch from its request to its response.
+//! The broker's fetch session cache, and the path of a fetch from request to response.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use tracing::debug;
 
 use super::config::CacheConfig;
-use super::context::{Alone, ContextKind, Fetch, FetchContext, SlotFinder, Ticket, Visit};
+use super::context::{ContextKind, Fetch, FetchContext, PendingFetch, SlotFinder, Uncached, Visit};
 use super::marks::WatchIndex;
 use super::read::{FetchAnswer, PartitionRead};
 use super::request::{FetchMetadata, FetchRequest};
 use super::response::empty_size;
 use super::session::{Session, Sessions};
 use super::shards::{Removal, Shards};
-use super::table::{PartitionTable, TableDelta, as_number};
+use super::table::{PartitionTable, TableDelta, as_u32};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicNames;
 use crate::random::Random;
@@ -23,31 +23,32 @@ use crate::time::Monotonic;
 /// A fetch takes three steps. The cache is not borrowed while the host reads its logs.
 ///
 /// 1. [`begin`](Self::begin) classifies the request and applies its lists to the session.
-/// 2. [`visit`](Self::visit) returns the partitions to read. If a fetch that waits for data is
-///    visited again, the last visit counts.
-/// 3. [`finish`](Self::finish) decides which partitions the response carries, and remembers what it
+/// 2. [`visit`](Self::visit) returns the partitions to read. If a delayed fetch is visited again,
+///    the last visit counts.
+/// 3. [`finish`](Self::finish) decides which partitions the response includes, and stores what it
 ///    reports. [`throttle`](Self::throttle) makes a response that only delays the client.
 ///
-/// No call blocks, so a host with several threads keeps the cache behind a mutex. If one lock is
-/// too few, use a cache for each shard ([`of_shard`](Self::of_shard)) and a
+/// No call blocks, so a host with several threads keeps the cache behind a mutex. If that lock is
+/// contended, use a cache for each shard ([`of_shard`](Self::of_shard)) and a
 /// [`ShardRouter`](super::ShardRouter).
 #[derive(Debug)]
+#[doc(alias("FetchManager", "FetchSessionCache"))]
 pub struct FetchCache {
     pub(super) config: CacheConfig,
     pub(super) sessions: Sessions,
     /// Empty unless the host marks changes.
     pub(super) watched: WatchIndex,
-    /// How many times all sessions were marked.
+    /// How often [`mark_all`](Self::mark_all) was called.
     pub(super) marked_all: u64,
     /// How many sessions each principal has, if that is limited.
     pub(super) principals: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
     pub(super) stats: CacheStats,
-    /// What the request at hand changes in its session. Kept for its memory.
+    /// What the current request changes in its session. Reused to avoid allocations.
     delta: TableDelta,
 }
 
-/// An empty cache with Kafka's settings.
+/// An empty cache with Kafka's default config.
 impl Default for FetchCache {
     fn default() -> Self {
         Self::new(CacheConfig::default())
@@ -71,11 +72,11 @@ impl FetchCache {
     }
 
     /// One shard of those that `config` describes, as a cache of its own. `None` if there is no
-    /// such shard. The limits hold for each of these caches.
+    /// such shard. The limits apply to each such cache separately.
     ///
-    /// A [`ShardRouter`](super::ShardRouter) says which cache a request belongs to: an incremental
-    /// one to that of its session id, a full one to the next in turn. If a full request names a
-    /// session, [`close`](Self::close) it in the cache that it is in.
+    /// A [`ShardRouter`](super::ShardRouter) routes requests: an incremental request by its session
+    /// id, a full request round-robin. If a full request names a session, [`close`](Self::close) it
+    /// in the cache that contains it.
     pub fn of_shard(config: CacheConfig, shard: u32) -> Option<Self> {
         let mut cache = Self::new(config);
         cache.shards.only(shard as usize)?;
@@ -84,25 +85,25 @@ impl FetchCache {
 
     /// Begins a fetch: classifies the request, and applies its lists to its session.
     ///
-    /// - A full request, whose epoch is 0 or -1, closes the session that it names, no matter who
+    /// - A full request, whose epoch is 0 or -1, closes the session that it names, whichever client
     ///   created it. With epoch 0 it asks for a new one.
-    /// - An incremental request is accepted if its session can take it. The session then has the
-    ///   request's lists, and expects the next epoch.
+    /// - An incremental request is accepted if it matches its session. The session then applies the
+    ///   request's lists and expects the next epoch.
     /// - Otherwise the response is an error, and nothing changes:
     ///   [`FetchSessionIdNotFound`](ErrorCode::FetchSessionIdNotFound) (70),
     ///   [`InvalidFetchSessionEpoch`](ErrorCode::InvalidFetchSessionEpoch) (71), or
     ///   [`FetchSessionTopicIdError`](ErrorCode::FetchSessionTopicIdError) (106) for a request by
     ///   id of a session by name and the reverse.
     ///
-    /// `names` must not change during the call. It is asked once for each topic, and only from
+    /// `names` must not change during the call. It is queried once for each topic, and only from
     /// version 13 on; a host without topic ids passes `&()`.
     ///
-    /// Amortised O(partitions in the request) and O(topics without a name in the session, or all
-    /// topics of a session that it closes).
+    /// Amortised O(partitions in the request) and O(unresolved topics in the session, or all topics
+    /// of a session that it closes).
     ///
     /// Deviation: Kafka fails with `UNKNOWN_SERVER_ERROR` if no shard issues the session id, and if
     /// several partitions come under the all-zero topic id. Here such a session is not found, and
-    /// such a topic is never known.
+    /// such a topic is never resolved.
     pub fn begin(
         &mut self,
         request: &FetchRequest<'_>,
@@ -111,11 +112,10 @@ impl FetchCache {
     ) -> FetchContext {
         let found = self.sessions.find(request.metadata.session_id);
         if request.metadata.is_full() {
-            let closed = found.and_then(|number| self.remove(number, Removal::Closed));
+            let closed = found.and_then(|key| self.remove(key, Removal::Closed));
             return FetchContext::full(request, names, self.config.hash_seed, closed);
         }
-        let Some((number, session)) = found.and_then(|it| Some((it, self.sessions.get(it)?)))
-        else {
+        let Some((key, session)) = found.and_then(|it| Some((it, self.sessions.get(it)?))) else {
             self.stats.not_found += 1;
             return refused(request, ErrorCode::FetchSessionIdNotFound);
         };
@@ -130,28 +130,28 @@ impl FetchCache {
         let has_lists = !request.topics.is_empty() || !request.forgotten.is_empty();
         let mut has_grown = false;
         if has_lists || session.cached_size == 0 {
-            let Some(has_added) = self.update(number, request, names) else {
-                let closed = self.remove(number, Removal::Closed);
+            let Some(has_added) = self.update(key, request, names) else {
+                let closed = self.remove(key, Removal::Closed);
                 return FetchContext::sessionless(request, names, self.config.hash_seed, closed);
             };
             has_grown = has_added;
         }
-        let Some(session) = self.sessions.get_mut(number) else {
+        let Some(session) = self.sessions.get_mut(key) else {
             return refused(request, ErrorCode::FetchSessionIdNotFound);
         };
-        if session.has_nameless_topics {
+        if session.has_unresolved_topics {
             session.table.topics.resolve(names);
-            session.has_nameless_topics = session.table.topics.has_nameless();
+            session.has_unresolved_topics = session.table.topics.has_unresolved();
         }
-        let ticket = session.accept(request, now);
+        let pending = session.accept(request, now);
         let partitions = session.cached_size;
         if self.shards.are_ordered {
-            self.reorder(number);
+            self.reorder(key);
         }
-        if has_grown && let Some(session) = self.take_outgrown(number, partitions) {
-            return FetchContext::outgrown(request.version, session.id, session.table);
+        if has_grown && let Some(session) = self.take_if_over_limit(key, partitions) {
+            return FetchContext::over_limit(request.version, session.id, session.table);
         }
-        FetchContext::of_session(request.version, ticket, partitions)
+        FetchContext::of_session(request.version, pending, partitions)
     }
 
     /// Applies the lists of a request to its session. Returns whether they added a partition, or
@@ -159,23 +159,23 @@ impl FetchCache {
     #[inline(never)]
     fn update(
         &mut self,
-        number: u32,
+        key: u32,
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
     ) -> Option<bool> {
         let mut delta = core::mem::take(&mut self.delta);
         delta.clear();
-        if let Some(session) = self.sessions.get_mut(number) {
+        if let Some(session) = self.sessions.get_mut(key) {
             session.update(request, names, &mut delta);
         }
-        self.follow(number, &delta);
+        self.apply_delta(key, &delta);
         let has_added = !delta.added.is_empty();
         self.delta = delta;
         let tracks_changes = self.tracks_changes();
-        let session = self.sessions.get_mut(number).filter(|session| session.table.len() > 0)?;
+        let session = self.sessions.get_mut(key).filter(|session| session.table.len() > 0)?;
         self.stats.partitions -= u64::from(session.cached_size);
         self.stats.bytes -= session.bytes;
-        session.cached_size = as_number(session.table.len());
+        session.cached_size = as_u32(session.table.len());
         session.bytes = Session::bytes(&session.table, tracks_changes);
         self.stats.partitions += u64::from(session.cached_size);
         self.stats.bytes += session.bytes;
@@ -184,32 +184,33 @@ impl FetchCache {
 
     /// Removes a session that has grown beyond a limit.
     #[inline(never)]
-    fn take_outgrown(&mut self, number: u32, partitions: u32) -> Option<Session> {
+    fn take_if_over_limit(&mut self, key: u32, partitions: u32) -> Option<Session> {
         let limits = &self.config.limits;
         let is_within = partitions <= limits.session_partitions
             && self.stats.partitions <= limits.cached_partitions
             && self.stats.bytes <= limits.cached_bytes;
-        if is_within { None } else { self.take(number, Removal::OverLimit) }
+        if is_within { None } else { self.take(key, Removal::OverLimit) }
     }
 
     /// Returns the partitions to read, in the order of the session.
     ///
     /// With [`ChangeTracking::On`](super::ChangeTracking::On) these are the partitions that may
-    /// have news, and the cache notes that their marks were seen. If the session has accepted a
-    /// later request since, there are none, and the response will be an error.
+    /// have changed, and the cache clears their marks. If the session has accepted a later request
+    /// since, there are none, and the response will be an error.
     ///
     /// O(partitions visited); O(changed · log changed) with change tracking.
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
-            Fetch::OfSession(ticket, _) => match self.sessions.awaiting_mut(ticket) {
+            Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
                 Some(session) => session.visit(self.marked_all),
-                None => self.shards.detached(ticket).map_or_else(Visit::nothing, Visit::all),
+                None => self.shards.detached(pending).map_or_else(Visit::nothing, Visit::all),
             },
-            Fetch::Alone(alone) => alone.table().map_or_else(Visit::nothing, Visit::all),
+            Fetch::Uncached(uncached) => uncached.table().map_or_else(Visit::nothing, Visit::all),
         }
     }
 
-    /// Finds the slots of a context's partitions, for reads that come back by topic and partition.
+    /// Finds the slots of a context's partitions, for reads whose results are keyed by topic and
+    /// partition.
     pub fn slots<'a>(&'a self, context: &'a FetchContext) -> SlotFinder<'a> {
         SlotFinder::new(self.table(context))
     }
@@ -218,11 +219,11 @@ impl FetchCache {
     #[inline]
     fn table<'a>(&'a self, context: &'a FetchContext) -> Option<&'a PartitionTable> {
         match &context.fetch {
-            Fetch::OfSession(ticket, _) => match self.sessions.awaiting(ticket) {
+            Fetch::OfSession(pending, _) => match self.sessions.awaiting(pending) {
                 Some(session) => Some(&session.table),
-                None => self.shards.detached(ticket),
+                None => self.shards.detached(pending),
             },
-            Fetch::Alone(alone) => alone.table(),
+            Fetch::Uncached(uncached) => uncached.table(),
         }
     }
 
@@ -245,13 +246,13 @@ impl FetchCache {
         }
     }
 
-    /// Finishes a fetch: sets on each read whether the response carries it
-    /// ([`PartitionRead::is_included`]), and remembers what the response reports.
+    /// Finishes a fetch: sets on each read whether the response includes it
+    /// ([`PartitionRead::is_included`]), and stores what the response reports.
     ///
-    /// The response carries partitions in the order of the reads, and none that the context does
+    /// The response includes partitions in the order of the reads, and none that the context does
     /// not have. A full fetch of epoch 0 creates a session of the partitions that were read, in the
     /// same order, and evicts at most one for it. If there is no room, the session id is 0 and the
-    /// response is complete all the same.
+    /// response is complete anyway.
     ///
     /// O(reads). For a new session O(partitions in the request), and amortised O(log sessions +
     /// topics of the evicted session).
@@ -263,54 +264,54 @@ impl FetchCache {
         now: Monotonic,
     ) -> FetchAnswer {
         match context.fetch {
-            Fetch::OfSession(ticket, _) => match self.sessions.awaiting_mut(&ticket) {
+            Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(&pending) {
                 Some(session) => {
                     let repeated = session.report(reads, self.marked_all);
                     if repeated > self.config.limits.repeated_partitions as usize {
-                        self.take(ticket.number, Removal::OverLimit);
+                        self.take(pending.key, Removal::OverLimit);
                     }
-                    FetchAnswer::new(ErrorCode::None, ticket.session_id)
+                    FetchAnswer::new(ErrorCode::None, pending.session_id)
                 }
-                None => self.finish_late(&ticket, reads),
+                None => self.finish_late(&pending, reads),
             },
-            Fetch::Alone(alone) => self.finish_alone(alone, reads, random, now),
+            Fetch::Uncached(uncached) => self.finish_uncached(uncached, reads, random, now),
         }
     }
 
     /// Finishes a request whose session was removed or has accepted a later one.
     #[cold]
-    fn finish_late(&mut self, ticket: &Ticket, reads: &mut [PartitionRead]) -> FetchAnswer {
-        if let Some(mut table) = self.shards.take_detached(ticket) {
-            table.report_plainly(reads);
-            return FetchAnswer::new(ErrorCode::None, ticket.session_id);
+    fn finish_late(&mut self, pending: &PendingFetch, reads: &mut [PartitionRead]) -> FetchAnswer {
+        if let Some(mut table) = self.shards.take_detached(pending) {
+            table.report_untracked(reads);
+            return FetchAnswer::new(ErrorCode::None, pending.session_id);
         }
         for read in reads {
             read.set_included(false);
         }
-        FetchAnswer::new(ErrorCode::InvalidFetchSessionEpoch, ticket.session_id)
+        FetchAnswer::new(ErrorCode::InvalidFetchSessionEpoch, pending.session_id)
     }
 
     #[inline(never)]
-    fn finish_alone(
+    fn finish_uncached(
         &mut self,
-        alone: Alone,
+        uncached: Uncached,
         reads: &mut [PartitionRead],
         random: &mut impl Random,
         now: Monotonic,
     ) -> FetchAnswer {
-        let (error, session_id) = match alone {
-            Alone::Full(new) => return self.create(new, reads, random, now),
-            Alone::Sessionless(table) => {
+        let (error, session_id) = match uncached {
+            Uncached::Full(new) => return self.create(new, reads, random, now),
+            Uncached::Sessionless(table) => {
                 for read in reads {
                     read.set_included(table.entry(read.slot()).is_some());
                 }
                 (ErrorCode::None, FetchMetadata::INVALID_SESSION_ID)
             }
-            Alone::Outgrown(mut session) => {
-                session.table.report_plainly(reads);
+            Uncached::OverLimit(mut session) => {
+                session.table.report_untracked(reads);
                 (ErrorCode::None, session.session_id)
             }
-            Alone::Error(error) => {
+            Uncached::Error(error) => {
                 for read in reads {
                     read.set_included(false);
                 }
@@ -323,22 +324,22 @@ impl FetchCache {
     /// Finishes a fetch whose client is over its quota. The response has no partitions and asks the
     /// client to wait for `throttle_time_ms`.
     ///
-    /// Nothing is reported, not even the error of [`ContextKind::Error`], as in Kafka. The session
-    /// keeps the request's lists, and the next response reports what this one did not.
+    /// The response is empty, and lacks even the error of [`ContextKind::Error`], as in Kafka. The
+    /// session keeps the request's lists, and the next response reports what this one did not.
     #[allow(clippy::needless_pass_by_value, reason = "a context is finished once")]
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
         let mut error = ErrorCode::None;
-        if let Fetch::OfSession(ticket, _) = &context.fetch {
-            if let Some(session) = self.sessions.awaiting_mut(ticket) {
+        if let Fetch::OfSession(pending, _) = &context.fetch {
+            if let Some(session) = self.sessions.awaiting_mut(pending) {
                 session.throttle();
-            } else if self.shards.take_detached(ticket).is_none() {
+            } else if self.shards.take_detached(pending).is_none() {
                 error = ErrorCode::InvalidFetchSessionEpoch;
             }
         }
         FetchAnswer { throttle_time_ms, ..FetchAnswer::new(error, context.session_id()) }
     }
 
-    /// The size of the cache and what has happened in it. O(1).
+    /// The cache's size and counters. O(1).
     pub const fn stats(&self) -> CacheStats {
         self.stats
     }
@@ -351,7 +352,7 @@ fn refused(request: &FetchRequest<'_>, error: ErrorCode) -> FetchContext {
     FetchContext::refused(request.version, error)
 }
 
-/// The size of a cache, and what has happened in it since it was made.
+/// A cache's size, and its counters since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {
@@ -359,7 +360,7 @@ pub struct CacheStats {
     pub sessions: u64,
     /// Partitions of live sessions: Kafka's gauge `NumIncrementalFetchPartitionsCached`.
     pub partitions: u64,
-    /// The most memory that live sessions take, in bytes.
+    /// An upper bound on the memory of live sessions, in bytes.
     pub bytes: u64,
     /// Sessions created.
     pub created: u64,
@@ -376,11 +377,11 @@ pub struct CacheStats {
     pub evicted_unprivileged: u64,
     /// Sessions evicted for a bigger one.
     pub evicted_smaller: u64,
-    /// Requests of sessions that are not there (70).
+    /// Requests for an unknown session (70).
     pub not_found: u64,
-    /// Requests with another epoch than the session expects (71).
+    /// Requests with an unexpected epoch (71).
     pub invalid_epoch: u64,
-    /// Requests by id of a session by name, and the reverse (106).
+    /// Requests with topic ids for a session that uses topic names, and the reverse (106).
     pub topic_id_error: u64,
 }
 

@@ -1,15 +1,15 @@
-//! How a session cache is set up.
+//! The config of the session cache.
 
 use thiserror::Error;
 
-/// The most partitions that a limit may name: what a request of 2^31 bytes can list.
+/// The largest allowed partition limit: what a request of 2^31 bytes can list.
 const PARTITIONS_MAX: u32 = 1 << 27;
 
-/// The settings of a [`FetchCache`](super::FetchCache).
+/// The config of a [`FetchCache`](super::FetchCache).
 ///
-/// The defaults are Kafka's. Kafka has no limits but that of sessions: most of the others are off
-/// by default, and [`with_repeated_partitions_max`](Self::with_repeated_partitions_max) is so high
-/// that ordinary clients do not meet it.
+/// The defaults are Kafka's. Kafka has a limit on sessions only. Most other limits are off by
+/// default, and [`with_repeated_partitions_max`](Self::with_repeated_partitions_max) is so high
+/// that ordinary clients do not reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheConfig {
     pub(super) slots: u32,
@@ -21,7 +21,7 @@ pub struct CacheConfig {
     pub(super) limits: Limits,
 }
 
-/// What Kafka does not limit. The last two hold for each shard.
+/// The limits that Kafka does not have. The last two apply per shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) session_partitions: u32,
@@ -41,28 +41,28 @@ pub(super) struct Limits {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "on or off")]
 pub enum ChangeTracking {
-    /// It does not. Each fetch visits every partition of its session, as in Kafka.
+    /// The host marks nothing. Each fetch visits every partition of its session, as in Kafka.
     #[default]
     Off,
-    /// It marks each change with [`FetchCache::mark`](super::FetchCache::mark). A fetch visits the
-    /// partitions that may have news, and the responses are the same.
+    /// The host marks each change with [`FetchCache::mark`](super::FetchCache::mark). A fetch
+    /// visits the partitions that may have changed, and the responses are the same.
     On,
 }
 
-/// Why a setting was refused.
+/// Why a config value was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// A number is out of its range.
     #[error("{name} is {value}, not in {min}..={max}")]
     OutOfRange {
-        /// The setting.
+        /// The config's name.
         name: &'static str,
-        /// The refused value.
+        /// The rejected value.
         value: i64,
-        /// The least legal value.
+        /// The minimum.
         min: i64,
-        /// The greatest legal value.
+        /// The maximum.
         max: i64,
     },
 }
@@ -98,7 +98,7 @@ impl CacheConfig {
     /// How many sessions the cache holds: 0 to 2147483647, by default 1000. Kafka's
     /// `max.incremental.fetch.session.cache.slots`.
     ///
-    /// The slots are shared out to the shards, rounded down: with 8 shards, 1001 slots are 1000,
+    /// The slots are divided among the shards, rounded down: with 8 shards, 1001 slots are 1000,
     /// and 7 are none.
     ///
     /// # Errors
@@ -109,7 +109,7 @@ impl CacheConfig {
     }
 
     /// How many shards there are: 1 to 1024, by default 8 (KAFKA-9401). A session is evicted only
-    /// for a new one of its shard. [`ShardRouter`](super::ShardRouter) says which ids a shard
+    /// for a new one of its shard. [`ShardRouter`](super::ShardRouter) documents which ids a shard
     /// issues.
     ///
     /// # Errors
@@ -120,7 +120,7 @@ impl CacheConfig {
     }
 
     /// How long a session is idle before it is stale, and how old it is before a bigger one can
-    /// displace it: in milliseconds, from 0 on, by default 120000.
+    /// evict it: in milliseconds, from 0 on, by default 120000.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].
@@ -133,8 +133,7 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// The shard of the first session, as a number that is taken modulo the number of shards: by
-    /// default 0.
+    /// The shard of the first session, taken modulo the number of shards: by default 0.
     #[must_use]
     pub const fn with_first_shard(mut self, counter: i32) -> Self {
         self.first_shard = counter;
@@ -156,8 +155,8 @@ impl CacheConfig {
         self
     }
 
-    /// The most partitions of one session: 1 to 134217728, by default 134217728, which no request
-    /// can exceed.
+    /// The maximum number of partitions in one session: 1 to 134217728, by default 134217728, which
+    /// no request can exceed.
     ///
     /// A request for a bigger session gets a complete response and no session. A session that grows
     /// beyond the limit is removed after a complete response. Its next request gets
@@ -171,16 +170,17 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// The most partitions of all sessions together. By default there is no limit. What happens
-    /// beyond it is as with [`with_session_partitions_max`](Self::with_session_partitions_max).
+    /// The maximum number of partitions in all sessions together. By default there is no limit.
+    /// Exceeding it has the same effect as exceeding
+    /// [`with_session_partitions_max`](Self::with_session_partitions_max).
     #[must_use]
     pub const fn with_cached_partitions_max(mut self, partitions: u64) -> Self {
         self.limits.cached_partitions = partitions;
         self
     }
 
-    /// The most memory of all sessions together, in bytes. By default there is no limit. What
-    /// happens beyond it is as with
+    /// The maximum memory of all sessions together, in bytes. By default there is no limit.
+    /// Exceeding it has the same effect as exceeding
     /// [`with_session_partitions_max`](Self::with_session_partitions_max).
     ///
     /// A session takes up to 9 times the bytes of the requests that listed its partitions, up to 12
@@ -198,13 +198,13 @@ impl CacheConfig {
         self
     }
 
-    /// The most partitions that a response of a session may repeat: by default 1000.
+    /// The maximum number of partitions that a response of a session may repeat: by default 1000.
     ///
-    /// Every response repeats the partitions that have an error, another replica to fetch from or a
+    /// Every response repeats the partitions that have an error, a preferred read replica or a
     /// diverging epoch, until that ends. If there are more of them than the limit, the response is
     /// complete and the session is removed. The next request gets `FETCH_SESSION_ID_NOT_FOUND`
-    /// (70), and the client lists its partitions again. Partitions with records or with other
-    /// offsets than before do not count, so neither does the first response with an error.
+    /// (70), and the client lists its partitions again. Partitions with records or with changed
+    /// offsets do not count, so neither does the first response with an error.
     ///
     /// Deviation: Kafka has no such limit. There, a session of 100,000 topics that do not exist
     /// gets a response of 5 MB to each request of 50 bytes. Ordinary clients stop asking for such
@@ -215,16 +215,16 @@ impl CacheConfig {
         self
     }
 
-    /// The most sessions of one principal. By default there is no limit. A request for another one
-    /// gets a complete response and no session (KAFKA-12797).
+    /// The maximum number of sessions per principal. By default there is no limit. A request for
+    /// another one gets a complete response and no session (KAFKA-12797).
     #[must_use]
     pub const fn with_principal_sessions_max(mut self, sessions: u32) -> Self {
         self.limits.principal_sessions = sessions;
         self
     }
 
-    /// How many removed sessions, with how many partitions together, each shard keeps for fetches
-    /// that wait: by default 32 and 131072. Beyond that the oldest are dropped, and the response to
+    /// How many removed sessions, with how many partitions together, each shard keeps for delayed
+    /// fetches: by default 32 and 131072. Beyond that the oldest are dropped, and the response to
     /// their fetch is `INVALID_FETCH_SESSION_EPOCH` (71).
     #[must_use]
     pub const fn with_detached_max(mut self, sessions: u32, partitions: u32) -> Self {

@@ -11,9 +11,9 @@ use crate::error_code::ErrorCode;
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
 
-/// A fetch on its way from its request to its response.
+/// A fetch in progress, between its request and its response. Kafka: `FetchContext`.
 ///
-/// It owns what it needs, so it can wait with the host for data to arrive. Give it to
+/// It owns what it needs, so the host can keep it while a delayed fetch waits for data. Pass it to
 /// [`FetchCache::finish`](super::FetchCache::finish) or
 /// [`FetchCache::throttle`](super::FetchCache::throttle).
 ///
@@ -29,19 +29,19 @@ pub struct FetchContext {
 
 #[derive(Debug)]
 pub(super) enum Fetch {
-    /// A request of a session in the cache, which has that many partitions.
-    OfSession(Ticket, u32),
+    /// A request of a cached session, with the session's partition count.
+    OfSession(PendingFetch, u32),
     /// Any other request.
-    Alone(Alone),
+    Uncached(Uncached),
 }
 
-/// A request whose partitions, if there are any, belong to no session in the cache.
+/// A request whose partitions, if it has any, belong to no cached session.
 #[derive(Debug)]
-pub(super) enum Alone {
+pub(super) enum Uncached {
     Error(ErrorCode),
     Sessionless(Box<PartitionTable>),
     Full(NewSession),
-    Outgrown(OutgrownSession),
+    OverLimit(OverLimitSession),
 }
 
 /// The session that a full request asks for.
@@ -56,17 +56,17 @@ pub(super) struct NewSession {
 /// A session that was removed because this request took it beyond a limit. The request still gets
 /// its response.
 #[derive(Debug)]
-pub(super) struct OutgrownSession {
+pub(super) struct OverLimitSession {
     pub(super) session_id: i32,
     pub(super) table: Box<PartitionTable>,
 }
 
-/// A request of a session, which may be gone when the request is finished.
+/// Identifies a request of a session. The session may be removed before the request finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticket {
-    /// The session's number in the cache.
-    pub(super) number: u32,
-    /// Tells apart the sessions that have had this number.
+pub(super) struct PendingFetch {
+    /// The session's key in the cache.
+    pub(super) key: u32,
+    /// Distinguishes sessions that reuse one key.
     pub(super) generation: u32,
     pub(super) session_id: i32,
     /// The request's epoch. A session that awaits another one has accepted a later request since.
@@ -77,10 +77,10 @@ pub(super) struct Ticket {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ContextKind {
-    /// The session that the request names cannot take it. The response is an error.
+    /// The request does not match the session that it names. The response is an error.
     Error,
-    /// A request of a session. It visits the session's partitions, and the response carries those
-    /// with news.
+    /// A request of a session. It visits the session's partitions, and the response includes those
+    /// that changed.
     Incremental,
     /// A request that lists its partitions and asks for a session.
     Full,
@@ -89,8 +89,8 @@ pub enum ContextKind {
 }
 
 impl FetchContext {
-    const fn alone(version: i16, alone: Alone) -> Self {
-        Self { version, fetch: Fetch::Alone(alone) }
+    const fn uncached(version: i16, uncached: Uncached) -> Self {
+        Self { version, fetch: Fetch::Uncached(uncached) }
     }
 
     /// A full request. `closed` is the table of the session that it closed. O(partitions in the
@@ -106,7 +106,10 @@ impl FetchContext {
         }
         let table = PartitionTable::of_request(request, names, seed, closed);
         let &FetchRequest { fetcher, profile, principal, .. } = request;
-        Self::alone(request.version, Alone::Full(NewSession { table, fetcher, profile, principal }))
+        Self::uncached(
+            request.version,
+            Uncached::Full(NewSession { table, fetcher, profile, principal }),
+        )
     }
 
     /// A request that ends its session, or has none.
@@ -117,39 +120,41 @@ impl FetchContext {
         closed: Option<Box<PartitionTable>>,
     ) -> Self {
         let table = PartitionTable::of_request(request, names, seed, closed);
-        Self::alone(request.version, Alone::Sessionless(table))
+        Self::uncached(request.version, Uncached::Sessionless(table))
     }
 
     pub(super) const fn refused(version: i16, error: ErrorCode) -> Self {
-        Self::alone(version, Alone::Error(error))
+        Self::uncached(version, Uncached::Error(error))
     }
 
-    pub(super) const fn of_session(version: i16, ticket: Ticket, partitions: u32) -> Self {
-        Self { version, fetch: Fetch::OfSession(ticket, partitions) }
+    pub(super) const fn of_session(version: i16, pending: PendingFetch, partitions: u32) -> Self {
+        Self { version, fetch: Fetch::OfSession(pending, partitions) }
     }
 
-    pub(super) const fn outgrown(
+    pub(super) const fn over_limit(
         version: i16,
         session_id: i32,
         table: Box<PartitionTable>,
     ) -> Self {
-        Self::alone(version, Alone::Outgrown(OutgrownSession { session_id, table }))
+        Self::uncached(version, Uncached::OverLimit(OverLimitSession { session_id, table }))
     }
 
     /// What the request was classified as.
     pub const fn kind(&self) -> ContextKind {
         match self.fetch {
-            Fetch::Alone(Alone::Error(_)) => ContextKind::Error,
-            Fetch::Alone(Alone::Sessionless(_)) => ContextKind::Sessionless,
-            Fetch::Alone(Alone::Full(_)) => ContextKind::Full,
-            Fetch::OfSession(..) | Fetch::Alone(Alone::Outgrown(_)) => ContextKind::Incremental,
+            Fetch::Uncached(Uncached::Error(_)) => ContextKind::Error,
+            Fetch::Uncached(Uncached::Sessionless(_)) => ContextKind::Sessionless,
+            Fetch::Uncached(Uncached::Full(_)) => ContextKind::Full,
+            Fetch::OfSession(..) | Fetch::Uncached(Uncached::OverLimit(_)) => {
+                ContextKind::Incremental
+            }
         }
     }
 
     /// The error of [`ContextKind::Error`], otherwise [`ErrorCode::None`].
     pub const fn error(&self) -> ErrorCode {
         match self.fetch {
-            Fetch::Alone(Alone::Error(error)) => error,
+            Fetch::Uncached(Uncached::Error(error)) => error,
             _ => ErrorCode::None,
         }
     }
@@ -157,9 +162,9 @@ impl FetchContext {
     /// The id of the request's session, or 0.
     pub const fn session_id(&self) -> i32 {
         match &self.fetch {
-            Fetch::OfSession(ticket, _) => ticket.session_id,
-            Fetch::Alone(Alone::Outgrown(session)) => session.session_id,
-            Fetch::Alone(_) => FetchMetadata::INVALID_SESSION_ID,
+            Fetch::OfSession(pending, _) => pending.session_id,
+            Fetch::Uncached(Uncached::OverLimit(session)) => session.session_id,
+            Fetch::Uncached(_) => FetchMetadata::INVALID_SESSION_ID,
         }
     }
 
@@ -171,24 +176,24 @@ impl FetchContext {
     /// How many partitions the fetch is for. A visit may show fewer, since it leaves out those that
     /// did not change.
     ///
-    /// A fetch has nothing to wait for if none of these partitions can be read. How many are
-    /// visited says nothing about that.
+    /// A fetch has nothing to wait for if none of these partitions can be read. The number of
+    /// visited partitions does not show that.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
             &Fetch::OfSession(_, partitions) => partitions as usize,
-            Fetch::Alone(alone) => alone.table().map_or(0, PartitionTable::len),
+            Fetch::Uncached(uncached) => uncached.table().map_or(0, PartitionTable::len),
         }
     }
 }
 
-impl Alone {
+impl Uncached {
     #[inline(never)]
     pub(super) fn table(&self) -> Option<&PartitionTable> {
         match self {
             Self::Error(_) => None,
             Self::Sessionless(table) => Some(table),
             Self::Full(session) => Some(&session.table),
-            Self::Outgrown(session) => Some(&session.table),
+            Self::OverLimit(session) => Some(&session.table),
         }
     }
 }
@@ -197,7 +202,7 @@ impl Alone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetchPartition<'a> {
-    /// What [`PartitionRead::new`](super::PartitionRead::new) takes.
+    /// The argument of [`PartitionRead::new`](super::PartitionRead::new).
     pub slot: Slot,
     /// The topic's id; zero in a request by name.
     pub topic_id: TopicId,
@@ -206,7 +211,7 @@ pub struct FetchPartition<'a> {
     pub topic: Option<&'a TopicName>,
     /// The partition's index.
     pub partition: i32,
-    /// What is asked of it.
+    /// The fetch parameters.
     pub params: FetchParams,
 }
 
@@ -260,7 +265,8 @@ impl<'a> Iterator for Visit<'a> {
     }
 }
 
-/// Finds the slots of a context's partitions, for reads that come back by topic and partition.
+/// Finds the slots of a context's partitions, for reads whose results are keyed by topic and
+/// partition.
 ///
 /// Made by [`FetchCache::slots`](super::FetchCache::slots). O(1), and fastest in the order of the
 /// visit.
@@ -278,22 +284,22 @@ impl<'a> SlotFinder<'a> {
         Self { table, topic: None, next: Slot(0) }
     }
 
-    /// The slot of a partition, if the context has it. The topic's id counts from version 13 on,
-    /// its name below.
+    /// The slot of a partition, if the context has it. The topic is identified by id from version
+    /// 13 on, and by name before.
     #[inline]
     pub fn find(&mut self, topic_id: TopicId, topic: &str, partition: i32) -> Option<Slot> {
         let table = self.table?;
         let key = Key::new(table.topics.uses_ids, &topic_id, topic);
-        let is_it = |&number: &u32| table.topics.get(number).is_some_and(|it| key.matches(it));
-        let number = match self.topic.filter(is_it) {
-            Some(number) => number,
+        let is_match = |&index: &u32| table.topics.get(index).is_some_and(|it| key.matches(it));
+        let index = match self.topic.filter(is_match) {
+            Some(index) => index,
             None => *self.topic.insert(table.find_topic(key)?),
         };
         // Partitions are read in the order of the session, which often is that of its slots.
-        let slot = if table.is_at(self.next, number, partition) {
+        let slot = if table.is_at(self.next, index, partition) {
             self.next
         } else {
-            table.find_in_topic(number, partition)?
+            table.find_in_topic(index, partition)?
         };
         self.next = Slot(slot.0.wrapping_add(1));
         Some(slot)

@@ -9,13 +9,13 @@ use super::read::{Evicted, EvictionReason};
 use super::request::FetcherKind;
 use super::session::Session;
 use super::shards::{Removal, Shard};
-use super::table::as_number;
+use super::table::as_u32;
 use crate::time::Monotonic;
 
 impl FetchCache {
-    /// Makes room for a new session. Returns the ids of its shard, or `None` if a limit or the
-    /// other sessions stand in its way.
-    pub(super) fn room_for(
+    /// Makes room for a new session. Returns the id range of its shard, or `None` if a limit is
+    /// reached or no session can be evicted.
+    pub(super) fn make_room(
         &mut self,
         new: &NewSession,
         now: Monotonic,
@@ -36,11 +36,11 @@ impl FetchCache {
         let ids = shard.ids.clone();
         if shard.sessions >= self.config.shard_slots() {
             let is_privileged = new.fetcher == FetcherKind::Follower;
-            let size = as_number(new.table.len());
-            let (number, reason) = self.victim(index, is_privileged, size, now)?;
-            let &Session { id: session_id, principal, .. } = self.sessions.get(number)?;
+            let size = as_u32(new.table.len());
+            let (key, reason) = self.victim(index, is_privileged, size, now)?;
+            let &Session { id: session_id, principal, .. } = self.sessions.get(key)?;
             *evicted = Some(Evicted { session_id, principal, reason });
-            self.remove(number, Removal::Evicted(reason));
+            self.remove(key, Removal::Evicted(reason));
         }
         Some(ids)
     }
@@ -59,77 +59,77 @@ impl FetchCache {
         now: Monotonic,
     ) -> Option<(u32, EvictionReason)> {
         let Shard { ids, order, .. } = self.shards.all.get_mut(shard)?;
-        if !order.is_kept() {
+        if !order.is_enabled() {
             let sessions = self.sessions.iter_mut().filter(|session| ids.contains(&session.id));
-            order.keep(sessions.map(|session| {
-                let merits = session.merits();
-                (session.id, &mut session.standing, merits)
+            order.enable(sessions.map(|session| {
+                let priority = session.priority();
+                (session.id, &mut session.eviction_key, priority)
             }));
             self.shards.are_ordered = true;
         }
         while let Some((used, id)) = order.stale(now) {
-            let number = self.sessions.find(id)?;
-            let session = self.sessions.get_mut(number)?;
+            let key = self.sessions.find(id)?;
+            let session = self.sessions.get_mut(key)?;
             if session.last_used == used {
-                return Some((number, EvictionReason::Stale));
+                return Some((key, EvictionReason::Stale));
             }
-            order.renew(id, &mut session.standing, session.last_used);
+            order.renew(id, &mut session.eviction_key, session.last_used);
         }
         let (id, reason) = order.displaced(is_privileged, size)?;
         Some((self.sessions.find(id)?, reason))
     }
 
-    /// Notes the use of a session in the order of its shard.
+    /// Records the use of a session in the eviction order of its shard.
     #[inline(never)]
-    pub(super) fn reorder(&mut self, number: u32) {
-        if let Some(session) = self.sessions.get_mut(number)
+    pub(super) fn reorder(&mut self, key: u32) {
+        if let Some(session) = self.sessions.get_mut(key)
             && let Some(shard) = self.shards.get_mut(session.id)
         {
-            let merits = session.merits();
-            shard.order.touch(session.id, &mut session.standing, merits);
+            let priority = session.priority();
+            shard.order.touch(session.id, &mut session.eviction_key, priority);
         }
     }
 }
 
-/// What makes a session easy to displace, the first one first: privilege, size, id.
-type Worth = (bool, u32, i32);
+/// The sort key for eviction by priority, lowest first: privilege, size, id.
+type Rank = (bool, u32, i32);
 
 /// The orders in which the sessions of a shard are evicted.
 ///
-/// They are kept from the time when the shard is full until it is half empty. Making them costs
-/// O(log sessions) for each session that was created since.
+/// They are maintained from the time when the shard is full until it is half empty. Building them
+/// costs O(log sessions) for each session that was created since.
 ///
-/// A use of a session changes nothing here while its size and seniority stay. The order by last use
-/// may hold an earlier time than the last one, which is put right when the earlier time would make
-/// the session stale.
+/// Using a session changes nothing here unless its size changes or its age passes the threshold.
+/// The order by last use is updated lazily: an outdated time is corrected when it would make the
+/// session stale.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionOrder {
     threshold_ms: i64,
-    kept: Option<Orders>,
+    orders: Option<Orders>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Orders {
     uses: BTreeSet<(Monotonic, i32)>,
-    /// Those that every new session may displace.
-    for_all: BTreeSet<Worth>,
-    /// Those that a new privileged one may displace.
-    for_privileged: BTreeSet<Worth>,
+    /// The sessions that any new session may evict.
+    for_all: BTreeSet<Rank>,
+    /// The sessions that a new privileged session may evict.
+    for_privileged: BTreeSet<Rank>,
 }
 
-/// The keys of a session in the orders, if they are kept.
+/// A session's keys in the orders, while those are maintained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct EvictionKey {
     /// Its time in the order by use.
     used: Monotonic,
     size: u32,
-    is_senior: bool,
+    is_old: bool,
     is_privileged: bool,
 }
 
-/// What decides over the eviction of a session.
+/// The properties of a session that decide its eviction.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Merits {
+pub(super) struct EvictionPriority {
     pub(super) is_privileged: bool,
     pub(super) size: u32,
     pub(super) created: Monotonic,
@@ -138,27 +138,27 @@ pub(super) struct Merits {
 
 impl EvictionOrder {
     pub(super) const fn new(threshold_ms: i64) -> Self {
-        Self { threshold_ms, kept: None }
+        Self { threshold_ms, orders: None }
     }
 
-    pub(super) const fn is_kept(&self) -> bool {
-        self.kept.is_some()
+    pub(super) const fn is_enabled(&self) -> bool {
+        self.orders.is_some()
     }
 
-    /// Keeps the orders from now on.
-    pub(super) fn keep<'a>(
+    /// Builds the orders, and maintains them from now on.
+    pub(super) fn enable<'a>(
         &mut self,
-        sessions: impl Iterator<Item = (i32, &'a mut Standing, Merits)>,
+        sessions: impl Iterator<Item = (i32, &'a mut EvictionKey, EvictionPriority)>,
     ) {
-        self.kept = Some(Orders::default());
-        for (id, standing, merits) in sessions {
-            self.insert(id, standing, merits);
+        self.orders = Some(Orders::default());
+        for (id, eviction_key, priority) in sessions {
+            self.insert(id, eviction_key, priority);
         }
     }
 
-    /// Gives the orders up.
-    pub(super) fn give_up(&mut self) {
-        self.kept = None;
+    /// Drops the orders.
+    pub(super) fn disable(&mut self) {
+        self.orders = None;
     }
 
     /// Whether the two times are further apart than the threshold.
@@ -166,58 +166,68 @@ impl EvictionOrder {
         now.millis_since(since) > self.threshold_ms
     }
 
-    /// Adds a session, if the orders are kept.
-    pub(super) fn insert(&mut self, id: i32, standing: &mut Standing, merits: Merits) {
-        let Merits { is_privileged, size, created, last_used: used } = merits;
-        let is_senior = self.exceeds_threshold(created, used);
-        if let Some(orders) = &mut self.kept {
-            *standing = Standing { used, size, is_senior, is_privileged };
-            orders.insert(id, *standing);
+    /// Adds a session, if the orders are maintained.
+    pub(super) fn insert(
+        &mut self,
+        id: i32,
+        eviction_key: &mut EvictionKey,
+        priority: EvictionPriority,
+    ) {
+        let EvictionPriority { is_privileged, size, created, last_used: used } = priority;
+        let is_old = self.exceeds_threshold(created, used);
+        if let Some(orders) = &mut self.orders {
+            *eviction_key = EvictionKey { used, size, is_old, is_privileged };
+            orders.insert(id, *eviction_key);
         }
     }
 
-    /// Notes a use of the session, if the orders are kept. A session becomes senior only when it is
-    /// used.
-    pub(super) fn touch(&mut self, id: i32, standing: &mut Standing, merits: Merits) {
-        let is_senior = self.exceeds_threshold(merits.created, merits.last_used);
-        // If the clock went back, the time that is kept would be later than the last use.
-        let went_back = merits.last_used < standing.used;
-        if went_back || merits.size != standing.size || is_senior != standing.is_senior {
-            self.remove(id, *standing);
-            self.insert(id, standing, merits);
+    /// Records a use of the session, if the orders are maintained. A session's age is evaluated
+    /// only when it is used.
+    pub(super) fn touch(
+        &mut self,
+        id: i32,
+        eviction_key: &mut EvictionKey,
+        priority: EvictionPriority,
+    ) {
+        let is_old = self.exceeds_threshold(priority.created, priority.last_used);
+        // If the clock went backwards, the stored time would be later than the last use.
+        let went_back = priority.last_used < eviction_key.used;
+        if went_back || priority.size != eviction_key.size || is_old != eviction_key.is_old {
+            self.remove(id, *eviction_key);
+            self.insert(id, eviction_key, priority);
         }
     }
 
     /// Removes a session.
-    pub(super) fn remove(&mut self, id: i32, standing: Standing) {
-        if let Some(orders) = &mut self.kept {
-            orders.remove(id, standing);
+    pub(super) fn remove(&mut self, id: i32, eviction_key: EvictionKey) {
+        if let Some(orders) = &mut self.orders {
+            orders.remove(id, eviction_key);
         }
     }
 
     /// The first session in the order by use, if its time there makes it stale. If it was used
-    /// since, [`renew`](Self::renew) it and ask again.
+    /// since, [`renew`](Self::renew) it and call this again.
     pub(super) fn stale(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
-        let &(used, id) = self.kept.as_ref()?.uses.first()?;
+        let &(used, id) = self.orders.as_ref()?.uses.first()?;
         self.exceeds_threshold(used, now).then_some((used, id))
     }
 
     /// Orders a session by its last use.
-    pub(super) fn renew(&mut self, id: i32, standing: &mut Standing, last_used: Monotonic) {
-        if let Some(orders) = &mut self.kept {
-            orders.uses.remove(&(standing.used, id));
+    pub(super) fn renew(&mut self, id: i32, eviction_key: &mut EvictionKey, last_used: Monotonic) {
+        if let Some(orders) = &mut self.orders {
+            orders.uses.remove(&(eviction_key.used, id));
             orders.uses.insert((last_used, id));
         }
-        standing.used = last_used;
+        eviction_key.used = last_used;
     }
 
-    /// The session that a new one of that privilege and size displaces, if none is stale.
+    /// The session that a new one of that privilege and size evicts, if none is stale.
     pub(super) fn displaced(
         &self,
         is_privileged: bool,
         size: u32,
     ) -> Option<(i32, EvictionReason)> {
-        let orders = self.kept.as_ref()?;
+        let orders = self.orders.as_ref()?;
         let order = if is_privileged { &orders.for_privileged } else { &orders.for_all };
         let &(victim_is_privileged, victim_size, id) = order.first()?;
         // Ids are positive, so that a session of equal privilege and size stays.
@@ -234,23 +244,23 @@ impl EvictionOrder {
 }
 
 impl Orders {
-    fn insert(&mut self, id: i32, standing: Standing) {
-        self.uses.insert((standing.used, id));
-        let worth = (standing.is_privileged, standing.size, id);
-        if !standing.is_privileged || standing.is_senior {
-            self.for_privileged.insert(worth);
+    fn insert(&mut self, id: i32, eviction_key: EvictionKey) {
+        self.uses.insert((eviction_key.used, id));
+        let rank = (eviction_key.is_privileged, eviction_key.size, id);
+        if !eviction_key.is_privileged || eviction_key.is_old {
+            self.for_privileged.insert(rank);
         }
-        if standing.is_senior {
-            self.for_all.insert(worth);
+        if eviction_key.is_old {
+            self.for_all.insert(rank);
         }
     }
 
-    fn remove(&mut self, id: i32, standing: Standing) {
-        self.uses.remove(&(standing.used, id));
-        let worth = (standing.is_privileged, standing.size, id);
-        self.for_privileged.remove(&worth);
-        if standing.is_senior {
-            self.for_all.remove(&worth);
+    fn remove(&mut self, id: i32, eviction_key: EvictionKey) {
+        self.uses.remove(&(eviction_key.used, id));
+        let rank = (eviction_key.is_privileged, eviction_key.size, id);
+        self.for_privileged.remove(&rank);
+        if eviction_key.is_old {
+            self.for_all.remove(&rank);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What the host says of partitions that change, and which sessions it concerns.
+//! Change tracking: the host marks partitions that change, and the cache finds the affected
+//! sessions.
 
 use core::hash::BuildHasher;
 use core::iter::successors;
@@ -13,7 +14,7 @@ use super::config::ChangeTracking;
 use super::read::Slot;
 use super::request::{FetcherKind, Profile};
 use super::session::Session;
-use super::table::{NIL, TableDelta, as_number};
+use super::table::{NIL, TableDelta, as_u32};
 use super::topics::{Key, UNWATCHED};
 use super::tracking::Tracked;
 use crate::slab::Slab;
@@ -22,16 +23,16 @@ use crate::topic::{TopicId, TopicName};
 
 /// What happened to a partition.
 ///
-/// A mark too many costs a visit and changes no response. A change without a mark may go
+/// An unnecessary mark costs a visit and changes no response. A change without a mark may go
 /// unreported. Where several things happened, mark each of them, or mark [`Change::Unspecified`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Change {
-    /// Records were appended, so that the log's end moved. Concerns followers.
+    /// Records were appended, so that the log end offset moved. Affects followers.
     Appended,
     /// The high watermark moved, up or down.
     HighWatermark,
-    /// The last stable offset moved. Concerns consumers that read committed records.
+    /// The last stable offset moved. Affects `read_committed` consumers.
     LastStableOffset,
     /// The log start offset moved: retention, deleted records, tiering.
     LogStartOffset,
@@ -42,18 +43,18 @@ pub enum Change {
     /// The topic or partition was created, deleted or created again, or the topic's id became
     /// known.
     Metadata,
-    /// In-sync replicas, their log ranges or their racks changed, by which the host sends consumers
-    /// to another replica.
+    /// In-sync replicas, their log ranges or their racks changed, from which the host selects the
+    /// preferred read replica.
     ReplicaSelection,
     /// The follower's in-sync state, broker epoch or fencing changed.
     FollowerState,
-    /// Anything. Concerns every session that has the partition.
+    /// Anything. Affects every session that has the partition.
     Unspecified,
 }
 
 impl Change {
     /// Whether the change may matter to a fetch of this kind.
-    const fn concerns(self, fetcher: FetcherKind, profile: Profile) -> bool {
+    const fn affects(self, fetcher: FetcherKind, profile: Profile) -> bool {
         match (self, fetcher) {
             (Self::Appended | Self::FollowerState, FetcherKind::Consumer)
             | (Self::LastStableOffset | Self::ReplicaSelection, FetcherKind::Follower) => false,
@@ -69,10 +70,10 @@ impl Change {
 pub struct Marked {
     /// The session's id.
     pub session_id: i32,
-    /// Who fetches with the session.
+    /// The kind of the session's fetcher.
     pub fetcher: FetcherKind,
     /// The time of the last request during which the partition was quiet. `None` if it was due for
-    /// a visit already. [`FetchCache::quiet_at`] says what it is for.
+    /// a visit already. [`FetchCache::quiet_at`] explains its use.
     pub quiet_at: Option<Monotonic>,
     /// Whether a fetch of the session waits for its response: wake it, so that it visits the
     /// partition.
@@ -82,7 +83,7 @@ pub struct Marked {
 impl FetchCache {
     /// Marks a partition as changed, in the sessions by id that have the topic with this id and in
     /// those by name that have the topic with this name. Calls `on_marked` for each session that
-    /// the change concerns.
+    /// the change affects.
     ///
     /// Does nothing without [`ChangeTracking::On`]. O(sessions that have partitions of the topic).
     pub fn mark(
@@ -111,12 +112,12 @@ impl FetchCache {
     /// Returns the time of the last request during which this partition was quiet: it had nothing
     /// to report and was not visited. `None` if the partition is due for a visit or unknown. O(1).
     ///
-    /// A follower was caught up with a quiet partition at that time. The host did not see it fetch,
-    /// so that its own record may be older. One that judges followers by their lag asks for the
-    /// time then, and also before it is lost:
+    /// A follower was caught up with a quiet partition at that time. The host did not read the
+    /// partition for that fetch, so its own last caught-up time may be older. A host that checks
+    /// the lag of followers queries this time for the check, and also before it is overwritten:
     ///
     /// - before [`begin`](Self::begin), for what a follower's request lists, forgets or closes;
-    /// - for each partition that a [`visit`](Self::visit) shows, since it may show all of them.
+    /// - for each partition that a [`visit`](Self::visit) returns, since it may return all of them.
     ///
     /// A [`mark`](Self::mark) that ends the quiet time reports it: [`Marked::quiet_at`].
     pub fn quiet_at(
@@ -138,66 +139,68 @@ impl FetchCache {
         matches!(self.config.tracking, ChangeTracking::On)
     }
 
-    /// Follows what a request changed in its session: in the index of watched topics, and in the
-    /// memory that the session needs.
-    pub(super) fn follow(&mut self, number: u32, delta: &TableDelta) {
+    /// Applies a request's changes of its session to the index of watched topics, and compacts the
+    /// session if it has shrunk.
+    pub(super) fn apply_delta(&mut self, session_key: u32, delta: &TableDelta) {
         if self.tracks_changes() {
             for &slot in &delta.added {
-                self.watch(number, Slot(slot));
+                self.watch(session_key, Slot(slot));
             }
         }
         for &topic in &delta.emptied {
-            self.unwatch(number, topic);
-            if let Some(session) = self.sessions.get_mut(number) {
+            self.unwatch(session_key, topic);
+            if let Some(session) = self.sessions.get_mut(session_key) {
                 session.table.topics.release(topic);
             }
         }
-        if self.sessions.get(number).is_some_and(|session| session.table.is_sparse()) {
-            self.compact(number);
+        if self.sessions.get(session_key).is_some_and(|session| session.table.is_sparse()) {
+            self.compact(session_key);
         }
     }
 
     /// Frees the memory that a session holds for partitions that it forgot.
-    fn compact(&mut self, number: u32) {
-        self.unwatch_all(number);
-        let Some(session) = self.sessions.get_mut(number) else { return };
+    fn compact(&mut self, session_key: u32) {
+        self.unwatch_all(session_key);
+        let Some(session) = self.sessions.get_mut(session_key) else { return };
         *session.table = session.table.compacted();
         if let Some(visits) = &mut session.visits {
             visits.renumber(&session.table);
         }
-        self.watch_all(number);
+        self.watch_all(session_key);
     }
 
-    pub(super) fn watch_all(&mut self, number: u32) {
+    pub(super) fn watch_all(&mut self, session_key: u32) {
         if self.tracks_changes() {
-            let slots = self.sessions.get(number).map_or(0, |it| as_number(it.table.entries.len()));
-            (0..slots).for_each(|slot| self.watch(number, Slot(slot)));
+            let slots =
+                self.sessions.get(session_key).map_or(0, |it| as_u32(it.table.entries.len()));
+            (0..slots).for_each(|slot| self.watch(session_key, Slot(slot)));
         }
     }
 
-    pub(super) fn unwatch_all(&mut self, number: u32) {
+    pub(super) fn unwatch_all(&mut self, session_key: u32) {
         if self.tracks_changes() {
-            let topics = self.sessions.get(number).map_or(&[][..], |it| it.table.topics.as_slice());
-            (0..as_number(topics.len())).for_each(|topic| self.unwatch(number, topic));
+            let topics =
+                self.sessions.get(session_key).map_or(&[][..], |it| it.table.topics.as_slice());
+            (0..as_u32(topics.len())).for_each(|topic| self.unwatch(session_key, topic));
         }
     }
 
     /// Makes marks of a partition find the session.
-    fn watch(&mut self, number: u32, slot: Slot) {
-        let Some(session) = self.sessions.get_mut(number) else { return };
+    fn watch(&mut self, session_key: u32, slot: Slot) {
+        let Some(session) = self.sessions.get_mut(session_key) else { return };
         let Some(entry) = session.table.entry(slot) else { return };
-        let (topic_number, partition) = (entry.topic(), entry.partition);
-        let Some(topic) = session.table.topics.get_mut(topic_number) else { return };
+        let (topic_index, partition) = (entry.topic(), entry.partition);
+        let Some(topic) = session.table.topics.get_mut(topic_index) else { return };
         if topic.watch == UNWATCHED {
             let key = topic.watch_key(session.uses_topic_ids);
-            topic.watch = self.watched.insert(key, number, topic_number, partition);
+            topic.watch = self.watched.insert(key, session_key, topic_index, partition);
         } else {
             self.watched.cover(topic.watch, partition);
         }
     }
 
-    fn unwatch(&mut self, number: u32, topic: u32) {
-        let Some(session) = self.sessions.get_mut(number) else { return };
+    fn unwatch(&mut self, session_key: u32, topic: u32) {
+        let Some(session) = self.sessions.get_mut(session_key) else { return };
         let Some(topic) = session.table.topics.get_mut(topic) else { return };
         if topic.watch != UNWATCHED {
             self.watched.remove(topic.watch, &topic.watch_key(session.uses_topic_ids));
@@ -207,16 +210,16 @@ impl FetchCache {
 }
 
 impl Session {
-    /// Marks a partition of this topic, if the session has it and the change concerns it.
+    /// Marks a partition of this topic, if the session has it and the change affects it.
     #[inline]
     fn mark(&mut self, topic: u32, partition: i32, change: Change) -> Option<Marked> {
         let visits = self.visits.as_mut()?;
-        if !change.concerns(self.asked_by, self.profile) {
+        if !change.affects(self.asked_by, self.profile) {
             return None;
         }
         let slot = self.table.find_in_topic(topic, partition)?;
         let entry = self.table.entry_mut(slot)?;
-        // Where one id is two topics, with a name and without, the partition is marked under its
+        // If one id has two topics, one resolved and one not, the partition is marked under its
         // own.
         if entry.topic() != topic {
             return None;
@@ -259,9 +262,9 @@ struct WatchedTopic {
 /// A topic of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Watcher {
-    /// The session's number.
+    /// The session's key.
     session: u32,
-    /// The topic's number in the session's table.
+    /// The topic's index in the session's table.
     topic: u32,
     /// The bits of the session's partitions, see [`bit_of`]. Those whose bit is clear are not
     /// there.
@@ -271,7 +274,7 @@ struct Watcher {
     previous: u32,
 }
 
-/// How many unused watchers an index without topics keeps room for.
+/// How many unused watchers an empty index keeps capacity for.
 const SPARE: usize = 16;
 
 /// One of 64 bits.
@@ -281,7 +284,7 @@ const fn bit_of(partition: i32) -> NonZeroU64 {
 }
 
 impl WatchIndex {
-    /// The most bytes that a topic of a session takes here.
+    /// The maximum number of bytes that a topic of a session takes here.
     pub(super) const BYTES: usize =
         2 * size_of::<Option<Watcher>>() + (size_of::<WatchedTopic>() + 1) * 16 / 7;
 
@@ -290,25 +293,25 @@ impl WatchIndex {
         Self { topics: HashTable::new(), named: 0, watchers: Slab::default(), hasher }
     }
 
-    /// Adds a topic of a session, with one of its partitions. Returns the number that
+    /// Adds a topic of a session, with one of its partitions. Returns the watcher's key that
     /// [`cover`](Self::cover) and [`remove`](Self::remove) take.
     fn insert(&mut self, key: WatchKey, session: u32, topic: u32, partition: i32) -> u32 {
         let partitions = bit_of(partition);
-        let number =
+        let watch =
             self.watchers.insert(Watcher { session, topic, partitions, next: NIL, previous: NIL });
         let hasher = &self.hasher;
         let rehash = |topic: &WatchedTopic| topic.key.hash(hasher);
         match self.topics.entry(key.hash(hasher), |topic| topic.key == key, rehash) {
             Entry::Occupied(mut topic) => {
-                let second = core::mem::replace(&mut topic.get_mut().first, number);
-                self.link(number, second);
+                let second = core::mem::replace(&mut topic.get_mut().first, watch);
+                self.link(watch, second);
             }
             Entry::Vacant(free) => {
                 self.named += usize::from(key.is_name());
-                free.insert(WatchedTopic { key, first: number });
+                free.insert(WatchedTopic { key, first: watch });
             }
         }
-        number
+        watch
     }
 
     /// Makes one watcher follow another. Either may be none.
@@ -322,15 +325,15 @@ impl WatchIndex {
     }
 
     /// Adds a partition to a topic of a session.
-    fn cover(&mut self, number: u32, partition: i32) {
-        if let Some(watcher) = self.watchers.get_mut(number) {
+    fn cover(&mut self, watch: u32, partition: i32) {
+        if let Some(watcher) = self.watchers.get_mut(watch) {
             watcher.partitions |= bit_of(partition);
         }
     }
 
     /// Removes a topic of a session, which was added with this key.
-    fn remove(&mut self, number: u32, key: &WatchKey) {
-        let Some(Watcher { next, previous, .. }) = self.watchers.remove(number) else { return };
+    fn remove(&mut self, watch: u32, key: &WatchKey) {
+        let Some(Watcher { next, previous, .. }) = self.watchers.remove(watch) else { return };
         self.link(previous, next);
         if previous == NIL
             && let Ok(mut topic) =
@@ -369,8 +372,8 @@ impl WatchIndex {
     }
 
     #[inline]
-    fn first(&self, hash: u64, is_it: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
-        let topic = self.topics.find(hash, |topic| is_it(&topic.key))?;
+    fn first(&self, hash: u64, is_match: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
+        let topic = self.topics.find(hash, |topic| is_match(&topic.key))?;
         self.watchers.get(topic.first)
     }
 }

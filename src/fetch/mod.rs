@@ -1,9 +1,9 @@
 //! Fetch sessions (KIP-227): which partitions a fetch reads, and which of them its response
-//! carries.
+//! includes.
 //!
 //! Without a session, each fetch request lists every partition that the fetcher wants, and each
-//! response carries them all. With a session, a request lists what has changed in that list, and a
-//! response carries the partitions that have news.
+//! response includes them all. With a session, a request lists what has changed in that list, and a
+//! response includes only the partitions that have changed.
 //!
 //! Start at [`FetchCache`], the broker's side. [`FetcherSession`] is the side of a consumer or a
 //! follower. Both handle Fetch v4 to v18; below v7 there are no sessions. A broker that decodes its
@@ -18,10 +18,10 @@
 //! | incremental request | lists the partitions to add to its session, to change and to forget; its epoch is 1 or higher |
 //! | session by id, by name | a session that a request of v13 or higher created knows topics by id (KIP-516), any other by name; this never changes |
 //! | unresolved partition | a partition whose topic id the metadata does not know (KAFKA-13111): it has error 100 until the topic is known |
-//! | privileged session | a follower's session: a consumer's displaces it only when it is stale |
+//! | privileged session | a follower's session: a consumer's evicts it only when it is stale |
 //! | context | a fetch between its request and its response: [`FetchContext`] |
-//! | report | what a response says of a partition; the session remembers its high watermark and log start offset |
-//! | mark | a call by which the host says that a partition has changed |
+//! | report | the values that a response contains for a partition; the session stores the high watermark and log start offset |
+//! | mark | a call by which the host reports that a partition has changed |
 //!
 //! # A fetch
 //!
@@ -39,7 +39,7 @@
 //! let orders = TopicId::from_u128(7);
 //! let names = |id: TopicId| (id == orders).then(|| TopicName::from("orders"));
 //! let mut cache = FetchCache::new(CacheConfig::default());
-//! // Session ids are drawn from it: a broker takes a generator that clients cannot predict.
+//! // Session ids are drawn from it: a broker uses a generator that clients cannot predict.
 //! let mut random = SeededRandom::new(1);
 //! let now = Monotonic::from_millis(0);
 //!
@@ -63,11 +63,12 @@
 //!     })
 //!     .collect();
 //!
-//! // 3. Finish: the cache decides which reads the response carries.
+//! // 3. Finish: the cache decides which reads the response includes.
 //! let answer = cache.finish(context, &mut reads, &mut random, now);
 //! assert!(reads[0].is_included());
 //!
-//! // The next request of the session lists nothing. The log has no news, so the response is empty.
+//! // The next request of the session lists nothing. The log is unchanged, so the response is
+//! // empty.
 //! request.metadata = FetchMetadata::new_incremental(answer.session_id);
 //! request.topics = &[];
 //! let context = cache.begin(&request, &names, now);
@@ -78,11 +79,11 @@
 //! assert!(!reads[0].is_included());
 //! ```
 //!
-//! Reads may come to the third step in any order, such as that in which concurrent reads end.
-//! Partitions that returned records are the last ones of the next fetch, in that order.
+//! Reads may be passed to the third step in any order, such as the order in which concurrent reads
+//! complete. The next fetch visits the partitions that returned records last, in that order.
 //!
-//! A fetch that waits for data reads again when it is woken. If the host marks changes, see below,
-//! it visits again too, and the last visit counts. Otherwise the first visit is enough.
+//! A delayed fetch reads again when it is woken. If the host marks changes, see below, it visits
+//! again too, and the last visit counts. Otherwise the first visit is enough.
 //!
 //! A broker with quotas asks for the [size](FetchCache::response_size) of the response before the
 //! third step, and [throttles](FetchCache::throttle) the fetch instead if it is too large.
@@ -90,34 +91,34 @@
 //! Dropping a fetch between the steps does not undo it: the session keeps the request's lists and
 //! expects the next epoch. Nothing is lost, since the next response reports what this one did not.
 //!
-//! `examples/fetch.rs` plays a session request by request, with both of its sides.
-//! `examples/fetch_host.rs` ties the cache to a broker with wire types of its own, asynchronous
+//! `examples/fetch.rs` shows a session request by request, with both of its sides.
+//! `examples/fetch_host.rs` connects the cache to a broker with wire types of its own, asynchronous
 //! reads and many connections, in 40 lines.
 //!
-//! # What an incremental response carries
+//! # What an incremental response includes
 //!
 //! Partitions that returned records move to the end of the session, so that others come first in
 //! the next response.
 //!
-//! | the read has | carried | high watermark that the session remembers | moves to the end |
+//! | the read has | included | high watermark that the session stores | moves to the end |
 //! | --- | --- | --- | --- |
 //! | records | yes | the read's | yes |
 //! | a high watermark or log start offset that was not reported yet | yes | the read's | no |
 //! | a preferred replica or a diverging epoch | yes, each time | the read's | no |
-//! | an error | yes, each time | -1, so that the next read without an error is carried too | only with records |
+//! | an error | yes, each time | -1, so that the next read without an error is included too | only with records |
 //! | none of these | no | as it was | no |
 //!
 //! # Changes instead of visits
 //!
-//! By default a fetch visits every partition of its session, though most have no news. With
-//! [`ChangeTracking::On`] the host tells the cache what changes ([`FetchCache::mark`]), and a fetch
-//! visits only the partitions that may have news. The responses are the same, in the same order.
+//! By default a fetch visits every partition of its session, though most are unchanged. With
+//! [`ChangeTracking::On`] the host marks what changes ([`FetchCache::mark`]), and a fetch visits
+//! only the partitions that may have changed. The responses are the same, in the same order.
 //!
-//! | event on a partition | [`Change`] to mark | concerns followers | concerns consumers |
+//! | event on a partition | [`Change`] to mark | affects followers | affects consumers |
 //! | --- | --- | --- | --- |
 //! | records appended | `Appended` | yes | no |
 //! | high watermark moved | `HighWatermark` | yes | yes |
-//! | last stable offset moved | `LastStableOffset` | no | those that read committed records |
+//! | last stable offset moved | `LastStableOffset` | no | `read_committed` only |
 //! | log start offset moved | `LogStartOffset` | yes | yes |
 //! | log truncated, replaced, moved to another directory | `Truncated` | yes | yes |
 //! | leader, leader epoch, replicas or log directory changed | `Leadership` | yes | yes |
@@ -127,9 +128,9 @@
 //! | access rules changed, or anything else that the reads of a session depend on | [`FetchCache::mark_all`], or another [`Profile`] | yes | yes |
 //!
 //! The cache itself marks the partitions that a request lists. It visits a partition again while
-//! its reads return data, withhold data ([`PartitionRead::with_revisit`]), fail or send the fetcher
-//! elsewhere, and after a fetch that reported nothing, because it was throttled, dropped, or
-//! followed by the next request.
+//! its reads return data, withhold data ([`PartitionRead::with_revisit`]), fail or redirect the
+//! fetcher, and after a fetch that reported nothing, because it was throttled, dropped, or followed
+//! by the next request.
 
 mod cache;
 mod config;

@@ -4,12 +4,12 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::read::Slot;
-use super::table::{NIL, as_number};
+use super::table::{NIL, as_u32};
 
 /// Slots, each at a position. Some positions are holes.
 ///
-/// Partitions leave from anywhere and come back at the end. Those that are served in turn leave
-/// from the front, where holes cost nothing.
+/// Partitions are removed anywhere and appended at the end. Those that are served round-robin are
+/// removed from the front, where holes cost nothing.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
     slots: Vec<u32>,
@@ -19,7 +19,7 @@ pub(super) struct Order {
     first: u32,
 }
 
-/// How many holes there may be whatever the number of slots.
+/// The number of holes that is tolerated regardless of the number of slots.
 const SPARE: usize = 16;
 
 impl Order {
@@ -53,7 +53,7 @@ impl Order {
     /// The position of the next slot that is appended.
     #[inline]
     pub(super) const fn end(&self) -> u32 {
-        self.first.wrapping_add(as_number(self.slots.len()))
+        self.first.wrapping_add(as_u32(self.slots.len()))
     }
 
     /// How far from the front a position is, counting holes.
@@ -85,7 +85,7 @@ impl Order {
             return;
         }
         self.slots.drain(..self.head);
-        self.first = self.first.wrapping_add(as_number(self.head));
+        self.first = self.first.wrapping_add(as_u32(self.head));
         self.head = 0;
         if self.slots.len() == live {
             return;
@@ -101,7 +101,7 @@ impl Order {
         });
     }
 
-    /// Forgets all slots.
+    /// Removes all slots.
     pub(super) fn clear(&mut self) {
         self.slots.clear();
         self.head = 0;

@@ -1,4 +1,4 @@
-//! What the host has read, what the cache says of it, and the topics of the response.
+//! The results of the host's reads, and the topics of the response.
 
 use alloc::vec::Vec;
 
@@ -6,25 +6,24 @@ use super::request::FIRST_VERSION_WITH_TOPIC_IDS;
 use crate::error_code::ErrorCode;
 use crate::topic::{TopicId, TopicName};
 
-/// Which partition of a context a read is of:
-/// [`FetchPartition::slot`](super::FetchPartition::slot).
+/// Identifies a partition within a context: [`FetchPartition::slot`](super::FetchPartition::slot).
 ///
-/// It has a meaning only with the context that it came from.
+/// It is valid only with the context that it came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Slot(pub(super) u32);
 
 impl Slot {
-    /// The slot as a number. It is below the number of partitions that the context has or had, so
+    /// The slot as an index. It is below the number of partitions that the context has or had, so
     /// that a host can keep an array beside them.
     pub const fn as_usize(self) -> usize {
         self.0 as usize
     }
 }
 
-/// What a read of one partition found. The records stay with the host.
+/// The result of reading one partition. The records stay with the host.
 ///
-/// After [`FetchCache::finish`](super::FetchCache::finish), [`is_included`](Self::is_included) says
-/// whether the response carries the partition.
+/// After [`FetchCache::finish`](super::FetchCache::finish), [`is_included`](Self::is_included)
+/// returns whether the response includes the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRead {
     slot: Slot,
@@ -79,7 +78,7 @@ impl PartitionRead {
         self
     }
 
-    /// This read, with another replica to fetch from (KIP-392).
+    /// This read, with a preferred read replica (KIP-392).
     #[must_use]
     pub const fn with_preferred_replica(self) -> Self {
         self.with(PREFERRED_REPLICA)
@@ -91,20 +90,20 @@ impl PartitionRead {
         self.with(DIVERGING_EPOCH)
     }
 
-    /// This read, with the partition's leader (KIP-951), which counts for the size alone.
+    /// This read, with the partition's leader (KIP-951), which affects only the response's size.
     #[must_use]
     pub const fn with_current_leader(self) -> Self {
         self.with(CURRENT_LEADER)
     }
 
-    /// This read, with a snapshot id, which counts for the size alone.
+    /// This read, with a snapshot id, which affects only the response's size.
     #[must_use]
     pub const fn with_snapshot_id(self) -> Self {
         self.with(SNAPSHOT_ID)
     }
 
-    /// This read with a list of that many aborted transactions, which counts for the size alone.
-    /// Without this call the list is null.
+    /// This read with a list of that many aborted transactions, which affects only the response's
+    /// size. Without this call the list is null.
     #[must_use]
     pub const fn with_aborted_transactions(mut self, count: u32) -> Self {
         self.aborted_transactions = count;
@@ -129,13 +128,12 @@ impl PartitionRead {
         self.flags & flag != 0
     }
 
-    /// Whether the fetcher is to go elsewhere: to another replica, or back to where its log
-    /// diverges.
+    /// Whether the fetcher is redirected: to a preferred read replica, or to a diverging epoch.
     pub(super) const fn redirects(&self) -> bool {
         self.has(PREFERRED_REPLICA | DIVERGING_EPOCH)
     }
 
-    /// Whether it has a field that few partitions have, and that counts for the size.
+    /// Whether it has a rare field that affects the response's size.
     pub(super) const fn has_rare_fields(&self) -> bool {
         self.has(DIVERGING_EPOCH | CURRENT_LEADER | SNAPSHOT_ID | ABORTED_TRANSACTIONS)
     }
@@ -170,7 +168,7 @@ impl PartitionRead {
         if self.has(ABORTED_TRANSACTIONS) { Some(self.aborted_transactions) } else { None }
     }
 
-    /// Whether there is another replica to fetch from.
+    /// Whether there is a preferred read replica.
     pub const fn has_preferred_replica(&self) -> bool {
         self.has(PREFERRED_REPLICA)
     }
@@ -195,7 +193,7 @@ impl PartitionRead {
         self.has(REVISIT)
     }
 
-    /// Whether the response carries this partition. Set by
+    /// Whether the response includes this partition. Set by
     /// [`FetchCache::finish`](super::FetchCache::finish).
     pub const fn is_included(&self) -> bool {
         self.has(INCLUDED)
@@ -210,9 +208,10 @@ impl PartitionRead {
     }
 }
 
-/// A response but for its partitions.
+/// The top-level fields of a fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "FetchResponse")]
 pub struct FetchAnswer {
     /// The top-level error.
     pub error: ErrorCode,
@@ -230,7 +229,7 @@ impl FetchAnswer {
     }
 }
 
-/// A session that made room for a new one.
+/// A session that was evicted for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Evicted {
@@ -255,23 +254,24 @@ pub enum EvictionReason {
     Smaller,
 }
 
-/// A topic of a response, with what the host has found of each partition.
+/// A topic of a response, with the host's data for each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResponseTopic<T> {
-    /// The topic's id: what the wire carries from version 13 on.
+    /// The topic's id, which is sent from version 13 on.
     pub id: TopicId,
-    /// The topic's name: what the wire carries below version 13. `None` if the id is unresolved.
+    /// The topic's name, which is sent below version 13. `None` if the id is unresolved.
     pub name: Option<TopicName>,
-    /// What was found of the partitions, in the order of the wire.
+    /// The data of the partitions, in wire order.
     pub partitions: Vec<T>,
 }
 
 /// Returns the topics of a response, once [`FetchCache::finish`](super::FetchCache::finish) has
-/// said which of the `reads` it carries.
+/// decided which of the `reads` it includes.
 ///
 /// `found` has an item for each read, in the same order: the topic's id and name, and whatever the
-/// host puts on the wire for the partition. Neighbours of one topic share an element. O(reads).
+/// host puts on the wire for the partition. Adjacent partitions of one topic share an element.
+/// O(reads).
 ///
 /// [`FetchRequest::with_lists`](super::FetchRequest::with_lists) has an example.
 pub fn response_topics<T>(
@@ -280,8 +280,8 @@ pub fn response_topics<T>(
     found: impl IntoIterator<Item = (TopicId, Option<TopicName>, T)>,
 ) -> Vec<ResponseTopic<T>> {
     let mut topics: Vec<ResponseTopic<T>> = Vec::new();
-    let carried = reads.iter().zip(found).filter(|(read, _)| read.is_included());
-    for (_, (id, name, partition)) in carried {
+    let included = reads.iter().zip(found).filter(|(read, _)| read.is_included());
+    for (_, (id, name, partition)) in included {
         let is_open = |last: &&mut ResponseTopic<T>| {
             if version >= FIRST_VERSION_WITH_TOPIC_IDS { last.id == id } else { last.name == name }
         };

@@ -7,7 +7,7 @@ use crate::topic::TopicId;
 /// The first version of the Fetch API that names topics by id instead of by name.
 pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
-/// What a fetch request says of its session.
+/// The session id and epoch of a fetch request.
 ///
 /// Versions below 7 carry no session fields: they are [`FetchMetadata::LEGACY`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,7 +71,7 @@ impl FetchMetadata {
     }
 }
 
-/// Who fetches.
+/// Consumer or follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "Kafka has these two")]
@@ -89,7 +89,7 @@ impl FetcherKind {
     }
 }
 
-/// What a fetcher asks of one partition. [`new`](Self::new) has what a plain consumer sends.
+/// The fetch parameters of one partition. [`new`](Self::new) has what a plain consumer sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
@@ -98,7 +98,7 @@ pub struct FetchParams {
     pub fetch_offset: i64,
     /// The fetcher's own log start offset; -1 from consumers and below version 5.
     pub log_start_offset: i64,
-    /// The most bytes to return for this partition.
+    /// The maximum number of bytes to return for this partition.
     pub max_bytes: i32,
     /// The leader epoch that the fetcher knows; a negative one counts as absent.
     pub leader_epoch: Option<i32>,
@@ -125,7 +125,7 @@ impl FetchParams {
 pub struct PartitionRequest {
     /// The partition's index.
     pub partition: i32,
-    /// What is asked of it.
+    /// The fetch parameters.
     pub params: FetchParams,
 }
 
@@ -133,11 +133,11 @@ pub struct PartitionRequest {
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct RequestTopic<'a> {
-    /// The topic's id: what counts from version 13 on, ignored below.
+    /// The topic's id. Used from version 13 on.
     pub id: TopicId,
-    /// The topic's name: what counts below version 13, ignored from there on.
+    /// The topic's name. Used below version 13.
     pub name: &'a str,
-    /// The partitions, in the order of the wire.
+    /// The partitions, in wire order.
     pub partitions: &'a [PartitionRequest],
 }
 
@@ -145,26 +145,25 @@ pub struct RequestTopic<'a> {
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct ForgottenTopic<'a> {
-    /// The topic's id: what counts from version 13 on, ignored below.
+    /// The topic's id. Used from version 13 on.
     pub id: TopicId,
-    /// The topic's name: what counts below version 13, ignored from there on.
+    /// The topic's name. Used below version 13.
     pub name: &'a str,
-    /// The partitions, in the order of the wire.
+    /// The partitions, in wire order.
     pub partitions: &'a [i32],
 }
 
 /// What the reads of a request depend on, beside the parameters of each partition.
 ///
-/// If the profile is another one than in the session's previous request, all partitions are
-/// visited.
+/// If the profile differs from that of the session's previous request, all partitions are visited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct Profile {
-    /// Whether the fetcher reads committed records only.
+    /// Whether the isolation level is `read_committed`.
     pub read_committed: bool,
-    /// A number that the host derives from everything else: replica id and epoch, rack and client
-    /// metadata, listener, principal, the version of its access rules.
+    /// A fingerprint that the host computes of everything else: replica id and epoch, rack and
+    /// client metadata, listener, principal, the version of its access rules.
     pub host: u64,
 }
 
@@ -179,16 +178,16 @@ pub struct FetchRequest<'a> {
     pub version: i16,
     /// Session id and epoch.
     pub metadata: FetchMetadata,
-    /// Who fetches.
+    /// Consumer or follower.
     pub fetcher: FetcherKind,
     /// What reads depend on beside the partitions.
     pub profile: Profile,
-    /// A number that stands for the principal: see
+    /// A key that identifies the principal: see
     /// [`with_principal_sessions_max`](super::CacheConfig::with_principal_sessions_max).
     pub principal: u64,
-    /// The partitions to add to the session or to change in it, in the order of the wire.
+    /// The partitions to add to the session or to change in it, in wire order.
     pub topics: &'a [RequestTopic<'a>],
-    /// The partitions to remove from the session, in the order of the wire.
+    /// The partitions to remove from the session, in wire order.
     pub forgotten: &'a [ForgottenTopic<'a>],
 }
 
@@ -206,9 +205,9 @@ impl FetchRequest<'_> {
         }
     }
 
-    /// Calls `then` with this request and these partitions, which come one by one in the order of
-    /// the wire, each with the id and the name of its topic. The id counts from version 13 on, the
-    /// name below.
+    /// Calls `then` with this request and these partitions, which come one by one in wire order,
+    /// each with the id and the name of its topic. The id is used from version 13 on, the name
+    /// below.
     ///
     /// O(partitions).
     ///
@@ -239,7 +238,7 @@ impl FetchRequest<'_> {
     /// let request = FetchRequest::new(12, FetchMetadata::INITIAL);
     /// let context = request.with_lists(wanted, [], |request| cache.begin(request, &(), now));
     ///
-    /// // Each read goes to the cache, and what the client gets of it stands beside it.
+    /// // The cache gets each read. The data for the client is kept in a parallel list.
     /// let (mut reads, mut found) = (Vec::new(), Vec::new());
     /// for it in cache.visit(&context) {
     ///     reads.push(PartitionRead::new(it.slot, 100, 0));
@@ -247,7 +246,7 @@ impl FetchRequest<'_> {
     /// }
     /// let answer = cache.finish(context, &mut reads, &mut SeededRandom::new(1), now);
     ///
-    /// // Out: what the response carries, topic by topic.
+    /// // Out: what the response includes, topic by topic.
     /// let topics = response_topics(12, &reads, found);
     /// assert_ne!(answer.session_id, 0);
     /// assert_eq!(topics[0].name.as_deref(), Some("orders"));
@@ -255,13 +254,13 @@ impl FetchRequest<'_> {
     /// ```
     pub fn with_lists<'t, R>(
         self,
-        wanted: impl IntoIterator<Item = (TopicId, &'t str, PartitionRequest)>,
+        requested: impl IntoIterator<Item = (TopicId, &'t str, PartitionRequest)>,
         forgotten: impl IntoIterator<Item = (TopicId, &'t str, i32)>,
         then: impl FnOnce(&FetchRequest<'_>) -> R,
     ) -> R {
-        let (wanted, forgotten) = (ByTopic::new(wanted), ByTopic::new(forgotten));
+        let (requested, forgotten) = (ByTopic::new(requested), ByTopic::new(forgotten));
         let topics =
-            wanted.topics().map(|(id, name, partitions)| RequestTopic { id, name, partitions });
+            requested.topics().map(|(id, name, partitions)| RequestTopic { id, name, partitions });
         let topics: Vec<_> = topics.collect();
         let forgotten = forgotten.topics().map(|(id, name, partitions)| ForgottenTopic {
             id,
@@ -278,7 +277,7 @@ impl FetchRequest<'_> {
     }
 }
 
-/// A list of partitions. Neighbours of one topic are together.
+/// A list of partitions, in which adjacent partitions of one topic are grouped.
 struct ByTopic<'t, P> {
     /// Each topic with the end of its partitions.
     topics: Vec<(TopicId, &'t str, usize)>,

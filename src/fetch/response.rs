@@ -1,5 +1,5 @@
-//! From reads to a response: which partitions it carries, what the session remembers of them, and
-//! how many bytes it takes.
+//! From reads to a response: which partitions it includes, what the session stores of them, and how
+//! many bytes it takes.
 //!
 //! [`inclusion`] and [`retention`] decide on one partition by plain values, for hosts that keep
 //! sessions elsewhere.
@@ -9,7 +9,7 @@ use super::request::FIRST_VERSION_WITH_TOPIC_IDS;
 use super::table::{Entry, NIL, PartitionTable};
 use crate::error_code::ErrorCode;
 
-/// What the last response that carried a partition reported of it.
+/// The offsets of a partition in the last response that included it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the two values that KIP-227 remembers")]
@@ -25,13 +25,13 @@ impl Reported {
     pub const NOTHING: Self = Self { high_watermark: -1, log_start_offset: -1 };
 }
 
-/// Returns whether an incremental response carries this partition, and what has been reported of it
-/// once it was sent.
+/// Returns whether an incremental response includes this partition, and what has been reported of
+/// it once it was sent.
 ///
-/// A response carries a partition that has records, an error, another replica to fetch from
-/// (KAFKA-8443) or a diverging epoch, and one whose high watermark or log start offset is not the
-/// reported one. An error leaves a high watermark of -1 behind, so that the first read without an
-/// error is carried too (KIP-227).
+/// A response includes a partition that has records, an error, a preferred read replica
+/// (KAFKA-8443) or a diverging epoch, and one whose high watermark or log start offset differs from
+/// the reported one. After an error the stored high watermark is -1, so that the first read without
+/// an error is included too (KIP-227). Kafka: `CachedPartition.maybeUpdateResponseData`.
 ///
 /// ```
 /// use kafka_coordination::fetch::{PartitionRead, Reported, Slot, inclusion};
@@ -52,11 +52,11 @@ pub fn inclusion(reported: Reported, read: &PartitionRead) -> (bool, Reported) {
         high_watermark: if has_failed { -1 } else { read.high_watermark() },
         log_start_offset: read.log_start_offset(),
     };
-    (is_carried(reported, read), reports)
+    (must_respond(reported, read), reports)
 }
 
 #[inline]
-fn is_carried(reported: Reported, read: &PartitionRead) -> bool {
+fn must_respond(reported: Reported, read: &PartitionRead) -> bool {
     differs(reported, read)
         || read.error() != ErrorCode::None
         || read.records_size() > 0
@@ -78,9 +78,9 @@ pub enum Retention {
     Data,
     /// The partition has an error, which every response repeats.
     Error,
-    /// The fetcher is to go elsewhere, which every response repeats.
+    /// The fetcher is redirected, which every response repeats.
     Redirect,
-    /// What was reported is not what was read.
+    /// The offsets that were read have not been reported yet.
     Untold,
 }
 
@@ -104,25 +104,25 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
 }
 
 impl PartitionTable {
-    /// Decides which of the reads an incremental response carries, and remembers what it reports.
+    /// Decides which of the reads an incremental response includes, and stores what it reports.
     /// Partitions that return records move to the end of the order. `done` is called with each
-    /// entry afterwards, be it free.
+    /// entry afterwards, even with a free one.
     ///
-    /// Returns how many partitions are carried without anything new. Amortised O(reads).
+    /// Returns how many partitions are included although they are unchanged. Amortised O(reads).
     #[inline]
     pub(super) fn report(
         &mut self,
         reads: &mut [PartitionRead],
         mut done: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
-        // Partitions that return records each time stand at the end already, in the order of the
+        // Partitions that return records each time are at the end already, in the order of the
         // reads: in one run up to the end.
         let end = self.order.end();
         let (mut runs, mut run_end, mut repeated) = (0_usize, end, 0);
         for read in &mut *reads {
             read.set_included(false);
             let Some(entry) = self.entries.get_mut(read.slot().as_usize()) else { continue };
-            if is_carried(entry.reported, read) && entry.is_live() {
+            if must_respond(entry.reported, read) && entry.is_live() {
                 let (_, reported) = inclusion(entry.reported, read);
                 read.set_included(true);
                 if read.records_size() > 0 {
@@ -141,9 +141,9 @@ impl PartitionTable {
         repeated
     }
 
-    /// [`report`](Self::report) alone.
+    /// [`report`](Self::report) without change tracking.
     #[inline(never)]
-    pub(super) fn report_plainly(&mut self, reads: &mut [PartitionRead]) -> usize {
+    pub(super) fn report_untracked(&mut self, reads: &mut [PartitionRead]) -> usize {
         self.report(reads, |_, _| {})
     }
 
@@ -161,7 +161,7 @@ impl PartitionTable {
     }
 
     /// Makes this the table of a new session: it keeps the partitions that were read, in the order
-    /// of the reads, with what the response reports. The response carries all of them.
+    /// of the reads, with what the response reports. The response includes all of them.
     pub(super) fn report_all(&mut self, reads: &mut [PartitionRead]) {
         let mut in_order = self.order.as_slice().iter();
         let mut is_in_order = true;
@@ -295,7 +295,7 @@ impl Sizes {
         if self.is_flexible && length > 126 { compact(length) - 1 } else { 0 }
     }
 
-    /// What few partitions have.
+    /// The size of the rare fields.
     #[cold]
     fn rare_fields(self, read: &PartitionRead) -> u64 {
         let aborted = read.aborted_transactions().map_or(0, u64::from);
@@ -327,10 +327,10 @@ pub(super) fn empty_size(version: i16) -> u64 {
 impl PartitionTable {
     /// The size of the incremental response to these reads.
     pub(super) fn incremental_size(&self, version: i16, reads: &[PartitionRead]) -> u64 {
-        self.response_size(version, reads, |entry, read| is_carried(entry.reported, read))
+        self.response_size(version, reads, |entry, read| must_respond(entry.reported, read))
     }
 
-    /// The size of a response that carries all reads.
+    /// The size of a response that includes all reads.
     pub(super) fn full_size(&self, version: i16, reads: &[PartitionRead]) -> u64 {
         self.response_size(version, reads, |_, _| true)
     }
@@ -339,7 +339,7 @@ impl PartitionTable {
         &self,
         version: i16,
         reads: &[PartitionRead],
-        is_carried: impl Fn(&Entry, &PartitionRead) -> bool,
+        must_respond: impl Fn(&Entry, &PartitionRead) -> bool,
     ) -> u64 {
         let sizes = Sizes::of(version);
         let (mut bytes, mut topics, mut partitions) = (0, 0, 0);
@@ -347,7 +347,7 @@ impl PartitionTable {
         let (mut open, mut before) = (NIL, 0);
         for read in reads {
             let entry = self.entries.get(read.slot().as_usize());
-            let Some(entry) = entry.filter(|entry| is_carried(entry, read)) else { continue };
+            let Some(entry) = entry.filter(|entry| must_respond(entry, read)) else { continue };
             let topic = entry.topic();
             if open != topic {
                 if !entry.is_live() {

@@ -3,27 +3,27 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::context::{NewSession, Ticket, Visit};
-use super::eviction::{Merits, Standing};
+use super::context::{NewSession, PendingFetch, Visit};
+use super::eviction::{EvictionKey, EvictionPriority};
 use super::marks::WatchIndex;
 use super::read::{PartitionRead, Slot};
 use super::request::{FetchMetadata, FetchRequest, FetcherKind, Profile};
 use super::state::SessionState;
-use super::table::{PartitionTable, TableDelta, as_number};
+use super::table::{PartitionTable, TableDelta, as_u32};
 use super::tracking::VisitList;
 use crate::metadata::TopicNames;
 use crate::slab::Slab;
 use crate::time::Monotonic;
 
-/// A session: what it remembers of its partitions, and what decides over its eviction.
+/// A session: its cached partitions, and the properties that decide its eviction. Kafka:
+/// `FetchSession`.
 ///
 /// A request without partitions touches nothing behind `table`.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Session {
-    /// Its number in [`Sessions`]; the generation tells apart the sessions that have had the
-    /// number.
-    number: u32,
+    /// Its key in [`Sessions`]. The generation distinguishes sessions that reuse the key.
+    key: u32,
     generation: u32,
     pub(super) id: i32,
     /// The epoch that the next request must carry, from 1 on.
@@ -35,20 +35,20 @@ pub(super) struct Session {
     pub(super) last_used: Monotonic,
     /// The profile of the last request.
     pub(super) profile: Profile,
-    /// Who sent the last request. A session is bound to nothing but its id.
+    /// The kind of the last request's sender. A session is bound only to its id.
     pub(super) asked_by: FetcherKind,
     pub(super) uses_topic_ids: bool,
-    /// Whether there may be topics without a name.
-    pub(super) has_nameless_topics: bool,
+    /// Whether there may be unresolved topics.
+    pub(super) has_unresolved_topics: bool,
     /// `None` if the host does not mark changes.
     pub(super) visits: Option<VisitList>,
     pub(super) table: Box<PartitionTable>,
-    /// Who created it. A follower's session is privileged.
+    /// The kind of its creator. A follower's session is privileged.
     pub(super) fetcher: FetcherKind,
     pub(super) principal: u64,
     pub(super) created: Monotonic,
-    pub(super) standing: Standing,
-    /// What it takes of the limit of bytes.
+    pub(super) eviction_key: EvictionKey,
+    /// The bytes that count against the limit.
     pub(super) bytes: u64,
 }
 
@@ -56,29 +56,29 @@ impl Session {
     pub(super) fn new(id: i32, new: NewSession, visits: Option<VisitList>, now: Monotonic) -> Self {
         let NewSession { table, fetcher, profile, principal } = new;
         Self {
-            number: 0,
+            key: 0,
             generation: 0,
             id,
             epoch: 1,
             awaited: 0,
-            cached_size: as_number(table.len()),
+            cached_size: as_u32(table.len()),
             last_used: now,
             profile,
             asked_by: fetcher,
             uses_topic_ids: table.topics.uses_ids,
-            has_nameless_topics: table.topics.has_nameless(),
+            has_unresolved_topics: table.topics.has_unresolved(),
             bytes: Self::bytes(&table, visits.is_some()),
             visits,
             table,
             fetcher,
             principal,
             created: now,
-            standing: Standing::default(),
+            eviction_key: EvictionKey::default(),
         }
     }
 
-    /// The most bytes that a session with this table takes, with what finds it and its topics.
-    /// Lists that sessions share may be half empty.
+    /// An upper bound on the memory of a session with this table, including its entries in the
+    /// indexes. Vectors that sessions share may be half empty.
     pub(super) fn bytes(table: &PartitionTable, tracks_changes: bool) -> u64 {
         let mut bytes = 2 * size_of::<Option<Self>>() + SessionIds::BYTES + table.bytes();
         if tracks_changes {
@@ -97,7 +97,7 @@ impl Session {
         self.table.put_all(request, names, Some(delta));
         self.table.remove_all(request, delta);
         self.table.pack();
-        self.has_nameless_topics = self.table.topics.has_nameless();
+        self.has_unresolved_topics = self.table.topics.has_unresolved();
         if let Some(visits) = &mut self.visits {
             for slot in delta.added.iter().chain(&delta.altered).copied().map(Slot) {
                 if let Some(entry) = self.table.entry_mut(slot) {
@@ -109,7 +109,7 @@ impl Session {
 
     /// Accepts a request, which now waits for its response.
     #[inline]
-    pub(super) fn accept(&mut self, request: &FetchRequest<'_>, now: Monotonic) -> Ticket {
+    pub(super) fn accept(&mut self, request: &FetchRequest<'_>, now: Monotonic) -> PendingFetch {
         let FetchMetadata { session_id, epoch } = request.metadata;
         self.last_used = now;
         self.awaited = epoch;
@@ -121,22 +121,22 @@ impl Session {
                 visits.mark_all();
             }
         }
-        Ticket { number: self.number, generation: self.generation, session_id, epoch }
+        PendingFetch { key: self.key, generation: self.generation, session_id, epoch }
     }
 
     /// The request that waits for its response, if there is one.
-    pub(super) fn awaited(&self) -> Option<Ticket> {
-        let &Self { number, generation, id: session_id, awaited: epoch, .. } = self;
-        (epoch != 0).then_some(Ticket { number, generation, session_id, epoch })
+    pub(super) fn awaited(&self) -> Option<PendingFetch> {
+        let &Self { key, generation, id: session_id, awaited: epoch, .. } = self;
+        (epoch != 0).then_some(PendingFetch { key, generation, session_id, epoch })
     }
 
     /// Whether this request waits for its response. It does not if a later one was accepted, or if
-    /// the ticket is from the cache that this one's state was exported from.
+    /// the request began in the cache that this one's state was exported from.
     #[inline]
-    const fn awaits(&self, ticket: &Ticket) -> bool {
-        self.awaited == ticket.epoch
-            && self.id == ticket.session_id
-            && self.generation == ticket.generation
+    const fn awaits(&self, pending: &PendingFetch) -> bool {
+        self.awaited == pending.epoch
+            && self.id == pending.session_id
+            && self.generation == pending.generation
     }
 
     /// Ends the wait with a response that reports nothing.
@@ -144,10 +144,10 @@ impl Session {
         self.awaited = 0;
     }
 
-    pub(super) const fn merits(&self) -> Merits {
+    pub(super) const fn priority(&self) -> EvictionPriority {
         let &Self { fetcher, cached_size: size, created, last_used, .. } = self;
         let is_privileged = matches!(fetcher, FetcherKind::Follower);
-        Merits { is_privileged, size, created, last_used }
+        EvictionPriority { is_privileged, size, created, last_used }
     }
 
     /// The partitions that the accepted request visits. `marked_all` counts how often all sessions
@@ -165,7 +165,7 @@ impl Session {
     pub(super) fn report(&mut self, reads: &mut [PartitionRead], marked_all: u64) -> usize {
         self.awaited = 0;
         match &mut self.visits {
-            None => self.table.report_plainly(reads),
+            None => self.table.report_untracked(reads),
             Some(visits) if reads.is_empty() && !visits.is_all(marked_all) => 0,
             Some(visits) => visits.report(&mut self.table, reads, marked_all),
         }
@@ -191,7 +191,7 @@ impl Session {
     }
 }
 
-/// Sessions, found by id or by number.
+/// Sessions, found by id or by key.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     all: Slab<Session>,
@@ -201,32 +201,32 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// The number of the session with this id.
+    /// The key of the session with this id.
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {
         self.ids.find(id)
     }
 
     #[inline]
-    pub(super) fn get(&self, number: u32) -> Option<&Session> {
-        self.all.get(number)
+    pub(super) fn get(&self, key: u32) -> Option<&Session> {
+        self.all.get(key)
     }
 
     #[inline]
-    pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Session> {
-        self.all.get_mut(number)
-    }
-
-    /// The session whose request waits for its response.
-    #[inline]
-    pub(super) fn awaiting(&self, ticket: &Ticket) -> Option<&Session> {
-        self.get(ticket.number).filter(|session| session.awaits(ticket))
+    pub(super) fn get_mut(&mut self, key: u32) -> Option<&mut Session> {
+        self.all.get_mut(key)
     }
 
     /// The session whose request waits for its response.
     #[inline]
-    pub(super) fn awaiting_mut(&mut self, ticket: &Ticket) -> Option<&mut Session> {
-        self.get_mut(ticket.number).filter(|session| session.awaits(ticket))
+    pub(super) fn awaiting(&self, pending: &PendingFetch) -> Option<&Session> {
+        self.get(pending.key).filter(|session| session.awaits(pending))
+    }
+
+    /// The session whose request waits for its response.
+    #[inline]
+    pub(super) fn awaiting_mut(&mut self, pending: &PendingFetch) -> Option<&mut Session> {
+        self.get_mut(pending.key).filter(|session| session.awaits(pending))
     }
 
     /// The sessions, in no order.
@@ -239,33 +239,33 @@ impl Sessions {
         self.all.iter_mut().map(|(_, session)| session)
     }
 
-    /// Takes in a session whose id no other has. Returns its number.
+    /// Inserts a session with an unused id. Returns its key.
     pub(super) fn insert(&mut self, session: Session) -> u32 {
         let id = session.id;
-        let number = self.all.insert(session);
-        self.ids.insert(id, number);
-        if let Some(session) = self.all.get_mut(number) {
-            (session.number, session.generation) = (number, self.next_generation);
+        let key = self.all.insert(session);
+        self.ids.insert(id, key);
+        if let Some(session) = self.all.get_mut(key) {
+            (session.key, session.generation) = (key, self.next_generation);
         }
         self.next_generation = self.next_generation.wrapping_add(1);
-        number
+        key
     }
 
-    pub(super) fn remove(&mut self, number: u32) -> Option<Session> {
-        let session = self.all.remove(number)?;
+    pub(super) fn remove(&mut self, key: u32) -> Option<Session> {
+        let session = self.all.remove(key)?;
         self.ids.remove(session.id);
         Some(session)
     }
 }
 
-/// The numbers of sessions by id: a hash table with linear probing, at most three quarters full.
+/// The keys of sessions by id: a hash table with linear probing, at most three quarters full.
 ///
 /// The broker draws the ids at random, so there is no need to guard against chosen ones. A look-up
 /// touches one cache line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SessionIds {
-    /// Ids with their numbers. The id 0, which no session has, stands for a free cell. The length
-    /// is a power of two, or 0.
+    /// Ids with their keys. The id 0, which no session has, stands for a free cell. The length is a
+    /// power of two, or 0.
     cells: Vec<(i32, u32)>,
     len: usize,
 }
@@ -273,7 +273,7 @@ pub(super) struct SessionIds {
 const FREE: (i32, u32) = (0, 0);
 
 impl SessionIds {
-    /// The most bytes that a session takes here.
+    /// The maximum number of bytes that a session takes here.
     pub(super) const BYTES: usize = size_of::<(i32, u32)>() * 8 / 3;
 
     /// The cell where the search for an id starts.
@@ -300,18 +300,18 @@ impl SessionIds {
 
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {
-        let (_, (found, number)) = self.cell(id)?;
-        (found == id && id != 0).then_some(number)
+        let (_, (found, key)) = self.cell(id)?;
+        (found == id && id != 0).then_some(key)
     }
 
     /// Adds an id that is not there.
-    pub(super) fn insert(&mut self, id: i32, number: u32) {
+    pub(super) fn insert(&mut self, id: i32, key: u32) {
         self.len += 1;
         if 4 * self.len > 3 * self.cells.len() {
             self.grow();
         }
         if let Some((at, _)) = self.cell(id) {
-            self.set(at, (id, number));
+            self.set(at, (id, key));
         }
     }
 
@@ -360,17 +360,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_id_has_its_number_whatever_comes_and_goes(
+        fn ids_match_a_map_through_inserts_and_removals(
             operations in proptest::collection::vec((1_i32..60, any::<bool>()), 1..300),
             factor in prop_oneof![Just(1), Just(1 << 25)],
         ) {
             let mut ids = SessionIds::default();
             let mut plain = BTreeMap::new();
-            for (number, (id, is_new)) in (0_u32..).zip(operations) {
+            for (key, (id, is_new)) in (0_u32..).zip(operations) {
                 let id = id * factor;
                 if is_new && !plain.contains_key(&id) {
-                    ids.insert(id, number);
-                    plain.insert(id, number);
+                    ids.insert(id, key);
+                    plain.insert(id, key);
                 } else if plain.remove(&id).is_some() {
                     ids.remove(id);
                 }

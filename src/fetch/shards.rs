@@ -10,7 +10,7 @@ use tracing::debug;
 
 use super::cache::FetchCache;
 use super::config::{CacheConfig, Limits};
-use super::context::{NewSession, Ticket};
+use super::context::{NewSession, PendingFetch};
 use super::eviction::EvictionOrder;
 use super::read::{EvictionReason, FetchAnswer, PartitionRead};
 use super::request::FetchMetadata;
@@ -21,7 +21,7 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// Deals sessions out to shards, and finds the shard of a session by its id (KAFKA-9401).
+/// Distributes sessions over shards, and finds the shard of a session by its id (KAFKA-9401).
 ///
 /// Shard k issues the ids from max(1, k·R) up to but not including (k + 1)·R, where R is 2147483647
 /// over the number of shards, rounded down.
@@ -57,20 +57,20 @@ impl ShardRouter {
         (session_id > 0 && shard < self.shards).then_some(shard as usize)
     }
 
-    /// The shard of the next new session: each in turn.
+    /// The shard of the next new session, round-robin.
     pub fn next_shard(&mut self) -> usize {
         let counter = (self.counter & i32::MAX).cast_unsigned();
         self.counter = self.counter.wrapping_add(1);
         counter.checked_rem(self.shards).unwrap_or(0) as usize
     }
 
-    /// What picks the shard of the next session.
+    /// The counter that selects the shard of the next session.
     pub(super) const fn counter(&self) -> i32 {
         self.counter
     }
 }
 
-/// A share of the cache, with a range of session ids. A session is evicted only for a new one of
+/// A shard of the cache, with a range of session ids. A session is evicted only for a new one of
 /// its shard.
 #[derive(Debug)]
 pub(super) struct Shard {
@@ -85,10 +85,10 @@ pub(super) struct Shard {
 #[derive(Debug)]
 pub(super) struct Shards {
     pub(super) all: Vec<Shard>,
-    /// The number of the first.
+    /// The index of the first shard.
     first: usize,
     pub(super) router: ShardRouter,
-    /// Whether a shard has kept an order.
+    /// Whether any shard has built its eviction order.
     pub(super) are_ordered: bool,
 }
 
@@ -121,7 +121,7 @@ impl Shards {
         self.router.shard_of(session_id)?.checked_sub(self.first)
     }
 
-    /// The number of the shard that issues this id, and how many sessions it has.
+    /// The index of the shard that issues this id, and how many sessions it has.
     pub(super) fn usage(&self, session_id: i32) -> Option<(usize, usize)> {
         let index = self.index_of(session_id)?;
         Some((self.first + index, self.all.get(index)?.sessions))
@@ -129,24 +129,24 @@ impl Shards {
 
     /// The partitions of a session that was removed while this request of it waited.
     #[cold]
-    pub(super) fn detached(&self, ticket: &Ticket) -> Option<&PartitionTable> {
-        self.all.get(self.index_of(ticket.session_id)?)?.detached.find(ticket)
+    pub(super) fn detached(&self, pending: &PendingFetch) -> Option<&PartitionTable> {
+        self.all.get(self.index_of(pending.session_id)?)?.detached.find(pending)
     }
 
-    /// Takes them out.
+    /// Removes and returns those partitions.
     #[cold]
-    pub(super) fn take_detached(&mut self, ticket: &Ticket) -> Option<Box<PartitionTable>> {
-        self.get_mut(ticket.session_id)?.detached.take(ticket)
+    pub(super) fn take_detached(&mut self, pending: &PendingFetch) -> Option<Box<PartitionTable>> {
+        self.get_mut(pending.session_id)?.detached.take(pending)
     }
 }
 
 /// Sessions that were removed while a fetch of theirs waited: enough of each to finish the fetch as
-/// if the session still lived.
+/// if the session were still cached.
 ///
-/// Their number is limited, since a fetch whose connection was lost never comes back.
+/// Their number is limited, since a fetch whose connection was lost is never finished.
 #[derive(Debug)]
 struct DetachedSessions {
-    sessions: VecDeque<(Ticket, Box<PartitionTable>)>,
+    sessions: VecDeque<(PendingFetch, Box<PartitionTable>)>,
     partitions: usize,
     sessions_max: usize,
     partitions_max: usize,
@@ -162,24 +162,24 @@ impl DetachedSessions {
         }
     }
 
-    fn push(&mut self, ticket: Ticket, table: Box<PartitionTable>) {
+    fn push(&mut self, pending: PendingFetch, table: Box<PartitionTable>) {
         if self.sessions_max == 0 || table.len() > self.partitions_max {
             return;
         }
         self.partitions += table.len();
-        self.sessions.push_back((ticket, table));
+        self.sessions.push_back((pending, table));
         while self.sessions.len() > self.sessions_max || self.partitions > self.partitions_max {
             let Some((_, oldest)) = self.sessions.pop_front() else { break };
             self.partitions -= oldest.len();
         }
     }
 
-    fn find(&self, ticket: &Ticket) -> Option<&PartitionTable> {
-        self.sessions.iter().find(|(it, _)| it == ticket).map(|(_, table)| &**table)
+    fn find(&self, pending: &PendingFetch) -> Option<&PartitionTable> {
+        self.sessions.iter().find(|(it, _)| it == pending).map(|(_, table)| &**table)
     }
 
-    fn take(&mut self, ticket: &Ticket) -> Option<Box<PartitionTable>> {
-        let at = self.sessions.iter().position(|(it, _)| it == ticket)?;
+    fn take(&mut self, pending: &PendingFetch) -> Option<Box<PartitionTable>> {
+        let at = self.sessions.iter().position(|(it, _)| it == pending)?;
         let (_, table) = self.sessions.remove(at)?;
         self.partitions -= table.len();
         Some(table)
@@ -203,27 +203,27 @@ impl FetchCache {
         random: &mut impl Random,
         now: Monotonic,
     ) -> FetchAnswer {
-        let mut answer = FetchAnswer::new(ErrorCode::None, FetchMetadata::INVALID_SESSION_ID);
+        let mut response = FetchAnswer::new(ErrorCode::None, FetchMetadata::INVALID_SESSION_ID);
         new.table.report_all(reads);
         if new.table.is_sparse() {
             *new.table = new.table.compacted();
         }
-        if let Some(ids) = self.room_for(&new, now, &mut answer.evicted)
+        if let Some(ids) = self.make_room(&new, now, &mut response.evicted)
             && let Some(id) = free_id(ids, random, |id| self.sessions.find(id).is_some())
         {
             let NewSession { table, fetcher, .. } = &new;
             debug!(session_id = id, partitions = table.len(), ?fetcher, "fetch session created");
-            answer.session_id = id;
+            response.session_id = id;
             self.stats.created += 1;
             let visits = self.tracks_changes().then(|| VisitList::new(self.marked_all));
             self.insert(Session::new(id, new, visits, now));
         } else {
             self.stats.refused += 1;
         }
-        answer
+        response
     }
 
-    /// Takes a session in.
+    /// Inserts a session.
     pub(super) fn insert(&mut self, mut session: Session) {
         self.stats.sessions += 1;
         self.stats.partitions += u64::from(session.cached_size);
@@ -233,35 +233,35 @@ impl FetchCache {
         }
         if let Some(shard) = self.shards.get_mut(session.id) {
             shard.sessions += 1;
-            let merits = session.merits();
-            shard.order.insert(session.id, &mut session.standing, merits);
+            let priority = session.priority();
+            shard.order.insert(session.id, &mut session.eviction_key, priority);
         }
-        let number = self.sessions.insert(session);
-        self.watch_all(number);
+        let key = self.sessions.insert(session);
+        self.watch_all(key);
     }
 
     /// Closes a session if it is there, like a full request that names it. A fetch of the session
     /// that waits still gets its response.
     pub fn close(&mut self, session_id: i32) {
-        if let Some(number) = self.sessions.find(session_id) {
-            self.remove(number, Removal::Closed);
+        if let Some(key) = self.sessions.find(session_id) {
+            self.remove(key, Removal::Closed);
         }
     }
 
     /// Removes a session. Returns its table, unless a fetch of it waits, which keeps the table.
-    pub(super) fn remove(&mut self, number: u32, why: Removal) -> Option<Box<PartitionTable>> {
-        let session = self.take(number, why)?;
-        let Some(ticket) = session.awaited() else { return Some(session.table) };
-        if let Some(shard) = self.shards.get_mut(ticket.session_id) {
-            shard.detached.push(ticket, session.table);
+    pub(super) fn remove(&mut self, key: u32, why: Removal) -> Option<Box<PartitionTable>> {
+        let session = self.take(key, why)?;
+        let Some(pending) = session.awaited() else { return Some(session.table) };
+        if let Some(shard) = self.shards.get_mut(pending.session_id) {
+            shard.detached.push(pending, session.table);
         }
         None
     }
 
-    /// Takes a session out of the cache, its orders and its indexes.
-    pub(super) fn take(&mut self, number: u32, why: Removal) -> Option<Session> {
-        self.unwatch_all(number);
-        let session = self.sessions.remove(number)?;
+    /// Removes a session from the cache, its orders and its indexes.
+    pub(super) fn take(&mut self, key: u32, why: Removal) -> Option<Session> {
+        self.unwatch_all(key);
+        let session = self.sessions.remove(key)?;
         debug!(session_id = session.id, ?why, "fetch session removed");
         self.stats.sessions -= 1;
         self.stats.partitions -= u64::from(session.cached_size);
@@ -276,9 +276,9 @@ impl FetchCache {
         let half = self.config.shard_slots() / 2;
         if let Some(shard) = self.shards.get_mut(session.id) {
             shard.sessions -= 1;
-            shard.order.remove(session.id, session.standing);
+            shard.order.remove(session.id, session.eviction_key);
             if shard.sessions < half {
-                shard.order.give_up();
+                shard.order.disable();
             }
         }
         if let Some(count) = self.principals.get_mut(&session.principal) {
@@ -307,7 +307,7 @@ fn free_id(
             return Some(id);
         }
     }
-    // The source repeats itself, or nearly all ids are taken: the next one that is not.
+    // The generator repeats itself, or nearly all ids are taken: use the next free id.
     let from = if ids.contains(&id) { id } else { start };
     (from..end).chain(start..from).find(|&id| !is_taken(id))
 }
@@ -316,7 +316,7 @@ fn free_id(
 mod tests {
     use super::*;
 
-    /// Draws one number, whatever it is asked for.
+    /// Always returns the same number.
     struct Stuck(u32);
 
     impl Random for Stuck {

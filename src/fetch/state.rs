@@ -19,10 +19,10 @@ use super::tracking::VisitList;
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName};
 
-/// Everything that a cache remembers between fetches, except its counters.
+/// Everything that a cache keeps between fetches, except its counters.
 ///
 /// With the feature `serde` it can be stored. Every later release reads what this one wrote. Its
-/// times are those of the host's monotonic clock, which has to go on from there.
+/// times are those of the host's monotonic clock, which has to continue from there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredCache", from = "StoredCache"))]
@@ -45,9 +45,9 @@ pub struct SessionState {
     pub epoch: i32,
     /// Whether topics are named by id.
     pub uses_topic_ids: bool,
-    /// Who created it.
+    /// The kind of its creator.
     pub fetcher: FetcherKind,
-    /// Who sent the last request. A session is bound to nothing but its id.
+    /// The kind of the last request's sender. A session is bound only to its id.
     pub asked_by: FetcherKind,
     /// The principal that created it.
     pub principal: u64,
@@ -59,8 +59,8 @@ pub struct SessionState {
     pub last_used: Monotonic,
     /// Whether the next fetch visits all partitions. Always so without change tracking.
     pub visits_all: bool,
-    /// The time of the last request during which all partitions were quiet that are not changed.
-    /// `None` if there is no such time.
+    /// The time of the last request during which all unchanged partitions were quiet. `None` if
+    /// there is no such time.
     pub quiet_at: Option<Monotonic>,
     /// The partitions in the order of the session.
     pub partitions: Vec<CachedPartition>,
@@ -77,7 +77,7 @@ pub struct CachedPartition {
     pub topic: Option<TopicName>,
     /// The partition's index.
     pub partition: i32,
-    /// What is asked of it.
+    /// The fetch parameters.
     pub params: FetchParams,
     /// What the session's responses last reported.
     pub reported: Reported,
@@ -89,10 +89,10 @@ pub struct CachedPartition {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StateError {
-    /// There is no shard of that number.
+    /// There is no shard with that index.
     #[error("there is no shard {shard} of {shards}")]
     NoShard {
-        /// The number.
+        /// The index.
         shard: u32,
         /// How many shards there are, numbered from 0.
         shards: u32,
@@ -125,7 +125,7 @@ pub enum StateError {
         /// The partition's index.
         partition: i32,
     },
-    /// Two partitions of a session are one.
+    /// A session has one partition twice.
     #[error("session {session_id} has partition {partition} of one topic twice")]
     DuplicatePartition {
         /// The session.
@@ -133,10 +133,10 @@ pub enum StateError {
         /// The partition's index.
         partition: i32,
     },
-    /// A shard has more sessions than room.
+    /// A shard has more sessions than its capacity.
     #[error("shard {shard} has room for {capacity} sessions, not for {sessions}")]
     ShardFull {
-        /// The shard's number.
+        /// The shard's index.
         shard: usize,
         /// How many sessions it may have.
         capacity: usize,
@@ -174,7 +174,7 @@ pub enum StateError {
 }
 
 impl FetchCache {
-    /// Returns everything that the cache remembers between fetches. O(cached partitions).
+    /// Returns everything that the cache keeps between fetches. O(cached partitions).
     ///
     /// Contexts belong to this cache. One that imports the state finishes them with an error, after
     /// which their clients ask for new sessions.
@@ -188,7 +188,7 @@ impl FetchCache {
     /// A cache with this state. O(cached partitions).
     ///
     /// # Errors
-    /// The first thing in `state` that no cache of this configuration can have.
+    /// The first value in `state` that is invalid with this config.
     pub fn import(config: CacheConfig, state: &CacheState) -> Result<Self, StateError> {
         Self::new(config).with_state(state)
     }
@@ -197,8 +197,8 @@ impl FetchCache {
     /// partitions).
     ///
     /// # Errors
-    /// [`StateError::NoShard`], or the first thing in `state` that this shard cannot have, such as
-    /// a session of another one.
+    /// [`StateError::NoShard`], or the first value in `state` that is invalid for this shard, such
+    /// as a session of another one.
     pub fn import_shard(
         config: CacheConfig,
         shard: u32,
@@ -240,7 +240,7 @@ impl FetchCache {
         Ok(self)
     }
 
-    /// Takes in an exported session that has been checked.
+    /// Inserts an exported session that has been validated.
     fn restore(&mut self, state: &SessionState) {
         let &SessionState { id, fetcher, profile, principal, .. } = state;
         let table = state.table(self.config.hash_seed);
@@ -258,15 +258,15 @@ impl FetchCache {
     /// away.
     #[doc(hidden)]
     pub fn set_session_epoch(&mut self, session_id: i32, epoch: i32) {
-        let number = self.sessions.find(session_id);
-        if let Some(session) = number.and_then(|number| self.sessions.get_mut(number)) {
+        let key = self.sessions.find(session_id);
+        if let Some(session) = key.and_then(|key| self.sessions.get_mut(key)) {
             session.epoch = epoch;
         }
     }
 }
 
 impl SessionState {
-    /// Checks what this session alone can show.
+    /// Validates the session by itself.
     fn check(&self, partitions_max: u32, seed: u64) -> Result<(), StateError> {
         let session_id = self.id;
         if self.epoch < 1 {

@@ -17,19 +17,19 @@ use super::topics::{Key, Run, Topic, TopicTable};
 use super::tracking::Tracked;
 use crate::metadata::TopicNames;
 
-/// "None" as a slot, a topic number or a position in the order.
+/// The absence of a slot, a topic index or a position in the order.
 pub(super) const NIL: u32 = u32::MAX;
 
-/// How many unused slots a table may keep whatever its size.
+/// How many unused slots a table may keep regardless of its size.
 const SPARE: usize = 16;
 
 /// How an absent epoch is stored.
 const NO_EPOCH: i32 = -1;
 
-/// How many bits the number of an entry's topic has. The two above them hold a [`Tracked`].
+/// The number of bits in an entry's topic index. The two bits above them hold a [`Tracked`].
 const TOPIC_BITS: u32 = 30;
 const TOPIC_MASK: u32 = (1 << TOPIC_BITS) - 1;
-/// The topic number of an entry that is on the free list.
+/// The topic index of an entry that is on the free list.
 const FREE: u32 = TOPIC_MASK;
 
 /// One partition: 56 bytes.
@@ -38,11 +38,11 @@ pub(super) struct Entry {
     fetch_offset: i64,
     fetcher_log_start_offset: i64,
     pub(super) reported: Reported,
-    /// The topic's number in the table, and a [`Tracked`].
+    /// The topic's index in the table, and a [`Tracked`].
     topic: u32,
     pub(super) partition: i32,
-    // Not side by side with the other epoch: the two would be stored as one vector, which takes
-    // longer to put together than to store them.
+    // Not adjacent to the other epoch: the compiler would store both as one vector, which is slower
+    // than two stores.
     leader_epoch: i32,
     max_bytes: i32,
     last_fetched_epoch: i32,
@@ -52,8 +52,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    fn new(topic: u32, wanted: &PartitionRequest, position: u32) -> Self {
-        let PartitionRequest { partition, params } = wanted;
+    fn new(topic: u32, requested: &PartitionRequest, position: u32) -> Self {
+        let PartitionRequest { partition, params } = requested;
         Self {
             fetch_offset: params.fetch_offset,
             fetcher_log_start_offset: params.log_start_offset,
@@ -119,18 +119,18 @@ pub(super) struct TableDelta {
     pub(super) added: Vec<u32>,
     /// The slots of partitions that were there before, likewise.
     pub(super) altered: Vec<u32>,
-    /// The topics that lost their last partition. [`TopicTable::release`] frees their numbers.
+    /// The topics that lost their last partition. [`TopicTable::release`] frees their indexes.
     pub(super) emptied: Vec<u32>,
 }
 
-/// How many elements the lists of a [`TableDelta`] keep room for.
+/// How many elements the lists of a [`TableDelta`] keep capacity for.
 const KEPT: usize = 1024;
 
 impl TableDelta {
     pub(super) fn clear(&mut self) {
         for list in [&mut self.added, &mut self.altered, &mut self.emptied] {
             list.clear();
-            // One huge request should not leave its trace.
+            // One huge request must not keep its memory allocated.
             list.shrink_to(KEPT);
         }
     }
@@ -138,7 +138,7 @@ impl TableDelta {
 
 /// Partitions, found in O(1). Each keeps its slot while it is there.
 ///
-/// Slots and topic numbers have 30 bits. A table cannot outgrow them: a request has at most 2^31
+/// Slots and topic indexes have 30 bits. A table cannot outgrow them: a request has at most 2^31
 /// bytes and names a partition or topic with 16, and a session's growth is limited to 2^27.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionTable {
@@ -154,7 +154,7 @@ pub(super) struct PartitionTable {
 }
 
 impl PartitionTable {
-    /// An empty table with room for that many partitions and topics.
+    /// An empty table with capacity for that many partitions and topics.
     pub(super) fn new(uses_topic_ids: bool, partitions: usize, topics: usize, seed: u64) -> Self {
         Self {
             entries: Vec::with_capacity(partitions),
@@ -169,7 +169,7 @@ impl PartitionTable {
 
     /// The partitions that a full request lists. If one is repeated, its first position and its
     /// last parameters count. `closed` is the table of the session that the request closed: its
-    /// memory serves again.
+    /// memory is reused.
     pub(super) fn of_request(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
@@ -213,33 +213,33 @@ impl PartitionTable {
             let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
             let hash = key.hash(&self.hasher);
             // A topic with this key, and the one that new partitions belong to. The second has the
-            // name that the metadata knows now, which is asked for once, and only if a partition is
+            // name that the metadata knows now, which is looked up once, and only if a partition is
             // new.
             let mut known = self.topics.find(key, hash);
             let mut current = None;
             let mut partitions = topic.partitions;
             if known.is_none() && self.free_entry == NIL && !partitions.is_empty() {
-                let number = self.topics.intern(key, hash, known, names);
-                (known, current) = (Some(number), Some(number));
+                let index = self.topics.intern(key, hash, known, names);
+                (known, current) = (Some(index), Some(index));
                 let (run, rest) = partitions.split_at(Run::length(partitions));
-                self.append_run(number, run, delta.as_deref_mut());
+                self.append_run(index, run, delta.as_deref_mut());
                 partitions = rest;
             }
-            for wanted in partitions {
-                let found = known.and_then(|topic| self.find_in_topic(topic, wanted.partition));
+            for requested in partitions {
+                let found = known.and_then(|topic| self.find_in_topic(topic, requested.partition));
                 if let Some(entry) = found.and_then(|slot| self.entry_mut(slot)) {
-                    entry.set_params(&wanted.params);
+                    entry.set_params(&requested.params);
                     if let Some((delta, slot)) = delta.as_deref_mut().zip(found) {
                         delta.altered.push(slot.0);
                     }
                     continue;
                 }
-                let number = match current {
-                    Some(number) => number,
+                let index = match current {
+                    Some(index) => index,
                     None => *current.insert(self.topics.intern(key, hash, known, names)),
                 };
                 known = known.or(current);
-                let slot = self.append(number, hash, wanted);
+                let slot = self.append(index, hash, requested);
                 if let Some(delta) = delta.as_deref_mut() {
                     delta.added.push(slot);
                 }
@@ -249,18 +249,18 @@ impl PartitionTable {
 
     /// Appends a run of partitions of a new topic.
     fn append_run(&mut self, topic: u32, run: &[PartitionRequest], delta: Option<&mut TableDelta>) {
-        let first = as_number(self.entries.len());
-        let slots = first..first + as_number(run.len());
+        let first = as_u32(self.entries.len());
+        let slots = first..first + as_u32(run.len());
         let mut position = self.order.end();
         self.order.extend(slots.clone());
-        self.entries.extend(run.iter().map(|wanted| {
-            let entry = Entry::new(topic, wanted, position);
+        self.entries.extend(run.iter().map(|requested| {
+            let entry = Entry::new(topic, requested, position);
             position = position.wrapping_add(1);
             entry
         }));
-        self.live += as_number(run.len());
+        self.live += as_u32(run.len());
         if let Some(topic) = self.topics.get_mut(topic) {
-            topic.partitions += as_number(run.len());
+            topic.partitions += as_u32(run.len());
             topic.run = Run::new(first, run);
         }
         if let Some(delta) = delta {
@@ -269,14 +269,14 @@ impl PartitionTable {
     }
 
     /// Appends a partition that is in no run. Returns its slot.
-    fn append(&mut self, topic: u32, topic_hash: u32, wanted: &PartitionRequest) -> u32 {
-        let slot = self.insert(Entry::new(topic, wanted, self.order.end()));
+    fn append(&mut self, topic: u32, topic_hash: u32, requested: &PartitionRequest) -> u32 {
+        let slot = self.insert(Entry::new(topic, requested, self.order.end()));
         self.order.push(Slot(slot));
         self.live += 1;
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.partitions += 1;
         }
-        let hash = slot_hash(&self.hasher, topic_hash, wanted.partition);
+        let hash = slot_hash(&self.hasher, topic_hash, requested.partition);
         let (entries, topics, hasher) = (&self.entries, &self.topics, &self.hasher);
         self.index.insert_unique(hash, slot, |&slot| rehash(entries, topics, hasher, slot));
         slot
@@ -285,25 +285,25 @@ impl PartitionTable {
     fn insert(&mut self, mut new: Entry) -> u32 {
         if self.free_entry == NIL {
             self.entries.push(new);
-            return as_number(self.entries.len() - 1);
+            return as_u32(self.entries.len() - 1);
         }
         let slot = self.free_entry;
         if let Some(free) = self.entries.get_mut(slot as usize) {
             self.free_entry = free.position;
-            // A list of visits that names the slot goes on naming it.
+            // A visit list that contains the slot keeps it.
             new.set_tracked(free.tracked());
             *free = new;
         }
         slot
     }
 
-    /// Removes the partitions that the request forgets. Those that are not there are passed over.
+    /// Removes the partitions that the request forgets. Unknown ones are skipped.
     pub(super) fn remove_all(&mut self, request: &FetchRequest<'_>, delta: &mut TableDelta) {
         for topic in request.forgotten {
             let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
-            let Some(number) = self.find_topic(key) else { continue };
+            let Some(index) = self.find_topic(key) else { continue };
             for &partition in topic.partitions {
-                if let Some(slot) = self.find_in_topic(number, partition) {
+                if let Some(slot) = self.find_in_topic(index, partition) {
                     self.remove(slot, delta);
                 }
             }
@@ -335,7 +335,7 @@ impl PartitionTable {
     /// Removes the partitions that have no position in the order.
     pub(super) fn remove_unordered(&mut self) {
         let mut delta = TableDelta::default();
-        for slot in (0..as_number(self.entries.len())).map(Slot) {
+        for slot in (0..as_u32(self.entries.len())).map(Slot) {
             if self.entry(slot).is_some_and(|entry| entry.position == NIL) {
                 self.remove(slot, &mut delta);
             }
@@ -367,15 +367,15 @@ impl PartitionTable {
 
     /// Whether most of the memory is held for partitions or topics that are gone.
     ///
-    /// So many have come, then, since there was last just enough, that what they cost pays for
-    /// [`compacted`](Self::compacted).
+    /// By then so many were added since the last compaction that the cost of
+    /// [`compacted`](Self::compacted) is amortised.
     pub(super) fn is_sparse(&self) -> bool {
-        let (topics, topic_places) = self.topics.usage();
+        let (topics, topic_capacity) = self.topics.usage();
         self.entries.capacity() > 4 * self.len() + SPARE
-            || topic_places > (4 * topics + SPARE).max(self.len())
+            || topic_capacity > (4 * topics + SPARE).max(self.len())
     }
 
-    /// The same partitions in as little memory as they need, with slots and topic numbers of their
+    /// The same partitions in as little memory as they need, with slots and topic indexes of their
     /// own.
     pub(super) fn compacted(&self) -> Self {
         let (topics, _) = self.topics.usage();
@@ -413,8 +413,8 @@ impl PartitionTable {
         };
         let hash = key.hash(&self.hasher);
         let topic = self.topics.intern_named(exported.topic_id, exported.topic.clone(), hash);
-        let wanted = PartitionRequest { partition: exported.partition, params: exported.params };
-        let slot = self.append(topic, hash, &wanted);
+        let requested = PartitionRequest { partition: exported.partition, params: exported.params };
+        let slot = self.append(topic, hash, &requested);
         if let Some(entry) = self.entry_mut(Slot(slot)) {
             entry.reported = exported.reported;
             if exported.is_changed {
@@ -436,8 +436,8 @@ impl PartitionTable {
             return in_run;
         }
         let hash = slot_hash(&self.hasher, *hash, partition);
-        let is_it = |&slot: &u32| self.is_at(Slot(slot), topic, partition);
-        self.index.find(hash, is_it).map(|&slot| Slot(slot))
+        let is_match = |&slot: &u32| self.is_at(Slot(slot), topic, partition);
+        self.index.find(hash, is_match).map(|&slot| Slot(slot))
     }
 
     /// Whether a slot holds this partition of this topic, likewise.
@@ -476,8 +476,8 @@ fn slot_hash(hasher: &FixedState, topic_hash: u32, partition: i32) -> u64 {
     hasher.hash_one(u64::from(topic_hash) << 32 | u64::from(partition.cast_unsigned()))
 }
 
-/// A length as a slot, a topic's number or a count; see [`PartitionTable`] for why it fits.
+/// A length as a slot, a topic index or a count; see [`PartitionTable`] for why it fits.
 #[allow(clippy::cast_possible_truncation, reason = "nothing here can grow so far")]
-pub(super) const fn as_number(len: usize) -> u32 {
+pub(super) const fn as_u32(len: usize) -> u32 {
     len as u32
 }

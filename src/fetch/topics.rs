@@ -9,14 +9,14 @@ use hashbrown::HashTable;
 use super::marks::WatchKey;
 use super::read::Slot;
 use super::request::PartitionRequest;
-use super::table::{NIL, as_number};
+use super::table::{NIL, as_u32};
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
 
-/// "Not in the index of watched topics".
+/// The topic is not in the index of watched topics.
 pub(super) const UNWATCHED: u32 = NIL;
 
-/// Up to so many topics are searched one by one, without an index.
+/// Up to this many topics are searched linearly, without a hash table.
 const UNINDEXED: usize = 8;
 
 /// A topic, or in a session by id the part of it that was resolved to one name: partitions of one
@@ -28,11 +28,11 @@ pub(super) struct Topic {
     /// `None` if the id is unresolved.
     pub(super) name: Option<TopicName>,
     pub(super) hash: u32,
-    /// How many partitions it has. If none, its number is free or about to be.
+    /// How many partitions it has. If none, its index is free or about to be.
     pub(super) partitions: u32,
-    /// Whether the number is in the list of topics without a name.
+    /// Whether the topic is in the list of unresolved topics.
     is_listed: bool,
-    /// The topic's number in the index of watched topics.
+    /// The key of the topic's watcher.
     pub(super) watch: u32,
     /// Where most of the partitions are. All topics of one id have the same run.
     pub(super) run: Run,
@@ -67,16 +67,16 @@ impl Run {
         let Some(first) = partitions.first().filter(|first| first.partition >= 0) else { return 0 };
         let step = Self::new(0, partitions).step;
         let mut next = first.partition;
-        let rest = partitions.iter().skip(1).take_while(|wanted| {
+        let rest = partitions.iter().skip(1).take_while(|requested| {
             next = next.wrapping_add(step);
-            step != 0 && next >= 0 && wanted.partition == next
+            step != 0 && next >= 0 && requested.partition == next
         });
         1 + rest.count()
     }
 
     /// The run that these partitions make from this slot on.
     pub(super) fn new(slot: u32, partitions: &[PartitionRequest]) -> Self {
-        let mut indexes = partitions.iter().map(|wanted| wanted.partition);
+        let mut indexes = partitions.iter().map(|requested| requested.partition);
         let partition = indexes.next().unwrap_or(0);
         let step = indexes.next().map_or(1, |next| next.wrapping_sub(partition));
         Self { slot, partition, step }
@@ -118,15 +118,15 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Topics by number and by key.
+/// Topics by index and by key.
 #[derive(Clone, Debug)]
 pub(super) struct TopicTable {
     topics: Vec<Topic>,
-    /// Of use with more than [`UNINDEXED`] topics, empty before.
+    /// Used with more than [`UNINDEXED`] topics, and empty before.
     index: HashTable<u32>,
     free: Vec<u32>,
-    /// The numbers of topics whose name is not known, a superset.
-    nameless: Vec<u32>,
+    /// A superset of the indexes of unresolved topics.
+    unresolved: Vec<u32>,
     pub(super) uses_ids: bool,
     /// The bytes of names that came with requests.
     name_bytes: usize,
@@ -139,7 +139,7 @@ impl TopicTable {
             topics: Vec::with_capacity(topics),
             index: HashTable::with_capacity(indexed),
             free: Vec::new(),
-            nameless: Vec::new(),
+            unresolved: Vec::new(),
             uses_ids,
             name_bytes: 0,
         }
@@ -149,31 +149,31 @@ impl TopicTable {
     pub(super) fn bytes(&self) -> usize {
         self.topics.capacity() * size_of::<Topic>()
             + self.index.allocation_size()
-            + (self.free.capacity() + self.nameless.capacity()) * size_of::<u32>()
+            + (self.free.capacity() + self.unresolved.capacity()) * size_of::<u32>()
             + self.name_bytes
     }
 
-    /// Forgets all topics.
+    /// Removes all topics.
     pub(super) fn clear(&mut self, uses_ids: bool) {
         self.topics.clear();
         self.index.clear();
         self.free.clear();
-        self.nameless.clear();
+        self.unresolved.clear();
         self.uses_ids = uses_ids;
         self.name_bytes = 0;
     }
 
-    /// All topics and free numbers, by number.
+    /// All topics and free entries, by index.
     pub(super) fn as_slice(&self) -> &[Topic] {
         &self.topics
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&Topic> {
-        self.topics.get(number as usize)
+    pub(super) fn get(&self, index: u32) -> Option<&Topic> {
+        self.topics.get(index as usize)
     }
 
-    pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Topic> {
-        self.topics.get_mut(number as usize)
+    pub(super) fn get_mut(&mut self, index: u32) -> Option<&mut Topic> {
+        self.topics.get_mut(index as usize)
     }
 
     /// How many topics there are, and for how many there is memory.
@@ -181,14 +181,14 @@ impl TopicTable {
         (self.topics.len() - self.free.len(), self.topics.capacity())
     }
 
-    /// Whether two numbers are one topic to a look-up: one id, or without ids one name.
+    /// Whether two indexes refer to the same topic: the same id, or without ids the same name.
     #[inline]
     pub(super) fn is_same(&self, left: u32, right: u32) -> bool {
         left == right || self.is_same_id(left, right)
     }
 
     fn is_same_id(&self, left: u32, right: u32) -> bool {
-        let id = |number| self.get(number).map(|topic| topic.id);
+        let id = |index| self.get(index).map(|topic| topic.id);
         self.uses_ids && id(left) == id(right)
     }
 
@@ -197,17 +197,17 @@ impl TopicTable {
         self.find_where(hash, |topic| key.matches(topic))
     }
 
-    fn find_where(&self, hash: u32, is_it: impl Fn(&Topic) -> bool) -> Option<u32> {
+    fn find_where(&self, hash: u32, is_match: impl Fn(&Topic) -> bool) -> Option<u32> {
         if self.topics.len() <= UNINDEXED {
-            let is_it = |it: &Topic| it.hash == hash && it.partitions > 0 && is_it(it);
-            return self.topics.iter().position(is_it).map(as_number);
+            let is_match = |it: &Topic| it.hash == hash && it.partitions > 0 && is_match(it);
+            return self.topics.iter().position(is_match).map(as_u32);
         }
-        let is_it = |&number: &u32| self.get(number).is_some_and(&is_it);
-        self.index.find(spread(hash), is_it).copied()
+        let is_match = |&index: &u32| self.get(index).is_some_and(&is_match);
+        self.index.find(spread(hash), is_match).copied()
     }
 
-    /// The number of the topic with this key and the name that the metadata knows now. It is made
-    /// if it is not there. `known` is any topic with this key.
+    /// The index of the topic with this key and the name that the metadata knows now. It is
+    /// inserted if it is absent. `known` is any topic with this key.
     pub(super) fn intern(
         &mut self,
         key: Key<'_>,
@@ -219,90 +219,90 @@ impl TopicTable {
             (Key::Id(&id), None) => self.insert(id, name_of(id, names), hash),
             (Key::Id(&id), Some(known)) => {
                 let run = self.get(known).map_or_else(Run::default, |known| known.run);
-                let number = self.intern_named(id, name_of(id, names), hash);
-                if let Some(topic) = self.get_mut(number) {
+                let index = self.intern_named(id, name_of(id, names), hash);
+                if let Some(topic) = self.get_mut(index) {
                     topic.run = run;
                 }
-                number
+                index
             }
-            (Key::Name(_), Some(number)) => number,
+            (Key::Name(_), Some(index)) => index,
             (Key::Name(name), None) => {
                 self.insert(TopicId::ZERO, Some(TopicName::from(name)), hash)
             }
         }
     }
 
-    /// The number of the topic with exactly this id and name.
+    /// The index of the topic with exactly this id and name.
     pub(super) fn intern_named(&mut self, id: TopicId, name: Option<TopicName>, hash: u32) -> u32 {
         self.find_where(hash, |topic| topic.id == id && topic.name == name)
             .unwrap_or_else(|| self.insert(id, name, hash))
     }
 
     fn insert(&mut self, id: TopicId, name: Option<TopicName>, hash: u32) -> u32 {
-        let is_nameless = name.is_none();
+        let is_unresolved = name.is_none();
         self.name_bytes += self.owned(name.as_ref());
         let (partitions, watch, run) = (0, UNWATCHED, Run::default());
-        let mut topic = Topic { id, name, hash, partitions, is_listed: is_nameless, watch, run };
+        let mut topic = Topic { id, name, hash, partitions, is_listed: is_unresolved, watch, run };
         let mut was_listed = false;
-        let number = self.free.pop().unwrap_or_else(|| as_number(self.topics.len()));
-        if let Some(free) = self.topics.get_mut(number as usize) {
+        let index = self.free.pop().unwrap_or_else(|| as_u32(self.topics.len()));
+        if let Some(free) = self.topics.get_mut(index as usize) {
             was_listed = free.is_listed;
             topic.is_listed |= was_listed;
             *free = topic;
         } else {
             self.topics.push(topic);
         }
-        if is_nameless && !was_listed {
-            self.nameless.push(number);
+        if is_unresolved && !was_listed {
+            self.unresolved.push(index);
         }
         if self.topics.len() > UNINDEXED {
-            self.index(number, hash);
+            self.index(index, hash);
         }
-        number
+        index
     }
 
-    fn index(&mut self, number: u32, hash: u32) {
+    fn index(&mut self, index: u32, hash: u32) {
         let topics = &self.topics;
-        let rehash = |&number: &u32| topics.get(number as usize).map_or(0, |it| spread(it.hash));
+        let rehash = |&index: &u32| topics.get(index as usize).map_or(0, |it| spread(it.hash));
         if self.index.is_empty() {
             // The others were searched one by one until now.
             for (other, topic) in topics.iter().enumerate() {
-                let other = as_number(other);
-                if topic.partitions > 0 && other != number {
+                let other = as_u32(other);
+                if topic.partitions > 0 && other != index {
                     self.index.insert_unique(spread(topic.hash), other, rehash);
                 }
             }
         }
-        self.index.insert_unique(spread(hash), number, rehash);
+        self.index.insert_unique(spread(hash), index, rehash);
     }
 
-    /// Frees the number of a topic that has no partitions.
-    pub(super) fn release(&mut self, number: u32) {
-        let Some(topic) = self.topics.get_mut(number as usize) else { return };
+    /// Frees the index of a topic that has no partitions.
+    pub(super) fn release(&mut self, index: u32) {
+        let Some(topic) = self.topics.get_mut(index as usize) else { return };
         let name = topic.name.take();
-        self.free.push(number);
-        if let Ok(found) = self.index.find_entry(spread(topic.hash), |&it| it == number) {
+        self.free.push(index);
+        if let Ok(found) = self.index.find_entry(spread(topic.hash), |&it| it == index) {
             found.remove();
         }
         self.name_bytes -= self.owned(name.as_ref());
     }
 
-    /// The bytes of a name that came with a request: two counts and its letters.
+    /// The bytes of a name that came with a request: two reference counts and its bytes.
     fn owned(&self, name: Option<&TopicName>) -> usize {
         let bytes = |name: &TopicName| 2 * size_of::<usize>() + name.len().next_multiple_of(8);
         name.filter(|_| !self.uses_ids).map_or(0, bytes)
     }
 
-    /// Whether there may be topics without a name.
-    pub(super) const fn has_nameless(&self) -> bool {
-        !self.nameless.is_empty()
+    /// Whether there may be unresolved topics.
+    pub(super) const fn has_unresolved(&self) -> bool {
+        !self.unresolved.is_empty()
     }
 
-    /// Takes from the metadata the names that topics lack. O(topics without a name).
+    /// Resolves topic ids to names from the metadata. O(unresolved topics).
     pub(super) fn resolve(&mut self, names: &impl TopicNames) {
         let topics = &mut self.topics;
-        self.nameless.retain(|&number| {
-            let Some(topic) = topics.get_mut(number as usize) else { return false };
+        self.unresolved.retain(|&index| {
+            let Some(topic) = topics.get_mut(index as usize) else { return false };
             if topic.partitions > 0 && topic.name.is_none() {
                 topic.name = name_of(topic.id, names);
             }
@@ -330,22 +330,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_partition_of_a_run_is_where_the_run_says_and_only_once(
+        fn a_run_computes_the_slot_of_each_of_its_partitions(
             first in prop_oneof![-3_i32..9, any::<i32>()],
             steps in proptest::collection::vec(prop_oneof![4 => Just(3), 1 => -9_i32..9, 1 => any::<i32>()], 0..20),
             is_down: bool,
         ) {
             let params = FetchParams::new(0, 0);
             let mut partition = first;
-            let mut wanted = alloc::vec![PartitionRequest { partition, params }];
+            let mut requested = alloc::vec![PartitionRequest { partition, params }];
             for step in steps {
                 partition = partition.wrapping_add(if is_down { step.wrapping_neg() } else { step });
-                wanted.push(PartitionRequest { partition, params });
+                requested.push(PartitionRequest { partition, params });
             }
-            let (run, rest) = wanted.split_at(Run::length(&wanted));
+            let (run, rest) = requested.split_at(Run::length(&requested));
             let found = Run::new(7, run);
-            for (slot, wanted) in (7..).zip(run) {
-                prop_assert_eq!(found.slot_of(wanted.partition), Some(Slot(slot)));
+            for (slot, requested) in (7..).zip(run) {
+                prop_assert_eq!(found.slot_of(requested.partition), Some(Slot(slot)));
             }
             // Two partitions that are not negative always make a run, unless they are one.
             let is_one = rest.first().is_none_or(|next| next.partition < 0 || next.partition == first);

@@ -6,7 +6,7 @@ use super::context::Visit;
 use super::read::{PartitionRead, Slot};
 use super::response::retention;
 use super::state::SessionState;
-use super::table::{Entry, PartitionTable, as_number};
+use super::table::{Entry, PartitionTable, as_u32};
 use crate::time::Monotonic;
 
 /// What the next fetch has to do with a partition, or with all of a session.
@@ -30,7 +30,7 @@ pub(super) enum Tracked {
     Settled,
     /// The next fetch visits it.
     Due,
-    /// The next fetch visits it, whatever the response under way reports.
+    /// The next fetch visits it, whatever the response in progress reports.
     Marked,
 }
 
@@ -41,7 +41,7 @@ impl Tracked {
     }
 }
 
-/// The partitions of a session that its next response may have to carry.
+/// The partitions of a session that its next response may have to include.
 #[derive(Clone, Debug)]
 pub(super) struct VisitList {
     /// The slots of all partitions that are not quiet, each once. Some may be free by now. After a
@@ -61,7 +61,7 @@ impl VisitList {
         Self { slots: Vec::new(), all: Tracked::Marked, quiet_at: None, marked_all }
     }
 
-    /// The list of an imported session, whose partitions say which of them are due.
+    /// The list of an imported session, whose partitions store which of them are due.
     pub(super) fn import(state: &SessionState, table: &PartitionTable, marked_all: u64) -> Self {
         Self {
             slots: due(table).collect(),
@@ -71,7 +71,7 @@ impl VisitList {
         }
     }
 
-    /// The most bytes that the list of a session with this table takes.
+    /// An upper bound on the memory of the list of a session with this table.
     pub(super) fn bytes(table: &PartitionTable) -> usize {
         2 * table.entries.len() * size_of::<u32>()
     }
@@ -98,8 +98,8 @@ impl VisitList {
         }
     }
 
-    /// Lists the partitions anew, which have other slots now. No request may have visited them and
-    /// wait for its response.
+    /// Rebuilds the list after the partitions got new slots. No request that has visited them may
+    /// be waiting for its response.
     pub(super) fn renumber(&mut self, table: &PartitionTable) {
         self.slots = due(table).collect();
     }
@@ -175,7 +175,7 @@ impl VisitList {
         self.observe(marked_all);
         match self.all {
             // All are visited again.
-            Tracked::Marked => table.report_plainly(reads),
+            Tracked::Marked => table.report_untracked(reads),
             Tracked::Due => {
                 let live = table.entries.iter_mut().filter(|entry| entry.is_live());
                 for entry in live.filter(|entry| !entry.tracked().is_due()) {
@@ -218,7 +218,7 @@ impl VisitList {
         self.slots.clear();
         for (slot, entry) in table.entries.iter_mut().enumerate() {
             if entry.is_live() && entry.tracked().is_due() {
-                self.slots.push(as_number(slot));
+                self.slots.push(as_u32(slot));
             } else {
                 entry.set_tracked(Tracked::Quiet);
             }
@@ -230,5 +230,5 @@ impl VisitList {
 fn due(table: &PartitionTable) -> impl Iterator<Item = u32> {
     let entries = table.entries.iter().enumerate();
     let due = entries.filter(|(_, entry)| entry.is_live() && entry.tracked().is_due());
-    due.map(|(slot, _)| as_number(slot))
+    due.map(|(slot, _)| as_u32(slot))
 }

@@ -1,5 +1,5 @@
-//! The partitions of a session, found by topic and partition, and what the open wish list changes
-//! of them.
+//! The partitions of a session, indexed by topic and partition, and the changes that the open
+//! builder made to them.
 
 use crate::fetch::request::{FetchParams, PartitionRequest};
 use crate::topic::TopicId;
@@ -9,25 +9,25 @@ use core::slice;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-/// "No slot"; never the number of a real one.
+/// The absence of a slot. Never a valid index.
 pub(super) const NO_SLOT: u32 = u32::MAX;
 
-/// What the fetcher wants of one partition: 48 bytes.
+/// The fetch parameters of one partition: 48 bytes. Kafka: `FetchRequest.PartitionData`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Want {
+pub(super) struct PartitionData {
     pub(super) id: TopicId,
     fetch_offset: i64,
     log_start_offset: i64,
-    /// Absent: -1. Not side by side with the other epoch: the two would be stored as one vector,
-    /// which takes longer to put together than to store them.
+    /// -1 if absent. Not adjacent to the other epoch: the compiler would store both as one vector,
+    /// which is slower than two stores.
     leader_epoch: i32,
     max_bytes: i32,
-    /// Absent: -1.
+    /// -1 if absent.
     last_fetched_epoch: i32,
     pub(super) partition: i32,
 }
 
-impl Want {
+impl PartitionData {
     pub(super) fn new(id: TopicId, request: &PartitionRequest) -> Self {
         let &PartitionRequest { partition, params } = request;
         Self {
@@ -41,10 +41,10 @@ impl Want {
         }
     }
 
-    /// Whether the request asks for this, under `id`.
+    /// Whether `request` under `id` equals this data.
     ///
-    /// Compared field by field: the request was written a moment ago, and wider reads of it would
-    /// wait for that.
+    /// Compared field by field: the request was just written, and wider loads would stall on those
+    /// stores.
     #[inline]
     pub(super) fn is(&self, id: TopicId, request: &PartitionRequest) -> bool {
         let params = &request.params;
@@ -73,59 +73,62 @@ impl Want {
     }
 }
 
-/// What the open wish list says of an entry.
+/// How the open builder has changed an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pending(u32);
 
 impl Pending {
-    /// Nothing that differs from what the session holds.
+    /// The entry is unchanged.
     pub(super) const NOTHING: Self = Self(u32::MAX);
-    /// The entry exists only because of the open wish list.
+    /// The open builder added the entry.
     pub(super) const NEW: Self = Self(u32::MAX - 1);
 
-    /// Other parameters: the change with this number, if it is one of this entry. Else nothing,
-    /// said of an older list.
-    fn change(number: usize) -> Self {
+    /// The parameters changed: the index of the change. If that change belongs to another entry,
+    /// the index is left from an earlier builder and this entry is unchanged.
+    fn change(index: usize) -> Self {
         // There are at most as many changes as entries.
-        Self(u32::try_from(number).unwrap_or(Self::NOTHING.0))
+        Self(u32::try_from(index).unwrap_or(Self::NOTHING.0))
     }
 }
 
 /// One partition of the session: 64 bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    pub(super) want: Want,
+    pub(super) data: PartitionData,
     /// The topic's slot; `NO_SLOT` in a free entry.
     pub(super) topic: u32,
-    /// The generation in which a wish list or a response last named the entry.
+    /// The generation in which a builder or a response last named the entry.
     pub(super) seen: u32,
     pub(super) pending: Pending,
-    /// The entry that once followed this one in a wish list, if not the one in the next slot: a
-    /// guess. In a free entry, the next free one.
+    /// A hint: the entry that last followed this one in a builder, unless that is in the next slot.
+    /// In a free entry, the next free one.
     pub(super) next: u32,
 }
 
 impl Entry {
-    /// Notes what the entry, which is in `slot`, holds before it is changed.
+    /// Records the data of the entry in `slot` before it is changed.
     #[inline]
-    pub(super) fn note(&mut self, slot: u32, changes: &mut Changes) {
+    pub(super) fn record(&mut self, slot: u32, changes: &mut Changes) {
         self.pending = Pending::change(changes.len());
-        changes.note(slot, &self.want);
+        changes.record(slot, &self.data);
     }
 
-    /// What was noted of the entry, which is in `slot`.
-    pub(super) fn noted<'a>(&self, slot: u32, changes: &'a Changes) -> Option<&'a Want> {
-        changes.held(self.pending.0 as usize, slot)
+    /// The recorded data of the entry in `slot`.
+    pub(super) fn recorded<'a>(
+        &self,
+        slot: u32,
+        changes: &'a Changes,
+    ) -> Option<&'a PartitionData> {
+        changes.previous(self.pending.0 as usize, slot)
     }
 }
 
-/// The entries of the session that the open wish list changed, with what they held: each once,
-/// numbered.
+/// The entries that the open builder changed, each once, with their previous data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
-    /// Apart from what was held, since most plans ask for nothing else.
+    /// Separate from the previous data, since most plans need only the slots.
     slots: Vec<u32>,
-    held: Vec<Want>,
+    previous: Vec<PartitionData>,
 }
 
 impl Changes {
@@ -137,33 +140,33 @@ impl Changes {
         &self.slots
     }
 
-    /// What the entry in `slot` held, if this is the number of its change.
-    pub(super) fn held(&self, number: usize, slot: u32) -> Option<&Want> {
-        self.held.get(number).filter(|_| self.slots.get(number) == Some(&slot))
+    /// The previous data of the entry in `slot`, if the change at this index belongs to that entry.
+    pub(super) fn previous(&self, index: usize, slot: u32) -> Option<&PartitionData> {
+        self.previous.get(index).filter(|_| self.slots.get(index) == Some(&slot))
     }
 
-    /// Notes that the entry in `slot` is to change from `held`.
+    /// Records that the entry in `slot` changes from `previous`.
     #[inline]
-    pub(super) fn note(&mut self, slot: u32, held: &Want) {
+    pub(super) fn record(&mut self, slot: u32, previous: &PartitionData) {
         self.slots.push(slot);
         // A push would copy it twice.
-        self.held.extend_from_slice(slice::from_ref(held));
+        self.previous.extend_from_slice(slice::from_ref(previous));
     }
 
     /// Moves the slots to the end of `list`.
     pub(super) fn move_slots_to(&mut self, list: &mut Vec<u32>) {
         list.append(&mut self.slots);
-        self.held.clear();
+        self.previous.clear();
     }
 
     pub(super) fn clear(&mut self) {
         self.slots.clear();
-        self.held.clear();
+        self.previous.clear();
     }
 
-    /// Takes out everything, each slot with what it held.
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = (u32, Want)> {
-        self.slots.drain(..).zip(self.held.drain(..))
+    /// Removes all changes, and returns each slot with its previous data.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (u32, PartitionData)> {
+        self.slots.drain(..).zip(self.previous.drain(..))
     }
 }
 
@@ -208,18 +211,18 @@ impl Entries {
 
     pub(super) fn find(&self, topic: u32, partition: i32) -> Option<u32> {
         let hash = hash(&self.hasher, topic, partition);
-        let is_it = |slot: &u32| {
+        let is_match = |slot: &u32| {
             let entry = &self.slots[*slot as usize];
-            entry.want.partition == partition && entry.topic == topic
+            entry.data.partition == partition && entry.topic == topic
         };
-        self.index.find(hash, is_it).copied()
+        self.index.find(hash, is_match).copied()
     }
 
     /// Adds an entry whose topic and partition are not there yet.
-    pub(super) fn insert(&mut self, topic: u32, want: Want, pending: Pending) -> u32 {
-        let entry = Entry { want, topic, seen: 0, pending, next: NO_SLOT };
+    pub(super) fn insert(&mut self, topic: u32, data: PartitionData, pending: Pending) -> u32 {
+        let entry = Entry { data, topic, seen: 0, pending, next: NO_SLOT };
         let slot = if self.free == NO_SLOT {
-            // Two numbers are set aside, see `Pending`. Memory for so many entries: 256 GiB.
+            // Two values are reserved, see `Pending`. That many entries would take 256 GiB.
             let slot = u32::try_from(self.slots.len()).unwrap_or(NO_SLOT);
             assert!(slot < Pending::NEW.0, "too many partitions in one fetch session");
             self.slots.push(entry);
@@ -233,15 +236,15 @@ impl Entries {
         let (slots, hasher) = (&self.slots, &self.hasher);
         let rehash = |slot: &u32| {
             let entry = &slots[*slot as usize];
-            hash(hasher, entry.topic, entry.want.partition)
+            hash(hasher, entry.topic, entry.data.partition)
         };
-        self.index.insert_unique(hash(hasher, topic, want.partition), slot, rehash);
+        self.index.insert_unique(hash(hasher, topic, data.partition), slot, rehash);
         slot
     }
 
     pub(super) fn remove(&mut self, slot: u32) {
         let entry = &mut self.slots[slot as usize];
-        let hash = hash(&self.hasher, entry.topic, entry.want.partition);
+        let hash = hash(&self.hasher, entry.topic, entry.data.partition);
         entry.topic = NO_SLOT;
         entry.next = self.free;
         self.free = slot;

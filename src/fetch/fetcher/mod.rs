@@ -1,25 +1,25 @@
-//! The fetcher's side of a session: what a consumer or a follower remembers of its session with one
+//! The fetcher's side of a session: what a consumer or a follower stores of its session with one
 //! broker.
 //!
 //! Kafka: `FetchSessionHandler` (KIP-227, KIP-516, KAFKA-13079, KAFKA-13111).
 
+mod builder;
 mod entries;
 mod plan;
 mod response;
 mod topics;
-mod wish;
 
+pub use builder::WishList;
 pub use plan::{
     FetchPlan, ForgottenPartition, ForgottenPartitions, PlannedPartitions, PlannedTopic,
     SessionPartition,
 };
 pub use response::{AnsweredTopic, LeakedSession, Mismatch, ResponseHead, ResponseVerdict};
-pub use wish::WishList;
 
 use super::request::{FetchMetadata, FetchParams, PartitionRequest};
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
-use entries::{Changes, Entries, NO_SLOT, Pending, Want};
+use entries::{Changes, Entries, NO_SLOT, PartitionData, Pending};
 use foldhash::fast::FixedState;
 use thiserror::Error;
 use topics::{KnownIds, Topics};
@@ -28,21 +28,22 @@ use topics::{KnownIds, Topics};
 ///
 /// A round has four steps:
 ///
-/// 1. [`wish`](Self::wish) opens a wish list. Add *every* partition that is to be fetched.
-/// 2. [`WishList::build`] returns the plan of the request. From now on the session holds what the
-///    plan says.
+/// 1. [`wish`](Self::wish) opens a request builder, the [`WishList`]. Add *every* partition that is
+///    to be fetched.
+/// 2. [`WishList::build`] returns the plan of the request. From now on the session contains the
+///    planned partitions.
 /// 3. Send the request.
-/// 4. [`handle_response`](Self::handle_response) says whether the partitions of the response may be
-///    processed. If the request was not sent, or its response was lost, call
-///    [`handle_error`](Self::handle_error) instead: the next request then lists everything anew.
+/// 4. [`handle_response`](Self::handle_response) returns whether the partitions of the response may
+///    be processed. If the request was not sent, or its response was lost, call
+///    [`handle_error`](Self::handle_error) instead: the next request then is a full request.
 ///
-/// One request is under way at a time.
+/// One request is in flight at a time.
 ///
 /// # Cost
 ///
 /// A partition takes 72 bytes, and 56 more while a plan changes it. Each topic's name is held once.
-/// Memory follows the largest wish list so far. A round that adds no partition and no topic
-/// allocates nothing.
+/// Memory follows the largest builder so far. A round that adds no partition and no topic allocates
+/// nothing.
 ///
 /// # Example
 ///
@@ -76,11 +77,11 @@ use topics::{KnownIds, Topics};
 /// assert_eq!(plan.to_send().len(), 0);
 /// ```
 ///
-/// # What a plan says of a partition
+/// # How a plan treats a partition
 ///
 /// The session's map is keyed by topic *name* and partition, also where requests name topics by id.
 ///
-/// | id in the session | id in the wish list | the rest | the partition is | topic ids can be used |
+/// | id in the session | id in the builder | other fields | the partition is | topic ids can be used |
 /// | --- | --- | --- | --- | --- |
 /// | none | none | equal | implied | no |
 /// | none | X | any | altered: sent | if all others have ids |
@@ -94,7 +95,7 @@ use topics::{KnownIds, Topics};
 ///
 /// # What a response does to the metadata of the next request
 ///
-/// With (i, e) the metadata of the request that was answered, the first line that fits counts:
+/// With (i, e) as the request's metadata, the first matching row applies:
 ///
 /// | request | response | verdict | next |
 /// | --- | --- | --- | --- |
@@ -104,12 +105,13 @@ use topics::{KnownIds, Topics};
 /// | full | not exactly the session's partitions, or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (0, 0), see [`LeakedSession`] |
 /// | full | session id 0 | [`Sessionless`](ResponseVerdict::Sessionless) | (0, 0) |
 /// | full | session id s | [`Opened`](ResponseVerdict::Opened) | (s, 1) |
-/// | incremental | foreign partitions or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (i, 0) |
+/// | incremental | extra partitions or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (i, 0) |
 /// | incremental | session id 0 | [`Closed`](ResponseVerdict::Closed) | (0, 0) |
 /// | incremental | any other session id | [`Continued`](ResponseVerdict::Continued) | (i, the epoch after e) |
 ///
 /// Kafka: `FetchSessionHandler`.
 #[derive(Clone, Debug)]
+#[doc(alias = "FetchSessionHandler")]
 pub struct FetcherSession {
     next: FetchMetadata,
     leaked_session: LeakedSession,
@@ -121,20 +123,20 @@ pub struct FetcherSession {
     /// Whether the slots in `order` ascend, so that the order of two entries is that of their
     /// slots.
     order_ascends: bool,
-    /// The number of the last wish list or response; entries that it named bear it.
+    /// The generation of the last builder or response. The entries that it named store this value.
     generation: u32,
-    /// Whether a wish list was opened and not built.
+    /// Whether a builder was opened and not built.
     is_open: bool,
-    /// While a wish list is open: the slots that it added (all that it names, if the request is
+    /// While a builder is open: the slots that it added (all that it names, if the request is
     /// full). Afterwards, of an incremental request: the slots that it sends.
-    wished: Vec<u32>,
-    /// While a wish list is open: which of the session's entries it changed.
+    requested: Vec<u32>,
+    /// While a builder is open: which of the session's entries it changed.
     changes: Changes,
     /// What the last plan forgets, then what it replaces.
     dropped: Vec<Dropped>,
     /// While a plan is made: what it replaces.
     replaced: Vec<Dropped>,
-    /// How many of `dropped` are forgotten.
+    /// The length of the forgotten part of `dropped`.
     forgotten: usize,
 }
 
@@ -146,8 +148,8 @@ struct Dropped {
     partition: i32,
     /// The next one of the same topic and id.
     next: u32,
-    /// Whether none of the same topic and id comes before.
-    leads: bool,
+    /// Whether it is the first of its topic and id.
+    is_first: bool,
 }
 
 impl FetcherSession {
@@ -167,7 +169,7 @@ impl FetcherSession {
             order_ascends: true,
             generation: 0,
             is_open: false,
-            wished: Vec::new(),
+            requested: Vec::new(),
             changes: Changes::default(),
             dropped: Vec::new(),
             replaced: Vec::new(),
@@ -175,7 +177,7 @@ impl FetcherSession {
         }
     }
 
-    /// What becomes of a session if the response that opened it does not fit the request.
+    /// What happens to a session if the response that opened it does not match the request.
     #[must_use]
     pub fn with_leaked_session(mut self, leaked_session: LeakedSession) -> Self {
         self.leaked_session = leaked_session;
@@ -192,11 +194,11 @@ impl FetcherSession {
         PlannedPartitions::new(self, &self.order)
     }
 
-    /// What is asked of this partition as of the last plan. O(1).
+    /// The fetch parameters of this partition as of the last plan. O(1).
     pub fn params(&self, topic: &str, partition: i32) -> Option<FetchParams> {
         let slot = self.entries.find(self.topics.find(topic)?, partition)?;
         let is_new = self.entries.get(slot).pending == Pending::NEW;
-        (!is_new).then(|| self.held(slot).params())
+        (!is_new).then(|| self.previous(slot).params())
     }
 
     /// The name of a topic id in responses to the last plan, from version 13 on. If an id was added
@@ -218,19 +220,19 @@ impl FetcherSession {
         self.next = self.next.next_close_existing_attempt_new();
     }
 
-    /// Makes the next request close the session (KAFKA-7109). Build it from an empty wish list.
+    /// Makes the next request close the session (KAFKA-7109). Build it from an empty builder.
     pub fn notify_close(&mut self) {
         self.next = self.next.next_close_existing();
     }
 
-    /// What the session holds of an entry. A wish list that was dropped may have left something
-    /// else in it.
-    fn held(&self, slot: u32) -> &Want {
+    /// An entry's data as of the last plan. A dropped builder may have left other data in the
+    /// entry.
+    fn previous(&self, slot: u32) -> &PartitionData {
         let entry = self.entries.get(slot);
-        entry.noted(slot, &self.changes).unwrap_or(&entry.want)
+        entry.recorded(slot, &self.changes).unwrap_or(&entry.data)
     }
 
-    /// The number of a new wish list or response, which no entry bears yet.
+    /// The generation of a new builder or response, which no entry has yet.
     fn next_generation(&mut self) -> u32 {
         if self.generation == u32::MAX {
             self.entries.reset_seen();
@@ -299,7 +301,7 @@ impl FetcherSession {
     ///
     /// # Errors
     ///
-    /// The first thing that no session can hold.
+    /// The first inconsistency in the state.
     pub fn restore<'a>(
         hash_seed: u64,
         next: FetchMetadata,
@@ -325,9 +327,9 @@ impl FetcherSession {
         if self.entries.find(topic, partition).is_some() {
             return Err(RestoreError::DuplicatePartition { topic: name.clone(), partition });
         }
-        let want = Want::new(id, &PartitionRequest { partition, params });
+        let data = PartitionData::new(id, &PartitionRequest { partition, params });
         self.topics.entry_added(topic);
-        self.order.push(self.entries.insert(topic, want, Pending::NOTHING));
+        self.order.push(self.entries.insert(topic, data, Pending::NOTHING));
         Ok(())
     }
 
@@ -374,7 +376,7 @@ mod tests {
 
     const PARTITIONS: i32 = 3;
 
-    /// One round in which the response carries every partition. Returns how many the request
+    /// One round in which the response includes every partition. Returns how many the request
     /// listed.
     fn round(session: &mut FetcherSession, id: TopicId, name: &str) -> usize {
         let request = |partition| PartitionRequest { partition, params: FetchParams::new(0, 100) };
@@ -394,9 +396,10 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_a_round_may_wrap() {
+    fn the_generation_may_wrap_around() {
         let id = TopicId::from_u128(7);
-        // Each round takes two numbers, so the wrap is tried at a wish list and at a response.
+        // Each round takes two generations, so the wrap-around is tested at a builder and at a
+        // response.
         for before in 1..=4 {
             let mut session = FetcherSession::new(1);
             assert_eq!(round(&mut session, id, "foo"), 3);
@@ -412,25 +415,25 @@ mod tests {
     #[test]
     fn topics_and_ids_of_the_past_are_not_kept() {
         let mut session = FetcherSession::new(1);
-        for number in 1..1_000 {
-            let sent = round(&mut session, TopicId::from_u128(number), &format!("topic-{number}"));
+        for index in 1..1_000 {
+            let sent = round(&mut session, TopicId::from_u128(index), &format!("topic-{index}"));
             assert_eq!(sent, 3);
         }
         assert!(session.topics.len() <= 2, "{} topics", session.topics.len());
         assert!(session.known_ids.len() <= 20, "{} ids", session.known_ids.len());
         assert!(session.entries.len() <= 6, "{} entries", session.entries.len());
 
-        for number in 1..1_000 {
-            round(&mut session, TopicId::from_u128(number), "recreated");
+        for index in 1..1_000 {
+            round(&mut session, TopicId::from_u128(index), "recreated");
         }
         assert!(session.known_ids.len() <= 20, "{} ids", session.known_ids.len());
     }
 
     #[test]
-    fn what_was_seen_before_the_wrap_is_not_taken_for_seen() {
+    fn entries_from_before_the_wrap_around_do_not_count_as_seen() {
         let mut session = FetcherSession::new(1);
         round(&mut session, TopicId::from_u128(7), "foo");
-        // The entries bear 2, the number that follows the wrap.
+        // The entries have generation 2, which follows the wrap-around.
         session.generation = u32::MAX;
         assert_eq!(session.wish().build().to_forget().len(), 3);
         assert_eq!(session.generation, 2);

@@ -20,7 +20,7 @@ pub struct SessionPartition<'a> {
     pub topic: &'a TopicName,
     /// The partition's index.
     pub partition: i32,
-    /// What is asked of it.
+    /// The fetch parameters.
     pub params: FetchParams,
 }
 
@@ -40,20 +40,21 @@ pub struct ForgottenPartition<'a> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PlannedTopic<'a, P> {
-    /// The topic's id: what the wire carries from version 13 on.
+    /// The topic's id, which is sent from version 13 on.
     pub id: TopicId,
-    /// The topic's name: what the wire carries below version 13.
+    /// The topic's name, which is sent below version 13.
     pub name: &'a TopicName,
-    /// The partitions, in the order of the wire.
+    /// The partitions, in wire order.
     pub partitions: P,
 }
 
-/// What the next request says.
+/// The contents of the next request. Kafka: `FetchRequestData`.
 ///
-/// The session already holds what the plan says. If the request is not sent, call
+/// The session already contains the planned partitions. If the request is not sent, call
 /// [`FetcherSession::handle_error`].
 #[derive(Clone, Copy, Debug)]
 #[must_use = "the session counts on the request to be sent, or on `handle_error`"]
+#[doc(alias = "FetchRequestData")]
 pub struct FetchPlan<'a> {
     session: &'a FetcherSession,
     can_use_topic_ids: bool,
@@ -86,13 +87,13 @@ impl<'a> FetchPlan<'a> {
     }
 
     /// The partitions that the request lists. A full one lists all. An incremental one lists those
-    /// that were added, in the order of the wish list, then those that were altered or replaced, in
+    /// that were added, in the order of the builder, then those that were altered or replaced, in
     /// the order of the session.
     pub fn to_send(&self) -> PlannedPartitions<'a> {
         PlannedPartitions::new(self.session, self.slots_to_send())
     }
 
-    /// The partitions that the wish list left out, in the order of the session.
+    /// The partitions that the builder left out, in the order of the session.
     pub fn to_forget(&self) -> ForgottenPartitions<'a> {
         let (forgotten, _) = self.dropped();
         self.forgotten_partitions(forgotten)
@@ -115,7 +116,7 @@ impl<'a> FetchPlan<'a> {
         self.session.topic_names()
     }
 
-    /// The topics of the request at `version`, in the order of the wire. Neighbours in
+    /// The topics of the request at `version`, in wire order. Adjacent partitions in
     /// [`to_send`](Self::to_send) share an element if they have the same name, and from version 13
     /// on the same id.
     pub fn topics(
@@ -129,14 +130,14 @@ impl<'a> FetchPlan<'a> {
         let by_id = version >= FIRST_VERSION_WITH_TOPIC_IDS;
         let groups = self.slots_to_send().chunk_by(move |one, other| {
             let (one, other) = (entries.get(*one), entries.get(*other));
-            one.topic == other.topic && (!by_id || one.want.id == other.want.id)
+            one.topic == other.topic && (!by_id || one.data.id == other.data.id)
         });
         groups.filter_map(move |slots| {
             let first = entries.get(*slots.first()?);
             Some(PlannedTopic {
-                id: first.want.id,
+                id: first.data.id,
                 name: session.topics.name(first.topic),
-                partitions: slots.iter().map(|slot| entries.get(*slot).want.request()),
+                partitions: slots.iter().map(|slot| entries.get(*slot).data.request()),
             })
         })
     }
@@ -160,11 +161,11 @@ impl<'a> FetchPlan<'a> {
         } else {
             self.dropped().0
         };
-        let leaders = listed.iter().filter(|dropped| dropped.leads);
-        leaders.map(move |leader| PlannedTopic {
-            id: leader.id,
-            name: session.topics.name(leader.topic),
-            partitions: core::iter::successors(Some(leader), |dropped| {
+        let firsts = listed.iter().filter(|dropped| dropped.is_first);
+        firsts.map(move |first| PlannedTopic {
+            id: first.id,
+            name: session.topics.name(first.topic),
+            partitions: core::iter::successors(Some(first), |dropped| {
                 listed.get(dropped.next as usize)
             })
             .map(|dropped| dropped.partition),
@@ -172,7 +173,7 @@ impl<'a> FetchPlan<'a> {
     }
 
     fn slots_to_send(&self) -> &'a [u32] {
-        if self.session.next.is_full() { &self.session.order } else { &self.session.wished }
+        if self.session.next.is_full() { &self.session.order } else { &self.session.requested }
     }
 
     /// What is forgotten, and what is replaced.
@@ -205,12 +206,12 @@ impl<'a> Iterator for PlannedPartitions<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let slot = *self.slots.next()?;
-        let held = self.session.held(slot);
+        let previous = self.session.previous(slot);
         Some(SessionPartition {
-            id: held.id,
+            id: previous.id,
             topic: self.session.topics.name(self.session.entries.get(slot).topic),
-            partition: held.partition,
-            params: held.params(),
+            partition: previous.partition,
+            params: previous.params(),
         })
     }
 

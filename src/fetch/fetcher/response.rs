@@ -1,4 +1,4 @@
-//! Responses: whether they fit the request, and which request follows.
+//! Responses: whether they match the request, and which request follows.
 
 use super::FetcherSession;
 use super::entries::Pending;
@@ -7,7 +7,7 @@ use crate::fetch::request::{FIRST_VERSION_WITH_TOPIC_IDS, FetchMetadata};
 use crate::topic::TopicId;
 use core::fmt;
 
-/// A fetch response but for its topics.
+/// A fetch response without its topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct ResponseHead {
@@ -24,16 +24,17 @@ pub struct ResponseHead {
 /// The partitions that a fetch response names under one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[doc(alias = "FetchableTopicResponse")]
 pub struct AnsweredTopic<'a, P> {
-    /// The topic's id: what counts from version 13 on, ignored below.
+    /// The topic's id. Used from version 13 on.
     pub id: TopicId,
-    /// The topic's name: what counts below version 13, ignored from there on.
+    /// The topic's name. Used below version 13.
     pub name: &'a str,
     /// The indexes of the partitions.
     pub partitions: P,
 }
 
-/// What becomes of a session that the broker opened with a full response that does not fit the
+/// What happens to a session that the broker opened with a full response that does not match the
 /// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -48,7 +49,7 @@ pub enum LeakedSession {
     Close,
 }
 
-/// How a response does not fit its request.
+/// How a response differs from its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Mismatch {
@@ -85,7 +86,7 @@ pub enum ResponseVerdict {
     Opened,
     /// A full response; the broker opened no session.
     Sessionless,
-    /// An incremental response; the session goes on.
+    /// An incremental response; the session continues.
     Continued,
     /// An incremental response; the broker closed the session.
     Closed,
@@ -95,7 +96,7 @@ pub enum ResponseVerdict {
     /// A top-level error. Not processable. Errors 70, 71 and 106 are normal: the next request is
     /// full.
     Failed(ErrorCode),
-    /// The response does not fit the request. Not processable.
+    /// The response does not match the request. Not processable.
     Invalid(Mismatch),
 }
 
@@ -118,13 +119,13 @@ impl FetcherSession {
         head: ResponseHead,
         topics: impl IntoIterator<Item = AnsweredTopic<'t, P>>,
     ) -> ResponseVerdict {
-        self.abandon_open_wish();
+        self.roll_back_open_builder();
         let (verdict, next) = if head.error == ErrorCode::None {
             let contents = self.read(head.version, topics);
             if self.next.is_full() {
-                self.judge_full(head, contents)
+                self.verify_full(head, contents)
             } else {
-                self.judge_incremental(head, contents)
+                self.verify_incremental(head, contents)
             }
         } else if head.error == ErrorCode::FetchSessionIdNotFound {
             (ResponseVerdict::Failed(head.error), FetchMetadata::INITIAL)
@@ -144,7 +145,7 @@ impl FetcherSession {
         verdict
     }
 
-    fn judge_full(
+    fn verify_full(
         &self,
         head: ResponseHead,
         contents: Contents,
@@ -171,7 +172,7 @@ impl FetcherSession {
         (ResponseVerdict::Opened, next)
     }
 
-    fn judge_incremental(
+    fn verify_incremental(
         &self,
         head: ResponseHead,
         contents: Contents,
@@ -200,7 +201,7 @@ impl FetcherSession {
             } else {
                 let topic = self.known_ids.topic(id);
                 if topic.is_none() {
-                    // The zero id is passed over, also with partitions under it.
+                    // The zero id is skipped, even if it has partitions.
                     contents.extra.extra_topic_ids += usize::from(!id.is_zero());
                     continue;
                 }

@@ -14,9 +14,9 @@ struct Topic {
     name: TopicName,
     /// How many entries there are of this topic.
     entries: u32,
-    /// The number of the topic's id among the known ids when it was named last: a guess.
-    id_number: u32,
-    /// The number of the topic's partition that a plan dropped last. It may be of an old plan.
+    /// A hint: the index of the topic's id among the known ids when it was last added.
+    id_index: u32,
+    /// The index of the topic's last dropped partition. It may be left from an earlier plan.
     last_dropped: u32,
 }
 
@@ -26,7 +26,7 @@ impl Named for Topic {
     }
 }
 
-/// The topics, each with a number.
+/// The topics, each with an index.
 #[derive(Clone, Debug)]
 pub(super) struct Topics {
     all: Registry<Topic>,
@@ -44,66 +44,66 @@ impl Topics {
         self.all.len()
     }
 
-    fn get(&self, number: u32) -> &Topic {
-        let topic = self.all.get(number);
+    fn get(&self, index: u32) -> &Topic {
+        let topic = self.all.get(index);
         topic.unwrap_or_else(|| unreachable!("entries and plans name topics that are there"))
     }
 
-    fn get_mut(&mut self, number: u32) -> &mut Topic {
-        let topic = self.all.get_mut(number);
+    fn get_mut(&mut self, index: u32) -> &mut Topic {
+        let topic = self.all.get_mut(index);
         topic.unwrap_or_else(|| unreachable!("entries and plans name topics that are there"))
     }
 
-    pub(super) fn name(&self, number: u32) -> &TopicName {
-        &self.get(number).name
+    pub(super) fn name(&self, index: u32) -> &TopicName {
+        &self.get(index).name
     }
 
-    /// Whether the topic with this number, if there is one, has this name.
+    /// Whether the topic with this index, if there is one, has this name.
     #[inline]
-    pub(super) fn is(&self, number: u32, name: &str) -> bool {
-        self.all.get(number).is_some_and(|topic| is_same(&topic.name, name))
+    pub(super) fn is(&self, index: u32, name: &str) -> bool {
+        self.all.get(index).is_some_and(|topic| is_same(&topic.name, name))
     }
 
     pub(super) fn find(&self, name: &str) -> Option<u32> {
         self.all.find(name)
     }
 
-    /// The number of the topic with this name, which is made if it is not there.
+    /// The index of the topic with this name, which is inserted if it is absent.
     pub(super) fn intern(&mut self, name: &str) -> u32 {
         self.all.find_or_insert(name, || Topic {
             name: TopicName::from(name),
             entries: 0,
-            id_number: NO_SLOT,
+            id_index: NO_SLOT,
             last_dropped: NO_SLOT,
         })
     }
 
-    /// What is likely to be the number of the topic's id among the known ids.
-    pub(super) fn id_number(&mut self, number: u32) -> &mut u32 {
-        &mut self.get_mut(number).id_number
+    /// The likely index of the topic's id among the known ids.
+    pub(super) fn id_index(&mut self, index: u32) -> &mut u32 {
+        &mut self.get_mut(index).id_index
     }
 
-    /// Notes that a plan drops a partition of the topic. Returns the one before.
-    pub(super) fn note_dropped(&mut self, number: u32, dropped: u32) -> u32 {
-        mem::replace(&mut self.get_mut(number).last_dropped, dropped)
+    /// Records that a plan drops a partition of the topic. Returns the previously dropped one.
+    pub(super) fn record_dropped(&mut self, index: u32, dropped: u32) -> u32 {
+        mem::replace(&mut self.get_mut(index).last_dropped, dropped)
     }
 
-    pub(super) fn entry_added(&mut self, number: u32) {
-        self.get_mut(number).entries += 1;
+    pub(super) fn entry_added(&mut self, index: u32) {
+        self.get_mut(index).entries += 1;
     }
 
-    pub(super) fn entry_removed(&mut self, number: u32) {
-        let topic = self.get_mut(number);
+    pub(super) fn entry_removed(&mut self, index: u32) {
+        let topic = self.get_mut(index);
         topic.entries -= 1;
         if topic.entries == 0 {
-            self.idle.push(number);
+            self.idle.push(index);
         }
     }
 
     /// Removes the topics without entries.
     pub(super) fn free_idle(&mut self) {
-        while let Some(number) = self.idle.pop() {
-            self.all.remove(number);
+        while let Some(index) = self.idle.pop() {
+            self.all.remove(index);
         }
     }
 }
@@ -128,43 +128,43 @@ fn is_same(one: &str, other: &str) -> bool {
         }
 }
 
-/// How many dead ids are not worth a clean-up.
+/// The number of unused ids that is tolerated without a clean-up.
 const SLACK: usize = 16;
 
-/// An id, and what it stands for in two wish lists: the last one that was built and the open one.
+/// An id and its topic in two builders: the last one that was built, and the open one.
 #[derive(Clone, Copy, Debug)]
 struct KnownId {
     id: TopicId,
-    meanings: [Meaning; 2],
+    bindings: [Binding; 2],
 }
 
-/// "In this generation the id stands for this topic."
+/// The topic that an id refers to in one generation.
 #[derive(Clone, Copy, Debug)]
-struct Meaning {
+struct Binding {
     generation: u32,
     topic: u32,
 }
 
 impl KnownId {
     fn topic(&self, generation: u32) -> Option<u32> {
-        let mut meanings = self.meanings.iter();
-        meanings.find(|it| it.generation == generation).map(|it| it.topic)
+        let mut bindings = self.bindings.iter();
+        bindings.find(|it| it.generation == generation).map(|it| it.topic)
     }
 }
 
-/// The map from ids to topics, for the wish list built last and for the open one.
+/// The map from ids to topics, for the last finished builder and for the open one.
 ///
-/// A generation is the number of a wish list. 0 is that of none.
+/// Each builder has its own generation. 0 means none.
 #[derive(Clone, Debug)]
 pub(super) struct KnownIds {
     ids: Vec<KnownId>,
     index: HashTable<u32>,
     hasher: FixedState,
-    /// The wish list whose ids are known.
+    /// The generation whose ids are known.
     built: u32,
-    /// How many ids the wish list built last named.
+    /// The number of ids in the last finished builder.
     live: usize,
-    /// How many ids the open wish list has named.
+    /// The number of ids in the open builder.
     named: usize,
 }
 
@@ -174,15 +174,15 @@ impl KnownIds {
         Self { ids: Vec::new(), index: HashTable::new(), hasher, built: 0, live: 0, named: 0 }
     }
 
-    /// How many ids there are, dead ones included.
+    /// How many ids there are, unused ones included.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.ids.len()
     }
 
-    /// The topic that `id` stood for in the request built last.
+    /// The topic that `id` referred to in the last request.
     pub(super) fn topic(&self, id: TopicId) -> Option<u32> {
-        self.ids[self.number(id)? as usize].topic(self.generation()?)
+        self.ids[self.index(id)? as usize].topic(self.generation()?)
     }
 
     /// All ids of the request built last, with their topics.
@@ -191,7 +191,7 @@ impl KnownIds {
         self.ids.iter().filter_map(move |known| Some((known.id, known.topic(built?)?)))
     }
 
-    /// Opens a wish list: what an unfinished one said is void, dead ids are dropped if they are
+    /// Opens a builder: discards the ids of an unfinished one, and drops unused ids if there are
     /// many.
     pub(super) fn open(&mut self) {
         self.named = 0;
@@ -201,37 +201,37 @@ impl KnownIds {
         let built = self.built;
         self.ids.retain(|known| built != 0 && known.topic(built).is_some());
         self.index.clear();
-        for number in (0..).take(self.ids.len()) {
-            self.enter(number);
+        for index in (0..).take(self.ids.len()) {
+            self.enter(index);
         }
     }
 
-    /// The wish list `generation` names `topic` with `id`, of which the first name counts. Returns
-    /// the id's number, which is found without hashing if it is `guess`.
+    /// Binds `id` to `topic` in the builder `generation`, unless it is bound there already. Returns
+    /// the id's index, which is found without hashing if it is `guess`.
     pub(super) fn name(&mut self, id: TopicId, guess: u32, topic: u32, generation: u32) -> u32 {
-        let meaning = Meaning { generation, topic };
+        let binding = Binding { generation, topic };
         let guessed = self.ids.get(guess as usize).filter(|known| known.id == id);
-        let number = guessed.map(|_| guess).or_else(|| self.number(id));
-        let number = number.unwrap_or_else(|| self.add(id));
-        let known = &mut self.ids[number as usize];
+        let index = guessed.map(|_| guess).or_else(|| self.index(id));
+        let index = index.unwrap_or_else(|| self.add(id));
+        let known = &mut self.ids[index as usize];
         if known.topic(generation).is_none() {
-            let kept = usize::from(known.meanings[0].generation == self.built);
-            known.meanings[kept] = meaning;
+            let kept = usize::from(known.bindings[0].generation == self.built);
+            known.bindings[kept] = binding;
             self.named += 1;
         }
-        number
+        index
     }
 
-    /// The wish list `generation` was built; without the use of ids its request knows none.
+    /// Finishes the builder `generation`. `None` if its request does not use topic ids.
     pub(super) fn built(&mut self, generation: Option<u32>) {
         self.built = generation.unwrap_or(0);
         self.live = generation.map_or(0, |_| self.named);
     }
 
-    /// Renumbers the wish list built last, if there is one, to `generation`.
+    /// Changes the generation of the last finished builder, if there is one, to `generation`.
     pub(super) fn renumber(&mut self, generation: u32) {
         let built = self.built;
-        for named in self.ids.iter_mut().flat_map(|known| &mut known.meanings) {
+        for named in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
             named.generation = if built != 0 && named.generation == built { generation } else { 0 };
         }
         self.built = if built == 0 { 0 } else { generation };
@@ -241,24 +241,24 @@ impl KnownIds {
         (self.built != 0).then_some(self.built)
     }
 
-    fn number(&self, id: TopicId) -> Option<u32> {
-        let is_it = |number: &u32| self.ids[*number as usize].id == id;
-        self.index.find(hash(&self.hasher, id), is_it).copied()
+    fn index(&self, id: TopicId) -> Option<u32> {
+        let is_match = |index: &u32| self.ids[*index as usize].id == id;
+        self.index.find(hash(&self.hasher, id), is_match).copied()
     }
 
     fn add(&mut self, id: TopicId) -> u32 {
-        let nothing = Meaning { generation: 0, topic: NO_SLOT };
+        let nothing = Binding { generation: 0, topic: NO_SLOT };
         // Each id was named with a partition, and those are limited.
-        let number = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
-        self.ids.push(KnownId { id, meanings: [nothing; 2] });
-        self.enter(number);
-        number
+        let index = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
+        self.ids.push(KnownId { id, bindings: [nothing; 2] });
+        self.enter(index);
+        index
     }
 
-    fn enter(&mut self, number: u32) {
+    fn enter(&mut self, index: u32) {
         let (ids, hasher) = (&self.ids, &self.hasher);
-        let rehash = |number: &u32| hash(hasher, ids[*number as usize].id);
-        self.index.insert_unique(rehash(&number), number, rehash);
+        let rehash = |index: &u32| hash(hasher, ids[*index as usize].id);
+        self.index.insert_unique(rehash(&index), index, rehash);
     }
 }
 

@@ -1,6 +1,6 @@
-//! The wish list: every partition that is to be fetched, compared with what the session holds.
+//! The request builder: compares the partitions to fetch with those in the session.
 
-use super::entries::{Entries, Entry, NO_SLOT, Pending, Want};
+use super::entries::{Entries, Entry, NO_SLOT, PartitionData, Pending};
 use super::plan::FetchPlan;
 use super::{Dropped, FetcherSession};
 use crate::fetch::request::PartitionRequest;
@@ -8,11 +8,13 @@ use crate::topic::TopicId;
 use core::borrow::Borrow;
 use core::mem;
 
-/// All partitions that the next request is to fetch. Made by [`FetcherSession::wish`].
+/// The builder of a fetch request, which collects all partitions to fetch. Made by
+/// [`FetcherSession::wish`]. Kafka: `FetchSessionHandler.Builder`.
 ///
 /// Dropping it leaves the session as it was.
 #[derive(Debug)]
 #[must_use = "a wish list has no effect until it is built"]
+#[doc(alias("Builder", "RequestBuilder"))]
 pub struct WishList<'a> {
     session: &'a mut FetcherSession,
     generation: u32,
@@ -26,21 +28,22 @@ pub struct WishList<'a> {
     id: TopicId,
     /// The entry that was named last.
     last: u32,
-    /// Whether there is more to a change than that it was made: its entry was named twice, and may
-    /// be as it was, or went over to another topic id.
-    is_intricate: bool,
+    /// Whether the list of changes is insufficient: an entry was added twice and may be unchanged
+    /// after all, or its topic id changed.
+    needs_full_diff: bool,
 }
 
 impl FetcherSession {
-    /// Opens the wish list of the next request.
+    /// Opens the builder of the next request.
     ///
     /// Add *all* partitions that are to be fetched, changed or not. The session forgets those that
     /// are missing. The same order each time is fastest.
+    #[doc(alias = "newBuilder")]
     pub fn wish(&mut self) -> WishList<'_> {
-        self.abandon_open_wish();
+        self.roll_back_open_builder();
         self.topics.free_idle();
         self.known_ids.open();
-        self.wished.clear();
+        self.requested.clear();
         self.dropped.clear();
         self.forgotten = 0;
         self.is_open = true;
@@ -52,29 +55,29 @@ impl FetcherSession {
             topic: NO_SLOT,
             id: TopicId::ZERO,
             last: NO_SLOT,
-            is_intricate: false,
+            needs_full_diff: false,
             session: self,
         }
     }
 
-    /// Takes back what a wish list did that was dropped without being built.
-    pub(super) fn abandon_open_wish(&mut self) {
+    /// Rolls back the changes of a builder that was dropped without being built.
+    pub(super) fn roll_back_open_builder(&mut self) {
         if !mem::take(&mut self.is_open) {
             return;
         }
-        for (slot, held) in self.changes.drain() {
-            self.entries.get_mut(slot).want = held;
+        for (slot, previous) in self.changes.drain() {
+            self.entries.get_mut(slot).data = previous;
         }
-        while let Some(slot) = self.wished.pop() {
+        while let Some(slot) = self.requested.pop() {
             if self.entries.get(slot).pending == Pending::NEW {
                 self.remove_entry(slot);
             }
         }
     }
 
-    fn add_entry(&mut self, topic: u32, want: Want) -> u32 {
+    fn add_entry(&mut self, topic: u32, data: PartitionData) -> u32 {
         self.topics.entry_added(topic);
-        self.entries.insert(topic, want, Pending::NEW)
+        self.entries.insert(topic, data, Pending::NEW)
     }
 
     pub(super) fn remove_entry(&mut self, slot: u32) {
@@ -91,7 +94,7 @@ impl<'a> WishList<'a> {
     /// without an id keeps the request from using topic ids. O(1).
     #[inline]
     pub fn add(&mut self, id: TopicId, name: &str, request: &PartitionRequest) {
-        self.turn_to(id, name);
+        self.select_topic(id, name);
         self.add_to_topic(request);
     }
 
@@ -112,17 +115,17 @@ impl<'a> WishList<'a> {
         }
     }
 
-    /// Makes the list what the session holds, and returns the plan of the request that says so to
-    /// the broker.
+    /// Stores the partitions in the session, and returns the plan of the request that sends the
+    /// changes to the broker.
     ///
     /// O(1) if nothing changed, else O(partitions of the session).
     pub fn build(self) -> FetchPlan<'a> {
-        let Self { session, generation, is_full, lacks_ids, kept, is_intricate, .. } = self;
+        let Self { session, generation, is_full, lacks_ids, kept, needs_full_diff, .. } = self;
         let can_forget_by_id = if is_full {
             session.replace_partitions(generation, kept);
             true
         } else {
-            session.update_partitions(generation, kept, is_intricate)
+            session.update_partitions(generation, kept, needs_full_diff)
         };
         let can_use_ids = can_forget_by_id && !lacks_ids;
         session.known_ids.built(can_use_ids.then_some(generation));
@@ -132,14 +135,14 @@ impl<'a> WishList<'a> {
 
     /// Makes `name` with `id` the topic that partitions are added to.
     #[inline]
-    fn turn_to(&mut self, id: TopicId, name: &str) {
+    fn select_topic(&mut self, id: TopicId, name: &str) {
         if self.id != id || !self.session.topics.is(self.topic, name) {
-            self.turn_to_other(id, name);
+            self.switch_topic(id, name);
         }
     }
 
     #[inline(never)]
-    fn turn_to_other(&mut self, id: TopicId, name: &str) {
+    fn switch_topic(&mut self, id: TopicId, name: &str) {
         let session = &mut *self.session;
         let guesses = guesses(&session.entries, self.last);
         let mut guesses = guesses
@@ -150,52 +153,53 @@ impl<'a> WishList<'a> {
         if id.is_zero() {
             self.lacks_ids = true;
         } else {
-            let number = session.topics.id_number(topic);
-            *number = session.known_ids.name(id, *number, topic, self.generation);
+            let index = session.topics.id_index(topic);
+            *index = session.known_ids.name(id, *index, topic, self.generation);
         }
         self.topic = topic;
         self.id = id;
     }
 
-    /// Adds a partition to the topic at hand.
+    /// Adds a partition to the current topic.
     #[inline]
     fn add_to_topic(&mut self, request: &PartitionRequest) {
-        // Most likely it is the one in the next slot, and asks for the same as before.
+        // Most likely it is in the next slot and has unchanged parameters.
         let slot = self.last.wrapping_add(1);
         let session = &mut *self.session;
         match session.entries.get_mut_if(slot) {
             Some(entry)
                 if entry.topic == self.topic
-                    && entry.want.partition == request.partition
+                    && entry.data.partition == request.partition
                     && entry.seen != self.generation
                     && !self.is_full =>
             {
                 entry.seen = self.generation;
                 self.kept += 1;
                 self.last = slot;
-                if !entry.want.is(self.id, request) {
-                    self.is_intricate |= entry.want.id != self.id;
-                    entry.note(slot, &mut session.changes);
-                    entry.want = Want::new(self.id, request);
+                if !entry.data.is(self.id, request) {
+                    self.needs_full_diff |= entry.data.id != self.id;
+                    entry.record(slot, &mut session.changes);
+                    entry.data = PartitionData::new(self.id, request);
                 }
             }
-            _ => self.add_elsewhere(request),
+            _ => self.add_by_lookup(request),
         }
     }
 
     /// Adds a partition that is not where it is expected.
     #[inline(never)]
-    fn add_elsewhere(&mut self, request: &PartitionRequest) {
+    fn add_by_lookup(&mut self, request: &PartitionRequest) {
         let session = &mut *self.session;
-        let is_it =
-            |entry: &Entry| entry.topic == self.topic && entry.want.partition == request.partition;
+        let is_match =
+            |entry: &Entry| entry.topic == self.topic && entry.data.partition == request.partition;
         let guesses = guesses(&session.entries, self.last);
         let mut guesses = guesses.into_iter();
-        let found = guesses.find(|slot| session.entries.get_if(*slot).is_some_and(is_it));
+        let found = guesses.find(|slot| session.entries.get_if(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
             let hashed = session.entries.find(self.topic, request.partition);
-            let slot = hashed
-                .unwrap_or_else(|| session.add_entry(self.topic, Want::new(self.id, request)));
+            let slot = hashed.unwrap_or_else(|| {
+                session.add_entry(self.topic, PartitionData::new(self.id, request))
+            });
             if let Some(last) = session.entries.get_mut_if(self.last) {
                 last.next = slot;
             }
@@ -206,32 +210,33 @@ impl<'a> WishList<'a> {
         let entry = session.entries.get_mut(slot);
         let is_new = entry.pending == Pending::NEW;
         if entry.seen == self.generation {
-            self.is_intricate = true;
+            self.needs_full_diff = true;
         } else {
             entry.seen = self.generation;
             self.kept += usize::from(!is_new);
             if is_new || self.is_full {
-                session.wished.push(slot);
+                session.requested.push(slot);
             }
         }
-        if entry.want.is(self.id, request) {
+        if entry.data.is(self.id, request) {
             return;
         }
-        if !is_new && entry.noted(slot, &session.changes).is_none() {
-            self.is_intricate |= entry.want.id != self.id;
-            entry.note(slot, &mut session.changes);
+        if !is_new && entry.recorded(slot, &session.changes).is_none() {
+            self.needs_full_diff |= entry.data.id != self.id;
+            entry.record(slot, &mut session.changes);
         }
-        entry.want = Want::new(self.id, request);
+        entry.data = PartitionData::new(self.id, request);
     }
 }
 
 impl FetcherSession {
-    /// Makes the wish list `generation`, which names `kept` partitions of the session, the session.
+    /// Replaces the session's partitions by those of the builder `generation`, of which `kept` are
+    /// in the session already.
     pub(super) fn replace_partitions(&mut self, generation: u32, kept: usize) {
         self.changes.clear();
-        let has_added = self.wished.len() > kept;
+        let has_added = self.requested.len() > kept;
         let has_removed = self.order.len() > kept;
-        mem::swap(&mut self.order, &mut self.wished);
+        mem::swap(&mut self.order, &mut self.requested);
         self.order_ascends = self.order.is_sorted();
         if has_added {
             for &slot in &self.order {
@@ -239,34 +244,34 @@ impl FetcherSession {
             }
         }
         if has_removed {
-            while let Some(slot) = self.wished.pop() {
+            while let Some(slot) = self.requested.pop() {
                 if self.entries.get(slot).seen != generation {
                     self.remove_entry(slot);
                 }
             }
         }
-        self.wished.clear();
+        self.requested.clear();
     }
 
-    /// Updates the session to the wish list `generation`, which names `kept` of its partitions.
-    /// Says whether all that it removed can be forgotten by topic id. Unless the changes are
-    /// intricate, all are alterations.
+    /// Applies the builder `generation`, which contains `kept` of the session's partitions. Returns
+    /// whether all removed partitions can be forgotten by topic id. Without `needs_full_diff`,
+    /// every change is an alteration.
     pub(super) fn update_partitions(
         &mut self,
         generation: u32,
         kept: usize,
-        is_intricate: bool,
+        needs_full_diff: bool,
     ) -> bool {
-        let added = self.wished.len();
-        for &slot in &self.wished {
+        let added = self.requested.len();
+        for &slot in &self.requested {
             self.entries.get_mut(slot).pending = Pending::NOTHING;
         }
         let mut can_forget_by_id = true;
         let has_removed = kept < self.order.len();
         let is_plain =
-            self.changes.slots().is_empty() || (!is_intricate && self.changes_are_in_order());
+            self.changes.slots().is_empty() || (!needs_full_diff && self.changes_are_in_order());
         if is_plain && !has_removed {
-            self.changes.move_slots_to(&mut self.wished);
+            self.changes.move_slots_to(&mut self.requested);
         } else {
             self.settle_all(generation, has_removed);
             self.changes.clear();
@@ -275,7 +280,7 @@ impl FetcherSession {
             self.dropped.append(&mut self.replaced);
             self.link_dropped();
         }
-        for &slot in self.wished.get(..added).unwrap_or_default() {
+        for &slot in self.requested.get(..added).unwrap_or_default() {
             self.order_ascends &= self.order.last().is_none_or(|last| *last < slot);
             self.order.push(slot);
         }
@@ -288,34 +293,34 @@ impl FetcherSession {
         self.order_ascends && self.changes.slots().is_sorted()
     }
 
-    /// Removes what the wish list does not name, and lists what it changed, in the session's order.
+    /// Removes what the builder does not name, and lists what it changed, in the session's order.
     fn settle_all(&mut self, generation: u32, has_removed: bool) {
         let mut order = mem::take(&mut self.order);
         if has_removed {
-            order.retain(|slot| self.is_still_wished(*slot, generation));
+            order.retain(|slot| self.retain_entry(*slot, generation));
         }
         for &slot in &order {
             let entry = self.entries.get(slot);
-            let Some(held) = entry.noted(slot, &self.changes) else { continue };
-            // A partition that was added twice may have come back to what the session holds.
-            if *held == entry.want {
+            let Some(previous) = entry.recorded(slot, &self.changes) else { continue };
+            // A partition that was added twice may end up with its previous data.
+            if *previous == entry.data {
                 continue;
             }
-            self.wished.push(slot);
-            if held.id != entry.want.id && !held.id.is_zero() && !entry.want.id.is_zero() {
-                self.replaced.push(Dropped::of(entry.topic, held));
+            self.requested.push(slot);
+            if previous.id != entry.data.id && !previous.id.is_zero() && !entry.data.id.is_zero() {
+                self.replaced.push(Dropped::of(entry.topic, previous));
             }
         }
         self.order = order;
     }
 
-    /// Removes an entry that the wish list does not name.
-    fn is_still_wished(&mut self, slot: u32, generation: u32) -> bool {
+    /// Whether the builder contains the entry. If not, the entry is removed.
+    fn retain_entry(&mut self, slot: u32, generation: u32) -> bool {
         let entry = self.entries.get(slot);
         if entry.seen == generation {
             return true;
         }
-        self.dropped.push(Dropped::of(entry.topic, &entry.want));
+        self.dropped.push(Dropped::of(entry.topic, &entry.data));
         self.remove_entry(slot);
         false
     }
@@ -324,10 +329,10 @@ impl FetcherSession {
     fn link_dropped(&mut self) {
         for position in 0..self.dropped.len() {
             let Some(&dropped) = self.dropped.get(position) else { return };
-            // There are at most twice as many as entries, but those that matter have numbers: see
-            // `Pending`.
-            let number = u32::try_from(position).unwrap_or(NO_SLOT);
-            let before = self.topics.note_dropped(dropped.topic, number);
+            // There are at most twice as many as entries, but the relevant ones fit into 32 bits:
+            // see `Pending`.
+            let index = u32::try_from(position).unwrap_or(NO_SLOT);
+            let before = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);
             let before = earlier.get_mut(before as usize);
             let Some(before) =
@@ -335,17 +340,17 @@ impl FetcherSession {
             else {
                 continue;
             };
-            before.next = number;
+            before.next = index;
             if let Some(dropped) = later.first_mut() {
-                dropped.leads = false;
+                dropped.is_first = false;
             }
         }
     }
 }
 
 impl Dropped {
-    fn of(topic: u32, want: &Want) -> Self {
-        Self { id: want.id, topic, partition: want.partition, next: NO_SLOT, leads: true }
+    fn of(topic: u32, data: &PartitionData) -> Self {
+        Self { id: data.id, topic, partition: data.partition, next: NO_SLOT, is_first: true }
     }
 }
 
