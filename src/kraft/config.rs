@@ -1,4 +1,4 @@
-//! How a replica is set up.
+//! The config of a replica.
 
 use crate::kraft::message::Node;
 use crate::kraft::voters::{
@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
-/// The identity of a replica, and its election and fetch time-outs.
+/// The identity of a replica, and its election and fetch timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
     /// `node.id`, at least 0. `None` for a tool that only observes.
@@ -20,10 +20,11 @@ pub struct QuorumConfig {
     pub local_endpoints: Endpoints,
     /// The levels of `kraft.version` that the replica supports.
     pub supported_versions: SupportedVersions,
-    /// `controller.quorum.election.timeout.ms`: the shortest election time-out. A random part of up to as much again is added.
+    /// `controller.quorum.election.timeout.ms`: the shortest election timeout. A random part of up
+    /// to as much again is added.
     pub election_timeout_ms: u32,
-    /// `controller.quorum.fetch.timeout.ms`: a follower gives its leader up after so many milliseconds without an answer to a
-    /// fetch.
+    /// `controller.quorum.fetch.timeout.ms`: a follower considers its leader failed after this many
+    /// milliseconds without a fetch response.
     pub fetch_timeout_ms: u32,
 }
 
@@ -40,30 +41,33 @@ impl QuorumConfig {
         Some(VoterNode { key, endpoints, supported_versions: self.supported_versions })
     }
 
-    /// One to two election time-outs, in milliseconds. One draw; none if the time-out is 0.
+    /// One to two election timeouts, in milliseconds. Draws one random number, or none if the
+    /// timeout is 0.
     pub(super) fn draw_election_timeout(&self, random: &mut impl Random) -> i64 {
         NonZeroU32::new(self.election_timeout_ms)
             .map_or(0, |timeout| i64::from(timeout.get()) + i64::from(random.below(timeout)))
     }
 }
 
-/// The settings of a [`Replica`](crate::kraft::Replica). Each field names Kafka's property; the defaults are Kafka's.
+/// The config of a [`Replica`](crate::kraft::Replica). Each field names Kafka's property; the
+/// defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaConfig {
-    /// The identity of the replica, and its election and fetch time-outs.
+    /// The identity of the replica, and its election and fetch timeouts.
     pub quorum: QuorumConfig,
     /// The cluster id.
     pub cluster_id: Box<str>,
     /// The first of `controller.listener.names`: the listener by which replicas reach each other.
     pub listener: ListenerName,
-    /// `controller.quorum.bootstrap.servers`: the nodes to ask for the leader, with ids from -2 downwards. If this is empty,
-    /// the static voters are asked.
+    /// `controller.quorum.bootstrap.servers`: the nodes to ask for the leader, with ids from -2
+    /// downwards. If this is empty, the static voters are asked.
     pub bootstrap: Vec<Node>,
-    /// Whether the replica may become a voter, because the process is a controller. Such a replica flushes what it fetches
-    /// before it acknowledges it.
+    /// Whether the replica may become a voter, because the process is a controller. Such a replica
+    /// flushes what it fetches before it acknowledges it.
     pub can_become_voter: bool,
-    /// `controller.quorum.auto.join.enable`: whether the replica adds itself to the voters. Off by default.
+    /// `controller.quorum.auto.join.enable`: whether the replica adds itself to the voters. Off by
+    /// default.
     pub auto_join: bool,
     /// Milliseconds that a fetch may wait at the leader: 500 by default.
     pub fetch_max_wait_ms: u32,
@@ -71,18 +75,20 @@ pub struct ReplicaConfig {
     pub fetch_max_bytes: i32,
     /// `controller.quorum.fetch.snapshot.max.bytes`: 1 MiB by default.
     pub fetch_snapshot_max_bytes: i32,
-    /// `controller.quorum.retry.backoff.ms`, the pause of a connection after a failure: 20 by default.
+    /// `controller.quorum.retry.backoff.ms`, the backoff of a connection after a failure: 20 by
+    /// default.
     pub retry_backoff_ms: u32,
     /// `controller.quorum.request.timeout.ms`: 2,000 by default.
     pub request_timeout_ms: u32,
-    /// `controller.quorum.election.backoff.max.ms`: the longest that a voter waits for an election after its leader has
-    /// resigned. 1,000 by default.
+    /// `controller.quorum.election.backoff.max.ms`: the longest that a voter waits for an election
+    /// after its leader has resigned. 1,000 by default.
     pub election_backoff_max_ms: u32,
-    /// `controller.quorum.append.linger.ms`, how long appended records wait for others to share their batch: 25 by default.
+    /// `controller.quorum.append.linger.ms`, how long appended records wait for others to share
+    /// their batch: 25 by default.
     pub append_linger_ms: u32,
-    /// The most bytes of one batch: 8 MiB by default.
+    /// The maximum number of bytes of one batch: 8 MiB by default.
     pub max_batch_bytes: usize,
-    /// The most batches that wait to be written: 10 by default. Beyond that,
+    /// The maximum number of batches that wait to be written: 10 by default. Beyond that,
     /// [`prepare_append`](crate::kraft::Replica::prepare_append) refuses records.
     pub max_batches: usize,
 }

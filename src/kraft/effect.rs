@@ -1,4 +1,4 @@
-//! What the host carries out for a replica.
+//! The effects that the host executes for a replica.
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::log::OffsetAndEpoch;
@@ -13,21 +13,22 @@ use bytes::Bytes;
 pub struct Persist {
     /// The state.
     pub election: ElectionState,
-    /// The level of `kraft.version`, which decides the form of the file: see [`ElectionState::to_file`].
+    /// The level of `kraft.version`, which decides the form of the file: see
+    /// [`ElectionState::to_file`].
     pub version: KRaftVersion,
 }
 
-/// The records that an answer to `Fetch` carries: whole batches, from the one that holds `from` on.
+/// The records of a `Fetch` response: whole batches, starting with the one that contains `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadRecords {
     /// An offset of the first batch.
     pub from: i64,
-    /// The most bytes; one whole batch in any case. The last batch may be cut.
+    /// The maximum number of bytes. The first batch is always whole. The last one may be cut.
     pub max_bytes: i32,
 }
 
-/// The bytes that an answer to `FetchSnapshot` carries.
+/// The bytes of a `FetchSnapshot` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadSnapshot {
@@ -39,14 +40,15 @@ pub struct ReadSnapshot {
     pub length: usize,
 }
 
-/// The name of a request that the replica has sent. Its response goes back under this name.
+/// The correlation id of a request that the replica has sent. The host passes the response back
+/// with this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Correlation {
     pub(super) node: i32,
     pub(super) id: u64,
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reply {
@@ -56,23 +58,24 @@ pub enum Reply {
     BeginQuorumEpoch(Answer<()>),
     /// To `EndQuorumEpoch`.
     EndQuorumEpoch(Answer<()>),
-    /// To `Fetch`. The host reads the records when it carries this out.
+    /// To `Fetch`. The host reads the records when it executes this.
     Fetch(Answer<FetchedRecords<Option<ReadRecords>>>),
-    /// To `FetchSnapshot`. The host reads the bytes when it carries this out.
+    /// To `FetchSnapshot`. The host reads the bytes when it executes this.
     FetchSnapshot(Answer<FetchedSnapshot<Option<ReadSnapshot>>>),
     /// To `AddRaftVoter`, `RemoveRaftVoter` or `UpdateRaftVoter`.
     VoterChange {
         /// Whether the voters have changed.
         result: Result<(), ChangeError>,
-        /// The leader, for `UpdateRaftVoter` alone.
+        /// The leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
     },
 }
 
-/// What the host does for the replica. Each effect takes effect before the next one is carried out.
+/// What the host does for the replica. Each effect must be complete before the next one is
+/// executed.
 ///
-/// The host has to report the end of some effects. Until it does, the replica does nothing that depends on them, and
-/// [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns them:
+/// The host has to report the completion of some effects. Until it does, the replica does nothing
+/// that depends on them, and [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns them:
 ///
 /// | effect | reported by |
 /// | --- | --- |
@@ -81,32 +84,34 @@ pub enum Reply {
 /// | [`InstallSnapshot`](Self::InstallSnapshot) | [`snapshot_installed`](crate::kraft::Replica::snapshot_installed) |
 /// | [`Deliver`](Self::Deliver), [`LoadSnapshot`](Self::LoadSnapshot) | [`applied`](crate::kraft::Replica::applied) |
 ///
-/// The response to a [`Send`](Self::Send), or its failure, goes to [`handle_response`](crate::kraft::Replica::handle_response).
+/// The response to a [`Send`](Self::Send), or its failure, goes to
+/// [`handle_response`](crate::kraft::Replica::handle_response).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect is to be carried out"]
 #[non_exhaustive]
 pub enum ReplicaEffect {
     /// Make this election state durable, before anything that follows.
     Persist(Persist),
-    /// Send a request. Its response, or its failure, goes to [`Replica::handle_response`](crate::kraft::Replica::handle_response).
+    /// Send a request. Its response, or its failure, goes to
+    /// [`Replica::handle_response`](crate::kraft::Replica::handle_response).
     Send {
-        /// The name of the request.
+        /// The correlation id of the request.
         correlation: Correlation,
         /// The receiver.
         to: Node,
         /// The request.
         request: Request,
     },
-    /// Answer a request.
+    /// Respond to a request.
     Reply {
-        /// The id under which the host has handed it in.
+        /// The id under which the host passed it in.
         request: RequestId,
-        /// The answer.
+        /// The response.
         reply: Reply,
     },
     /// Append a batch at the end of the log.
     Append(LogBatch),
-    /// Note in the log's history of epochs that this one starts at the end of the log.
+    /// Record in the log's leader epoch cache that this epoch starts at the log end offset.
     StartEpoch {
         /// The epoch.
         epoch: i32,
@@ -121,7 +126,7 @@ pub enum ReplicaEffect {
         /// The new end. A log that drops whole batches may end earlier.
         end_offset: i64,
     },
-    /// The log is committed up to this offset, exclusive. The offset never goes back.
+    /// The log is committed up to this offset, exclusive. The offset never decreases.
     HighWatermark(i64),
     /// Begin to receive a snapshot. An unfinished one is dropped.
     OpenSnapshot(OffsetAndEpoch),
@@ -129,25 +134,29 @@ pub enum ReplicaEffect {
     WriteSnapshot(Bytes),
     /// The snapshot that is being received is complete, and ahead of the whole log.
     ///
-    /// Read it to its end first, since a damaged one must not replace the log. Make it durable, let the log start at its end,
-    /// empty, then call [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with its control records.
+    /// Read it to its end first, since a damaged one must not replace the log. Make it durable,
+    /// replace the log by an empty one that starts at the snapshot's end, then call
+    /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with its control
+    /// records.
     InstallSnapshot(OffsetAndEpoch),
     /// Drop the snapshot that is being received.
     DropSnapshot,
-    /// Hand committed records to the state machine, then call [`Replica::applied`](crate::kraft::Replica::applied).
+    /// Apply committed records to the state machine, then call
+    /// [`Replica::applied`](crate::kraft::Replica::applied).
     Deliver {
         /// The first offset.
         from: i64,
         /// The end, exclusive.
         to: i64,
     },
-    /// Replace the content of the state machine by this snapshot, then call [`Replica::applied`](crate::kraft::Replica::applied) with its offset.
+    /// Replace the content of the state machine by this snapshot, then call
+    /// [`Replica::applied`](crate::kraft::Replica::applied) with its offset.
     ///
-    /// On a formatted quorum the first one is the bootstrap checkpoint, which was never committed. Report it even if the state
-    /// machine takes nothing from it: records are delivered after that.
+    /// On a formatted quorum the first one is the bootstrap checkpoint, which was never committed.
+    /// Report it even if the state machine takes nothing from it: records are delivered after that.
     LoadSnapshot(OffsetAndEpoch),
-    /// The leader has changed. The state machine of a new leader hears of its own leadership when it has applied all records
-    /// that were committed before.
+    /// The leader has changed. The state machine of a new leader is notified of its own leadership
+    /// only when it has applied all records that were committed before.
     LeaderChanged {
         /// The leader, if it is known.
         leader_id: Option<i32>,
@@ -156,7 +165,8 @@ pub enum ReplicaEffect {
     },
     /// The shutdown is complete.
     ShutdownCompleted {
-        /// Whether another replica leads, or there was nothing to hand on. Otherwise the time was over.
+        /// Whether another replica leads, or no handover was needed. Otherwise the shutdown timed
+        /// out.
         is_graceful: bool,
     },
 }

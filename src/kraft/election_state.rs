@@ -1,13 +1,14 @@
-//! What a replica remembers of elections across restarts.
+//! The election state that a replica persists across restarts.
 
 use crate::kraft::voters::ReplicaKey;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// What a replica persists of its epoch: the leader, if it is known, and the replica's vote (KIP-595, KIP-853).
+/// What a replica persists of its epoch: the leader, if it is known, and the replica's vote
+/// (KIP-595, KIP-853).
 ///
-/// It is durable before anything that follows from it becomes visible: a vote before its answer, an epoch before a
-/// request that carries it, leadership before the epoch's first record.
+/// It is durable before anything that follows from it becomes visible: a vote before its response,
+/// an epoch before a request that carries it, leadership before the epoch's first record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionState {
     pub(super) epoch: i32,
@@ -44,7 +45,8 @@ impl ElectionState {
         Ok(Self::new(epoch, None, Some(voted_key), voters))
     }
 
-    /// An epoch led by `leader_id`. A vote of the same epoch is kept beside it, whichever replica it was for.
+    /// An epoch led by `leader_id`. A vote of the same epoch is kept beside it, whichever replica
+    /// it was for.
     ///
     /// # Errors
     ///
@@ -104,8 +106,8 @@ impl ElectionState {
         Ok(self.leader_id == Some(node(id)?))
     }
 
-    /// Whether the replica has voted for `key`. A vote that was stored without a directory id is for every directory of
-    /// its node.
+    /// Whether the replica has voted for `key`. A vote that was stored without a directory id is
+    /// forevery directory of its node.
     ///
     /// # Errors
     ///

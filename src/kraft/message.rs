@@ -1,6 +1,6 @@
-//! What replicas say to each other, and what an operator asks of a leader, without its form on the wire.
+//! The requests and responses of the quorum, independent of their wire format.
 //!
-//! | API | received, for | sent by the replica | its answer |
+//! | API | received, for | sent by the replica | its response |
 //! | --- | --- | --- | --- |
 //! | `Vote` | [`VoteRequest`], [`handle_vote`](crate::kraft::Replica::handle_vote) | [`Request::Vote`] | [`Response::Vote`] |
 //! | `BeginQuorumEpoch` | [`BeginQuorumEpochRequest`], [`handle_begin_quorum_epoch`](crate::kraft::Replica::handle_begin_quorum_epoch) | [`Request::BeginQuorumEpoch`] | [`Response::BeginQuorumEpoch`] |
@@ -40,13 +40,14 @@ impl Node {
     }
 }
 
-/// What a request says besides its own fields.
+/// The fields that all requests have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
-    /// The cluster id of the request; `None` fits every cluster. An empty text is a cluster id, and a wrong one.
+    /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
+    /// id, and a wrong one.
     pub cluster_id: Option<&'a str>,
-    /// Whether the request names partition 0 of the metadata topic and nothing else. `Fetch` names the topic by id, the
-    /// others by name.
+    /// Whether the request names partition 0 of the metadata topic and nothing else. `Fetch` names
+    /// the topic by id, the others by name.
     pub is_metadata_partition: bool,
     /// The version of the request.
     pub version: i16,
@@ -65,7 +66,7 @@ pub struct VoteRequest {
     pub epoch: i32,
     /// Where the sender's log ends.
     pub log_end: OffsetAndEpoch,
-    /// Whether this is a pre-vote, which is no promise (KIP-996).
+    /// Whether this is a pre-vote, which is not binding (KIP-996).
     pub is_pre_vote: bool,
 }
 
@@ -109,15 +110,15 @@ pub enum KnownHighWatermark {
 /// `Fetch` of the metadata partition: the sender asks for the records after the end of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRecordsRequest {
-    /// The sender. A tool has a negative id and leaves no trace.
+    /// The sender. A tool has a negative id, and is not tracked.
     pub replica: ReplicaKey,
-    /// The epoch in which the sender takes the receiver for the leader.
+    /// The sender's current leader epoch.
     pub leader_epoch: i32,
     /// Where the sender's log ends.
     pub log_end: OffsetAndEpoch,
     /// Milliseconds that the request may wait for records.
     pub max_wait_ms: i32,
-    /// Bytes of records that the sender takes; one whole batch in any case.
+    /// The maximum number of bytes of records. The first batch is always whole.
     pub max_bytes: i32,
     /// The high watermark that the sender knows.
     pub high_watermark: KnownHighWatermark,
@@ -128,36 +129,38 @@ pub struct FetchRecordsRequest {
 pub struct FetchSnapshotRequest {
     /// The sender.
     pub replica: ReplicaKey,
-    /// The epoch in which the sender takes the receiver for the leader.
+    /// The sender's current leader epoch.
     pub leader_epoch: i32,
     /// The snapshot.
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: i64,
-    /// The most bytes that the sender takes.
+    /// The maximum number of bytes in the response.
     pub max_bytes: i32,
 }
 
-/// When the leader answers an `AddRaftVoter` (KIP-1186).
+/// When the leader responds to an `AddRaftVoter` (KIP-1186).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Acknowledge {
     /// When the new voters are committed.
     #[default]
     Committed,
-    /// When they are appended. A replica that adds itself does not fetch while it waits for the answer.
+    /// When they are appended. A replica that adds itself does not fetch while it waits for the
+    /// response.
     Appended,
 }
 
 /// `AddRaftVoter`, as a leader receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddVoter<'a> {
-    /// The cluster id of the request; `None` fits every cluster. An empty text is a cluster id, and a wrong one.
+    /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
+    /// id, and a wrong one.
     pub cluster_id: Option<&'a str>,
     /// The new voter.
     pub voter: ReplicaKey,
     /// Where the new voter listens.
     pub endpoints: Endpoints,
-    /// When to answer.
+    /// When to respond.
     pub acknowledge: Acknowledge,
 }
 
@@ -170,13 +173,13 @@ pub struct RemoveVoter<'a> {
     pub voter: ReplicaKey,
 }
 
-/// `UpdateRaftVoter`, as a leader receives it: a voter reports where it listens and which levels of `kraft.version` it
-/// supports.
+/// `UpdateRaftVoter`, as a leader receives it: a voter reports where it listens and which levels of
+/// `kraft.version` it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateVoter<'a> {
     /// As in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
-    /// The epoch in which the sender takes the receiver for the leader; -1 if it knows none.
+    /// The sender's current leader epoch; -1 if it knows none.
     pub leader_epoch: i32,
     /// The sender.
     pub voter: ReplicaKey,
@@ -186,14 +189,15 @@ pub struct UpdateVoter<'a> {
     pub min_version: i16,
     /// The highest level that it supports.
     pub max_version: i16,
-    /// The listener that received the request. The answer has the leader's address at this listener.
+    /// The listener that received the request. The response has the leader's address at this
+    /// listener.
     pub listener: ListenerName,
 }
 
 /// `AddRaftVoter`, as a replica sends it to become a voter (KIP-1186).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddVoterRequest {
-    /// Milliseconds that the answer may take.
+    /// Milliseconds that the response may take.
     pub timeout_ms: i32,
     /// The sender.
     pub voter: ReplicaKey,
@@ -204,7 +208,7 @@ pub struct AddVoterRequest {
 /// `UpdateRaftVoter`, as a voter sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateVoterRequest {
-    /// The epoch in which the sender takes the receiver for the leader.
+    /// The sender's current leader epoch.
     pub leader_epoch: i32,
     /// The sender.
     pub voter: ReplicaKey,
@@ -214,7 +218,8 @@ pub struct UpdateVoterRequest {
     pub supported_versions: SupportedVersions,
 }
 
-/// A request that the replica sends. The host adds the cluster id and the names of topic and partition.
+/// A request that the replica sends. The host adds the cluster id and the names of topic and
+/// partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
@@ -238,25 +243,28 @@ pub enum Request {
     ApiVersions,
 }
 
-/// The answer for the metadata partition: what all APIs have in common, and the API's own part.
+/// The partition data of a response: the fields that all APIs have in common, and the API's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "PartitionData")]
 pub struct PartitionAnswer<T> {
     /// The error of the partition.
     pub error: ErrorCode,
-    /// The leader that the sender of the answer knows.
+    /// The leader that the responder knows.
     pub leader_id: Option<i32>,
-    /// The epoch of the sender of the answer.
+    /// The responder's epoch.
     pub epoch: i32,
-    /// The API's own part.
+    /// The API's own fields.
     pub body: T,
 }
 
 /// A response about the metadata partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "Response")]
 pub struct Answer<T> {
     /// The error of the whole response.
     pub error: ErrorCode,
-    /// The answer for the metadata partition; `None` if the response does not have exactly this one.
+    /// The data of the metadata partition; `None` if the response does not have exactly this
+    /// partition.
     pub partition: Option<PartitionAnswer<T>>,
     /// The leader's address at the listener that received the request.
     pub nodes: Vec<Node>,
@@ -269,7 +277,7 @@ impl<T> Answer<T> {
     }
 }
 
-/// The own part of an answer to `Fetch`; `R` stands for the records.
+/// The API-specific fields of a `Fetch` response; `R` is the type of the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedRecords<R> {
     /// The leader's high watermark, if it knows one.
@@ -284,7 +292,7 @@ pub struct FetchedRecords<R> {
     pub records: R,
 }
 
-/// The own part of an answer to `FetchSnapshot`; `R` stands for the bytes.
+/// The API-specific fields of a `FetchSnapshot` response; `R` is the type of the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedSnapshot<R> {
     /// The snapshot.
@@ -326,7 +334,7 @@ pub enum BatchContent {
     },
 }
 
-/// A response to a request of the replica, or what became of the request instead.
+/// A response to a request of the replica, or the request's failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
@@ -362,10 +370,11 @@ pub enum Response {
         /// The levels of `kraft.version` that the node supports, if the response has them.
         supported_versions: Option<SupportedVersions>,
     },
-    /// To `ApiVersions`, from a broker, which cannot be a voter. [`Response::api_versions`] tells a broker from a controller.
+    /// To `ApiVersions`, from a broker, which cannot be a voter. [`Response::api_versions`]
+    /// distinguishes a broker from a controller.
     Broker,
-    /// There is no response: the connection broke (`BROKER_NOT_AVAILABLE`), authentication failed (`NETWORK_EXCEPTION`), or
-    /// the two nodes have no version in common (`UNSUPPORTED_VERSION`).
+    /// There is no response: the connection broke (`BROKER_NOT_AVAILABLE`), authentication failed
+    /// (`NETWORK_EXCEPTION`), or the two nodes have no version in common (`UNSUPPORTED_VERSION`).
     Failed(ErrorCode),
 }
 
@@ -375,8 +384,8 @@ const VOTE: i16 = 52;
 impl Response {
     /// The response to `ApiVersions` from a node that serves the APIs with these keys.
     ///
-    /// Brokers have levels of `kraft.version` as controllers do. But only controllers serve `Vote`, so a node that does not
-    /// is a broker.
+    /// Brokers have levels of `kraft.version` as controllers do. But only controllers serve `Vote`,
+    /// so a node that does not is a broker.
     ///
     /// ```
     /// use kafka_coordination::ErrorCode;

@@ -1,14 +1,14 @@
-//! The metadata quorum (KIP-595, KIP-853): who votes in it, who leads it, and what is committed.
+//! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
-//! Start at [`Replica`], one member of the quorum; the rest is what it is made of. The repository's `examples/kraft.rs` has a
-//! quorum of three in one process.
+//! Start at [`Replica`], one member of the quorum; the rest is what it is made of. The repository's
+//! `examples/kraft.rs` has a quorum of three in one process.
 //!
 //! | module | |
 //! | --- | --- |
-//! | [`message`] | what replicas say to each other, and what an operator asks of a leader |
-//! | [`log`] | what a replica knows of its log, and the bytes of control records and snapshots |
-//! | [`voters`] | who a voter is, and the sets that voters form |
-//! | [`format`] | what a node's directories hold before its first start |
+//! | [`message`] | the requests and responses of the quorum |
+//! | [`log`] | the index of a replica's log, and the serialisation of control records and snapshots |
+//! | [`voters`] | replica keys, endpoints and voter sets |
+//! | [`format`] | what a node's directories contain before its first start |
 //! | [`voter_changes`] | adding, removing and updating voters without a [`Replica`] |
 //!
 //! # Vocabulary
@@ -18,10 +18,10 @@
 //! | replica key | a replica's id and the id of its metadata directory: with another disk it is another replica |
 //! | voter | a replica that votes and counts for commits |
 //! | observer | any other replica that fetches |
-//! | static voters | those of the configuration, without directory ids, in force while the log has none |
-//! | voters in force | those of the last record of the log, committed or not |
+//! | static voters | those of the configuration, without directory ids, in effect while the log has none |
+//! | voters in effect | those of the last voters record of the log, committed or not |
 //! | `kraft.version` | 0: voters are static; 1: they are in the log and can change |
-//! | bootstrap checkpoint | the snapshot that formatting writes, with id (0, 0); its records hold at offset -1 |
+//! | bootstrap checkpoint | the snapshot that formatting writes, with id (0, 0); its records take effect at offset -1 |
 //!
 //! # From formatting to the log
 //!
@@ -96,7 +96,7 @@ pub use replica::{Fatal, Replica, ReplicaAppendError, ResignError, StartReplicaE
 pub use voter_changes::{ChangeError, CurrentLeader, UpgradeError, UpgradeMode};
 
 #[doc(hidden)]
-#[deprecated(note = "each name stands in the module that it belongs to")]
+#[deprecated(note = "moved to the submodules of `kraft`")]
 pub use released::*;
 
 /// What a [`Replica`] is made of, for the tests of this crate.

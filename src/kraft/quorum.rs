@@ -1,4 +1,5 @@
-//! The state of one replica's epoch: the first one, which may follow on which, and who gets a vote in it.
+//! The state of one replica's epoch: the initial state, the valid transitions, and when a vote is
+//! granted.
 
 use crate::kraft::config::QuorumConfig;
 use crate::kraft::effect::Persist;
@@ -18,8 +19,8 @@ use thiserror::Error;
 
 /// The state machine of one replica's epochs (KIP-595, KIP-853, KIP-996). Kafka: `QuorumState`.
 ///
-/// Each transition takes effect at once and returns the state that was left, with what has to be durable before anything that
-/// follows from the new one becomes visible.
+/// Each transition takes effect at once and returns the state that was left, with what has to be
+/// durable before anything that follows from the new one becomes visible.
 #[derive(Clone, Debug)]
 pub struct QuorumState {
     pub(super) config: QuorumConfig,
@@ -44,7 +45,8 @@ pub struct Entered {
 pub struct Started {
     /// The replica.
     pub quorum: QuorumState,
-    /// What has to be durable before anything else happens, even if it is what was persisted before.
+    /// What has to be durable before anything else happens, even if it is what was persisted
+    /// before.
     pub persist: Persist,
 }
 
@@ -90,7 +92,7 @@ pub enum TransitionError {
     /// The replica has no node id.
     #[error("the replica has no node id")]
     NoNodeId,
-    /// The replica cannot follow itself, nor answer its own request for a vote.
+    /// The replica cannot follow itself, nor handle its own `Vote` request.
     #[error("{id} is the replica itself")]
     Itself {
         /// Its id.
@@ -108,7 +110,7 @@ pub enum TransitionError {
         /// The leader.
         leader_id: i32,
     },
-    /// The follower knows as many endpoints of its leader already.
+    /// The follower already knows at least as many endpoints of its leader.
     #[error("{known} endpoints of the leader are known already")]
     NoMoreEndpoints {
         /// How many.
@@ -120,14 +122,15 @@ pub enum TransitionError {
 }
 
 impl QuorumState {
-    /// Enters the first state. `stored` is what was persisted, if anything ever was; `last_fetched_epoch` is the epoch at the
-    /// end of the log.
+    /// Enters the first state. `stored` is what was persisted, if anything ever was;
+    /// `last_fetched_epoch` is the epoch at the end of the log.
     ///
-    /// A replica that led the persisted epoch comes up [`Resigned`]: it may have lost records that it had not flushed.
+    /// A replica that led the persisted epoch starts as [`Resigned`]: it may have lost records that
+    /// it had not flushed.
     ///
-    /// `Deviation:` a known leader is looked at before the replica's own vote. Kafka looks at the vote first, so that a
-    /// replica that voted for itself and then followed another forgets the epoch's leader, and does not start at all if
-    /// it was removed from the voters meanwhile.
+    /// `Deviation:` a known leader takes precedence over the replica's own vote. Kafka checks the
+    /// vote first, so a replica that voted for itself and then followed another loses the epoch's
+    /// leader, and does not start at all if it was removed from the voters meanwhile.
     ///
     /// # Errors
     ///
@@ -160,12 +163,14 @@ impl QuorumState {
         &self.state
     }
 
-    /// The state, to record votes, fetches and offsets in it. None of that changes what is persisted.
+    /// The state, to record votes, fetches and offsets in it. None of that changes what is
+    /// persisted.
     pub const fn state_mut(&mut self) -> &mut EpochState {
         &mut self.state
     }
 
-    /// A number that changes with every transition: the answer to a request that was sent in one state is not for another.
+    /// A number that changes with every transition, so that a response to a request of an earlier
+    /// state can be recognised.
     pub const fn generation(&self) -> u64 {
         self.generation
     }
@@ -212,10 +217,11 @@ impl QuorumState {
         local.ok_or(TransitionError::NotVoter)
     }
 
-    /// To [`Unattached`] in a higher epoch. A [`Prospective`] replica whose election is lost may stay in its own.
+    /// To [`Unattached`] in a higher epoch. A [`Prospective`] replica whose election is lost may
+    /// stay in its own.
     ///
-    /// A running election time-out goes on, so that messages of ever higher epochs do not put an election off for ever. A
-    /// follower, a leader and a rejected prospective replica draw a new one.
+    /// A running election timeout continues, so that messages of ever higher epochs do not postpone
+    /// an election forever. A follower, a leader and a rejected prospective replica draw a new one.
     ///
     /// # Errors
     ///
@@ -256,10 +262,10 @@ impl QuorumState {
         Ok(self.enter(EpochState::Unattached(next), Some(log)))
     }
 
-    /// To [`Unattached`] in the same epoch, when the leader's id becomes known but not its address. The vote and the running
-    /// election time-out are kept.
+    /// To [`Unattached`] in the same epoch, when the leader's id becomes known but not its address.
+    /// The vote and the running election timeout are kept.
     ///
-    /// `Deviation:` Kafka's process ends on a leader without an address.
+    /// `Deviation:` Kafka terminates on a leader without an address.
     ///
     /// # Errors
     ///
@@ -295,8 +301,9 @@ impl QuorumState {
         Ok(self.enter(EpochState::Unattached(next), Some(log)))
     }
 
-    /// The log was truncated, or replaced by a snapshot, and its voters may have changed. An unattached observer that is a
-    /// voter now stands for election after a time-out, as if it had been one from the first. One draw then.
+    /// The log was truncated, or replaced by a snapshot, and its voters may have changed. An
+    /// unattached observer that is a voter now starts an election after a timeout, as if it had
+    /// been one from the start. That draws one random number.
     pub(super) fn log_replaced(
         &mut self,
         log: LogVoters<'_>,
@@ -312,12 +319,12 @@ impl QuorumState {
         }
     }
 
-    /// Gives the vote of the current epoch to `key`, as [`EpochState::can_grant_vote`] allowed. An [`Unattached`] or
-    /// [`Prospective`] replica stays what it is, with a new election time-out.
+    /// Gives the vote of the current epoch to `key`, as [`EpochState::can_grant_vote`] allowed. An
+    /// [`Unattached`] or [`Prospective`] replica stays what it is, with a new election timeout.
     ///
     /// # Errors
     ///
-    /// The replica has voted, is in another epoch or state, has no id, or would answer itself.
+    /// The replica has voted, is in another epoch or state, has no id, or is itself the candidate.
     pub fn vote_for(
         &mut self,
         epoch: i32,
@@ -343,7 +350,7 @@ impl QuorumState {
         let election_timer = Timer::new(timeout_ms, now);
         let next = match &self.state {
             EpochState::Prospective(state) => EpochState::Prospective(Prospective {
-                tally: VoteTally::of_nominee(log.voters, self.local_voter(log)?.id),
+                tally: VoteTally::with_own_vote(log.voters, self.local_voter(log)?.id),
                 voted_key: Some(key),
                 election_timer,
                 ..state.clone()
@@ -361,8 +368,8 @@ impl QuorumState {
         Ok(self.enter(next, Some(log)))
     }
 
-    /// To [`Prospective`] in the same epoch: a voter asks whether it would be elected. The epoch's leader and the vote
-    /// are kept, and nothing is persisted.
+    /// To [`Prospective`] in the same epoch: a voter asks whether it would be elected. The epoch's
+    /// leader and the vote are kept, and nothing is persisted.
     ///
     /// # Errors
     ///
@@ -383,7 +390,7 @@ impl QuorumState {
             leader_id: self.state.leader_id(),
             leader_endpoints: self.state.leader_endpoints().cloned().unwrap_or_default(),
             voted_key: self.state.voted_key(),
-            tally: VoteTally::of_nominee(log.voters, local_key.id),
+            tally: VoteTally::with_own_vote(log.voters, local_key.id),
             high_watermark: self.state.high_watermark(),
             election_timer: Timer::new(self.config.draw_election_timeout(random), now),
         };
@@ -408,15 +415,15 @@ impl QuorumState {
         let next = Candidate {
             epoch: self.epoch().checked_add(1).ok_or(TransitionError::LastEpoch)?,
             local_key,
-            tally: VoteTally::of_nominee(log.voters, local_key.id),
+            tally: VoteTally::with_own_vote(log.voters, local_key.id),
             high_watermark: self.state.high_watermark(),
             election_timer: Timer::new(self.config.draw_election_timeout(random), now),
         };
         Ok(self.enter(EpochState::Candidate(next), Some(log)))
     }
 
-    /// To [`Leader`] of the same epoch. The replica's log ends at `epoch_start_offset`, where the epoch's first record
-    /// goes.
+    /// To [`Leader`] of the same epoch. The replica's log ends at `epoch_start_offset`, where the
+    /// epoch's first record goes.
     ///
     /// # Errors
     ///
@@ -446,14 +453,16 @@ impl QuorumState {
         Ok(self.enter(EpochState::Leader(leader), Some(log)))
     }
 
-    /// To [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no leader is known. A follower may also learn
-    /// more endpoints of its leader (KAFKA-16927).
+    /// To [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no leader is known.
+    /// A follower may also receive more endpoints of its leader (KAFKA-16927).
     ///
-    /// This does not check which leader an epoch has: a host that hears of two has to stop.
+    /// This does not check which leader an epoch has: a host that sees two leaders of one epoch has
+    /// to stop.
     ///
     /// # Errors
     ///
-    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the replica itself.
+    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the
+    /// replica itself.
     pub fn become_follower(
         &mut self,
         epoch: i32,
@@ -492,7 +501,8 @@ impl QuorumState {
         Ok(self.enter(EpochState::Follower(next), Some(log)))
     }
 
-    /// To [`Resigned`] in the same epoch. Nothing is persisted: on disk the replica stays the epoch's leader.
+    /// To [`Resigned`] in the same epoch. Nothing is persisted: on disk the replica stays the
+    /// epoch's leader.
     ///
     /// A leader that is no voter any more may resign too (KAFKA-17332).
     ///
@@ -514,10 +524,11 @@ impl QuorumState {
 }
 
 impl EpochState {
-    /// Whether a replica in this state may give its vote, or its pre-vote, to `key`, given whether the log of `key` is
-    /// at least as complete as its own.
+    /// Whether a replica in this state may give its vote, or its pre-vote, to `key`, given whether
+    /// the log of `key` is at least as complete as its own.
     ///
-    /// Neither of the two needs to be a voter: each may be one in a voter set that the other does not know.
+    /// Neither of the two needs to be a voter: each may be one in a voter set that the other does
+    /// not know.
     pub fn can_grant_vote(
         &self,
         key: ReplicaKey,
@@ -526,10 +537,11 @@ impl EpochState {
     ) -> bool {
         match self {
             Self::Leader(_) => false,
-            // A follower defends its leader if it has got through to it, and the leader has not resigned (KAFKA-20895).
+            // A follower rejects pre-votes if it has fetched from its leader, and the leader has
+            // not resigned (KAFKA-20895).
             Self::Follower(state) => {
-                let defends = state.has_fetched_from_leader && !state.has_leader_resigned;
-                is_pre_vote && is_log_up_to_date && !defends
+                let has_live_leader = state.has_fetched_from_leader && !state.has_leader_resigned;
+                is_pre_vote && is_log_up_to_date && !has_live_leader
             }
             Self::Candidate(_) | Self::Resigned(_) => is_pre_vote && is_log_up_to_date,
             Self::Unattached(_) | Self::Prospective(_) if is_pre_vote => is_log_up_to_date,
@@ -585,7 +597,7 @@ fn first_state(
                 EpochState::Candidate(Candidate {
                     epoch,
                     local_key,
-                    tally: VoteTally::of_nominee(log.voters, local_key.id),
+                    tally: VoteTally::with_own_vote(log.voters, local_key.id),
                     high_watermark: None,
                     election_timer: Timer::new(config.draw_election_timeout(random), now),
                 })

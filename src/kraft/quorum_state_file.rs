@@ -11,10 +11,10 @@ use thiserror::Error;
 /// More than any quorum-state file has, in bytes: it bounds what reading a broken one costs.
 const MAX_LEN: usize = 1 << 20;
 
-/// The text that stands for "no directory id".
+/// The string for "no directory id".
 const NO_DIRECTORY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
-/// The number that stands for "no node".
+/// The id for "no node".
 const NO_NODE: i32 = -1;
 
 /// A quorum-state file cannot be read.
@@ -30,13 +30,14 @@ pub enum QuorumStateError {
     /// The first line is not a JSON object.
     #[error("the first line is not a JSON object: {reason}")]
     NotAnObject {
-        /// What the JSON reader says.
+        /// The JSON parser's message.
         reason: String,
     },
     /// The object has no version.
     #[error("the object has no data_version")]
     NoVersion,
-    /// The file is of a version that is not known (KAFKA-15412: it must not be taken for one that is).
+    /// The file is of a version that is not known (KAFKA-15412: it must not be taken for one that
+    /// is).
     #[error("data_version {version} is not supported")]
     UnsupportedVersion {
         /// The file's version.
@@ -56,7 +57,7 @@ pub enum QuorumStateError {
 impl ElectionState {
     /// The file's content: version 0 at `kraft.version` 0, version 1 from 1 on.
     ///
-    /// Version 0 has no place for the directory id of the vote, and version 1 none for the voters.
+    /// Version 0 has no field for the directory id of the vote, and version 1 none for the voters.
     pub fn to_file(&self, version: KRaftVersion) -> String {
         let leader_id = self.leader_id.unwrap_or(NO_NODE);
         let epoch = self.epoch;
@@ -83,8 +84,8 @@ impl ElectionState {
 
     /// Reads a file of either version. Only its first line counts, and unknown fields are ignored.
     ///
-    /// Stricter than Kafka's reader with what no replica writes: numbers have to be whole, ids at least -1, and nothing
-    /// may follow the object on its line.
+    /// Stricter than Kafka's reader with what no replica writes: numbers have to be whole, ids at
+    /// least -1, and nothing may follow the object on its line.
     ///
     /// # Errors
     ///

@@ -14,7 +14,7 @@ pub use crate::kraft::effect::ReplicaEffect as Effect;
 #[deprecated(note = "they are called `ReplicaRole` and `VoterAnswer`")]
 pub use crate::kraft::epoch::{ReplicaRole as EpochStateKind, VoterAnswer as Verdict};
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::format`")]
+#[deprecated(note = "moved to `kraft::format`")]
 pub use crate::kraft::format::{
     Address, AddressError, BootstrapServers, DirectoryKind, DynamicVoter, DynamicVoters,
     FormatError, FormatPlan, FormatRequest, Formatted, InitialQuorum, LogDirectory, NewDirectory,
@@ -30,7 +30,7 @@ pub use crate::kraft::inside::{
     decide_add, decide_remove, decide_update, decide_upgrade, end_quorum_backoff_ms,
 };
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::log`")]
+#[deprecated(note = "moved to `kraft::log`")]
 #[cfg(feature = "std")]
 pub use crate::kraft::log::{
     BatchError, ControlBatch, MetadataBatch as Batch, MetadataBatches as Batches,
@@ -38,7 +38,7 @@ pub use crate::kraft::log::{
     encode_data_batch, encode_log_batch, encode_snapshot_footer, encode_snapshot_header,
 };
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::log`")]
+#[deprecated(note = "moved to `kraft::log`")]
 pub use crate::kraft::log::{
     BelowHighWatermark, ControlLog, ControlLogError, ControlMessage, ControlRecord,
     ControlRecordType, EncodeError, EpochStartError, HistoryError, InvalidControlRecord,
@@ -48,7 +48,7 @@ pub use crate::kraft::log::{
     SnapshotHeaderRecord, VoterHistory, VotersRecord, encode_voters,
 };
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::message`")]
+#[deprecated(note = "moved to `kraft::message`")]
 pub use crate::kraft::message::{
     Acknowledge, AddVoter, AddVoterRequest, Answer, BatchContent, BeginQuorumEpochRequest,
     EndQuorumEpochRequest, FetchRecordsRequest, FetchSnapshotRequest, FetchedRecords,
@@ -59,13 +59,13 @@ pub use crate::kraft::message::{
 #[deprecated(note = "it is called `ReplicaAppendError`")]
 pub use crate::kraft::replica::ReplicaAppendError as AppendError;
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::voter_changes`")]
+#[deprecated(note = "moved to `kraft::voter_changes`")]
 pub use crate::kraft::voter_changes::{
     AppendId, ChangeConfig, ChangeEffect, Connection, Election, Leader, LeaderError, PendingChange,
     ProbeId, ProbeOutcome, ReplicaState, Upgrade, VoterChanges, majority_end_offset,
 };
 #[doc(hidden)]
-#[deprecated(note = "it stands in `kraft::voters`")]
+#[deprecated(note = "moved to `kraft::voters`")]
 pub use crate::kraft::voters::{
     BlankListenerName, DirectoryId, Endpoint, Endpoints, Host, InvalidVersionRange, KRaftVersion,
     ListenerName, ParseDirectoryIdError, ReplicaKey, SupportedVersions, UnknownKRaftVersion,
@@ -111,7 +111,7 @@ mod ticket {
     }
 }
 
-/// Each transition as a ticket: decided first, and made by [`commit`](Self::commit).
+/// Each transition in two steps: decided first, and applied by [`commit`](Self::commit).
 impl QuorumState {
     fn decide(
         &self,
@@ -122,7 +122,8 @@ impl QuorumState {
         Ok(Transition { persist, next: next.state, generation: self.generation })
     }
 
-    /// Makes a transition whose [`persist`](Transition::persist) is durable. Returns the state that was left.
+    /// Makes a transition whose [`persist`](Transition::persist) is durable. Returns the state that
+    /// was left.
     ///
     /// # Errors
     /// Another transition was made since it was decided; nothing changes.
@@ -166,7 +167,7 @@ impl QuorumState {
     /// See [`vote_for`](Self::vote_for).
     ///
     /// # Errors
-    /// The replica has voted, is in another epoch or state, has no id, or would answer itself.
+    /// The replica has voted, is in another epoch or state, has no id, or is itself the candidate.
     pub fn add_vote(
         &self,
         epoch: i32,
@@ -220,7 +221,8 @@ impl QuorumState {
     /// See [`become_follower`](Self::become_follower).
     ///
     /// # Errors
-    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the replica itself.
+    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the
+    /// replica itself.
     pub fn to_follower(
         &self,
         epoch: i32,
@@ -246,7 +248,7 @@ impl QuorumState {
         self.decide(|next| next.become_resigned(preferred_successors, log, random, now))
     }
 
-    /// The settings.
+    /// The config.
     pub const fn config(&self) -> &QuorumConfig {
         &self.config
     }

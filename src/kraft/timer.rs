@@ -1,4 +1,4 @@
-//! A deadline that can be set anew.
+//! A deadline that can be reset.
 
 use crate::time::Monotonic;
 
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_time_are_no_trap() {
+    fn extreme_times_do_not_overflow() {
         let timer = Timer::new(i64::MAX, at(5));
         assert_eq!(timer.remaining_ms(at(i64::MIN)), i64::MAX - 5);
         assert_eq!(Timer::new(0, at(i64::MIN)).remaining_ms(at(i64::MAX)), 0);

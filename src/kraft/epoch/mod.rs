@@ -1,22 +1,25 @@
-//! The states in which a replica can be during an epoch, each with what it knows and waits for (KIP-595, KIP-996).
+//! The states in which a replica can be during an epoch, each with what it knows and waits for
+//! (KIP-595, KIP-996).
 
-mod nominee;
-mod standing;
+mod candidate;
+mod follower;
 
-pub use nominee::{Candidate, Prospective, RecordVoteError, UnknownVoter, VoteTally, VoterAnswer};
-pub use standing::{Follower, HighWatermarkRegression, Resigned, Unattached};
+pub use candidate::{
+    Candidate, Prospective, RecordVoteError, UnknownVoter, VoteTally, VoterAnswer,
+};
+pub use follower::{Follower, HighWatermarkRegression, Resigned, Unattached};
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::leader::Leader;
 use crate::kraft::voters::{Endpoints, ReplicaKey};
 
-/// The part that a replica plays in its epoch.
+/// A replica's role in its epoch.
 ///
 #[doc = include_str!("../../../docs/pictures/epoch_states.svg")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ReplicaRole {
-    /// It has no leader to fetch from, and seeks no votes.
+    /// It has no leader to fetch from, and requests no votes.
     Unattached,
     /// It asks the voters whether they would elect it (KIP-996).
     Prospective,
@@ -96,7 +99,8 @@ impl EpochState {
         }
     }
 
-    /// The replica's vote in this epoch. That a leader has voted for itself follows from its leadership, and is not kept.
+    /// The replica's vote in this epoch. That a leader has voted for itself follows from its
+    /// leadership, and is not kept.
     pub const fn voted_key(&self) -> Option<ReplicaKey> {
         match self {
             Self::Unattached(state) => state.voted_key,
@@ -119,8 +123,8 @@ impl EpochState {
         }
     }
 
-    /// The state as it is persisted. The voters are those at the time when the state was entered: only files of version 0
-    /// have them.
+    /// The state as it is persisted. The voters are those at the time when the state was entered:
+    /// only files of version 0 have them.
     pub fn election(&self) -> ElectionState {
         let (epoch, leader_id, voted_key) = (self.epoch(), self.leader_id(), self.voted_key());
         let with = |voters: &[i32]| {
@@ -141,11 +145,13 @@ impl EpochState {
         }
     }
 
-    /// Records the answer of a voter to a request for its vote. Returns whether it is the voter's first answer.
+    /// Records a voter's response to a `Vote` request. Returns whether it is the voter's first
+    /// response.
     ///
     /// # Errors
     ///
-    /// The replica seeks no votes, the id is no voter's, or a binding vote contradicts an earlier answer.
+    /// The replica requests no votes, the id is not a voter's, or a binding vote contradicts an
+    /// earlier response.
     pub fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         match self {
             Self::Prospective(state) => state.record_vote(id, granted),

@@ -1,8 +1,10 @@
-//! What a node's directories hold before its first start, and the configuration that they must fit.
+//! What a node's directories contain before its first start, and the configuration that they must
+//! match.
 //!
-//! Start at [`FormatRequest`]: its [`plan`](FormatRequest::plan) says which directories are formatted, with which ids, and what
-//! the first snapshot of the metadata log holds. [`NodeConfig`] checks the settings of a node that concern the quorum;
-//! [`DynamicVoters`], [`StaticVoters`] and [`BootstrapServers`] parse them.
+//! Start at [`FormatRequest`]: its [`plan`](FormatRequest::plan) decides which directories are
+//! formatted, with which ids, and what the first snapshot of the metadata log holds. [`NodeConfig`]
+//! checks a node's quorum configs; [`DynamicVoters`], [`StaticVoters`] and [`BootstrapServers`]
+//! parse them.
 
 mod node_config;
 mod voters;
@@ -22,8 +24,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The first voters of a quorum, as an operator names them when a node is formatted. Kafka: the options of
-/// `kafka-storage format`, of which at most one is given.
+/// The first voters of a quorum, as an operator names them when a node is formatted. Kafka: the
+/// options of `kafka-storage format`, of which at most one is given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InitialQuorum {
@@ -34,7 +36,7 @@ pub enum InitialQuorum {
     Standalone,
     /// `--initial-controllers`: these, which all of them must be formatted with.
     Controllers(DynamicVoters),
-    /// `--no-initial-controllers`: this node will learn of the voters from others.
+    /// `--no-initial-controllers`: this node will fetch the voters from the leader.
     NoControllers,
 }
 
@@ -60,7 +62,8 @@ pub struct FormatRequest<'a> {
     pub kraft_version: Option<i16>,
     /// All directories.
     pub directories: Vec<LogDirectory<'a>>,
-    /// The directory that holds the metadata log. `None` if none of them does; then none gets a bootstrap checkpoint.
+    /// The directory that holds the metadata log. `None` if none of them does; then none gets a
+    /// bootstrap checkpoint.
     pub metadata_directory: Option<&'a str>,
     /// What to do with directories that are formatted already.
     pub formatted: Formatted,
@@ -106,7 +109,7 @@ pub struct NewDirectory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DirectoryKind {
-    /// Partitions alone.
+    /// Partitions only.
     Data,
     /// The metadata log; no voters were named.
     StaticMetadata,
@@ -117,9 +120,10 @@ pub enum DirectoryKind {
 }
 
 impl FormatPlan {
-    /// The start of the bootstrap checkpoint. The host writes the file `00000000000000000000-0000000000.checkpoint` to
-    /// `__cluster_metadata-0` in the [directory](Self::checkpoint_directory) of the metadata log: this header, the
-    /// first metadata, and a footer.
+    /// The start of the bootstrap checkpoint. The host writes the file
+    /// `00000000000000000000-0000000000.checkpoint` to `__cluster_metadata-0` in the
+    /// [directory](Self::checkpoint_directory) of the metadata log: this header, the first
+    /// metadata, and a footer.
     pub fn checkpoint(&self, now: Timestamp) -> SnapshotHeader {
         SnapshotHeader {
             last_contained_log_timestamp: now,
@@ -128,8 +132,8 @@ impl FormatPlan {
         }
     }
 
-    /// The directory that gets the bootstrap checkpoint: the metadata log's, on a controller, if it is
-    /// not formatted yet.
+    /// The directory that gets the bootstrap checkpoint: the metadata log's, on a controller, if it
+    /// is not formatted yet.
     pub fn checkpoint_directory(&self) -> Option<&NewDirectory> {
         let mut directories = self.directories.iter();
         directories.find(|it| self.has_controller && it.kind != DirectoryKind::Data)
@@ -137,7 +141,8 @@ impl FormatPlan {
 }
 
 impl FormatRequest<'_> {
-    /// Decides what is to be written, and writes nothing. The ids of directories are drawn from `random`.
+    /// Decides what is to be written, and writes nothing. The ids of directories are drawn from
+    /// `random`.
     ///
     /// # Errors
     /// [`FormatError`], the first that applies in the order of its variants.

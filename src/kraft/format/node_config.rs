@@ -1,4 +1,4 @@
-//! The part of a node's configuration that concerns the quorum, and whether it fits together.
+//! A node's quorum configs, and their validation.
 
 use super::voters::{BootstrapServers, NON_ROUTABLE, StaticVoters};
 use crate::kraft::voters::{Endpoint, ListenerName};
@@ -10,9 +10,9 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ProcessRoles {
-    /// A broker alone.
+    /// A broker only.
     Broker,
-    /// A controller alone.
+    /// A controller only.
     Controller,
     /// Both in one process.
     Combined,
@@ -36,8 +36,8 @@ pub struct NodeConfig {
     pub voters: StaticVoters,
     /// `controller.quorum.bootstrap.servers`.
     pub bootstrap_servers: BootstrapServers,
-    /// `controller.listener.names`, as they are written. The first is the default listener, by which
-    /// replicas reach each other.
+    /// `controller.listener.names`, as they are written. The first is the default listener, by
+    /// which replicas reach each other.
     pub controller_listener_names: Vec<String>,
     /// `listeners`, with the names upper-cased; a host may be empty.
     pub listeners: Vec<Endpoint>,
@@ -55,7 +55,7 @@ impl NodeConfig {
         self.voters.is_empty()
     }
 
-    /// Whether the properties fit together.
+    /// Validates that the properties are consistent.
     ///
     /// # Errors
     /// [`NodeConfigError`], the first that applies in the order of its variants.
@@ -97,21 +97,22 @@ impl NodeConfig {
         })
     }
 
-    /// The advertised addresses of a controller, in the order of `controller.listener.names`. An empty host stands for
-    /// the machine's own name.
+    /// The advertised addresses of a controller, in the order of `controller.listener.names`. An
+    /// empty host stands for the machine's own name.
     ///
-    /// Each is the advertised listener of that name, or else the listener itself. If the default listener names no host
-    /// to which others could connect, it is the node's address among the static voters (KAFKA-20380).
+    /// Each is the advertised listener of that name, or else the listener itself. If the default
+    /// listener names no host to which others could connect, it is the node's address among the
+    /// static voters (KAFKA-20380).
     pub fn advertised_controller_listeners(&self) -> Vec<Endpoint> {
         let names = self.controller_listener_names.iter().enumerate();
-        let listeners = names.filter_map(|(place, name)| {
-            let is_it = |endpoint: &&Endpoint| has_name(endpoint, name);
-            if let Some(advertised) = self.advertised_listeners.iter().find(is_it) {
+        let listeners = names.filter_map(|(index, name)| {
+            let is_match = |endpoint: &&Endpoint| has_name(endpoint, name);
+            if let Some(advertised) = self.advertised_listeners.iter().find(is_match) {
                 return Some(advertised.clone());
             }
-            let mut listener = self.listeners.iter().find(is_it)?.clone();
+            let mut listener = self.listeners.iter().find(is_match)?.clone();
             if listener.host.is_empty() || &*listener.host == NON_ROUTABLE {
-                let own = self.voters.get(self.node_id).filter(|_| place == 0);
+                let own = self.voters.get(self.node_id).filter(|_| index == 0);
                 listener.host = own.map_or_else(|| "".into(), |own| own.host.clone());
                 listener.port = own.map_or(listener.port, |own| own.port);
             }
@@ -169,17 +170,17 @@ fn has_name(endpoint: &Endpoint, name: &str) -> bool {
     ListenerName::normalised(name).is_ok_and(|name| name == endpoint.listener)
 }
 
-/// What does not fit in a node's configuration.
+/// An inconsistency in a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NodeConfigError {
     /// The node is neither broker nor controller.
     #[error("process.roles is empty")]
     NoRoles,
-    /// Neither voters nor servers say where the quorum is.
+    /// Neither voters nor bootstrap servers are configured.
     #[error("neither controller.quorum.voters nor controller.quorum.bootstrap.servers is set")]
     NoQuorum,
-    /// A broker alone is among the static voters.
+    /// A broker-only node is among the static voters.
     #[error("node.id {node_id} is in controller.quorum.voters, but the node is no controller")]
     BrokerIsVoter {
         /// The node.
@@ -194,7 +195,7 @@ pub enum NodeConfigError {
     /// No name of a controller listener is given.
     #[error("controller.listener.names is empty")]
     NoControllerListenerNames,
-    /// A broker alone has a controller listener.
+    /// A broker-only node has a controller listener.
     #[error(
         "{listener} of controller.listener.names is in listeners, but the node is no controller"
     )]
@@ -202,7 +203,7 @@ pub enum NodeConfigError {
         /// The listener.
         listener: ListenerName,
     },
-    /// A broker alone cannot become a voter.
+    /// A broker-only node cannot become a voter.
     #[error("controller.quorum.auto.join.enable is set, but the node is no controller")]
     BrokerJoins,
     /// A controller listener does not exist. Names of listeners are upper-cased, so one that has a
@@ -212,7 +213,7 @@ pub enum NodeConfigError {
         /// The name.
         name: String,
     },
-    /// A controller alone has a listener for brokers.
+    /// A controller-only node has a listener for brokers.
     #[error(
         "{listener} of listeners is not in controller.listener.names, and the node is no broker"
     )]
@@ -227,7 +228,7 @@ pub enum NodeConfigError {
         listener: ListenerName,
     },
     /// A listener is advertised at an address to which no node can connect.
-    #[error("{listener} is advertised at {NON_ROUTABLE}, to which nobody can connect")]
+    #[error("{listener} is advertised at {NON_ROUTABLE}, to which no node can connect")]
     NonRoutable {
         /// The listener.
         listener: ListenerName,

@@ -17,8 +17,8 @@ use thiserror::Error;
 /// The host of a socket that listens everywhere, and to which no node can connect.
 pub(super) const NON_ROUTABLE: &str = "0.0.0.0";
 
-/// A host and a port. As text `host:port`, with brackets around an IPv6 address or not; a scheme before
-/// it is passed over.
+/// A host and a port. As a string `host:port`, with brackets around an IPv6 address or not; a
+/// scheme before it is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Address {
     /// The host.
@@ -39,7 +39,8 @@ impl FromStr for Address {
         let port = port.parse().map_err(|_| AddressError::Port { text: text.into() })?;
         let before = before.strip_suffix(']').unwrap_or(before);
         let is_of_host = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
-        // Whatever is before the last letter that no host has is a scheme, or the opening bracket.
+        // Everything up to the last character that is invalid in a host is a scheme, or the opening
+        // bracket.
         let (_, host) = before.rsplit_once(|letter| !is_of_host(letter)).unwrap_or(("", before));
         Ok(Self { host: host.into(), port })
     }
@@ -52,11 +53,12 @@ pub struct BootstrapServers {
 }
 
 impl BootstrapServers {
-    /// The addresses, in the order of the configuration, with the node ids that Kafka uses for them: -2, -3, and so on.
+    /// The addresses, in the order of the configuration, with the node ids that Kafka uses for
+    /// them: -2, -3, and so on.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i32, &Address)> {
-        self.addresses.iter().enumerate().map(|(place, address)| {
-            let place = i32::try_from(place).unwrap_or(i32::MAX);
-            ((-2_i32).saturating_sub(place), address)
+        self.addresses.iter().enumerate().map(|(index, address)| {
+            let index = i32::try_from(index).unwrap_or(i32::MAX);
+            ((-2_i32).saturating_sub(index), address)
         })
     }
 
@@ -74,8 +76,8 @@ impl FromStr for BootstrapServers {
     }
 }
 
-/// `controller.quorum.voters`: static voters, `id@host:port` separated by commas. Of several with one id the last
-/// stays.
+/// `controller.quorum.voters`: static voters, `id@host:port` separated by commas. Of several with
+/// one id the last stays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticVoters {
     addresses: BTreeMap<i32, Address>,
@@ -128,8 +130,8 @@ impl FromStr for StaticVoters {
     }
 }
 
-/// The entries of a list in a configuration. An empty text has none; two commas in a row have an empty one between
-/// them.
+/// The entries of a list in a configuration. An empty string has none; two commas in a row have an
+/// empty one between them.
 fn entries(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim();
     let entries = text.split(',').map(str::trim);
@@ -140,26 +142,26 @@ fn entries(text: &str) -> impl Iterator<Item = &str> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AddressError {
-    /// A text is not `host:port`.
+    /// A string is not `host:port`.
     #[error("{text:?} is not host:port")]
     Malformed {
-        /// The text.
+        /// The string.
         text: String,
     },
     /// The port is above 65535.
     #[error("the port of {text:?} is above 65535")]
     Port {
-        /// The text.
+        /// The string.
         text: String,
     },
-    /// A text is not `id@host:port`.
+    /// A string is not `id@host:port`.
     #[error("{text:?} is not id@host:port")]
     Voter {
-        /// The text.
+        /// The string.
         text: String,
     },
     /// No node can connect to a voter.
-    #[error("the host of voter {id} is {NON_ROUTABLE}, to which nobody can connect")]
+    #[error("the host of voter {id} is {NON_ROUTABLE}, to which no node can connect")]
     NonRoutable {
         /// The voter.
         id: i32,
@@ -225,8 +227,9 @@ impl DynamicVoter {
         self.directory_id
     }
 
-    /// The voter as it stands in the bootstrap checkpoint: at one listener, and with levels 0 and 1 of
-    /// `kraft.version`. Its host is the text that Java has for it: an IPv6 address is written in full.
+    /// The voter as it is written to the bootstrap checkpoint: at one listener, and with levels 0
+    /// and 1 of `kraft.version`. Its host is the string that Java has for it: an IPv6 address is
+    /// written in full.
     pub fn to_voter_node(&self, listener: &ListenerName) -> VoterNode {
         let endpoint = Endpoint::new(listener.clone(), as_java_writes(&self.host), self.port);
         VoterNode {
@@ -279,8 +282,8 @@ impl FromStr for DynamicVoter {
 
 /// The voters of a new quorum: at least one, each id once. Kafka: `DynamicVoters`.
 ///
-/// As text they are separated by commas. Every node of the quorum must be formatted with the same
-/// ones.
+/// As a string they are separated by commas. Every node of the quorum must be formatted with the
+/// same ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DynamicVoters {
     voters: BTreeMap<i32, DynamicVoter>,
@@ -315,8 +318,8 @@ impl DynamicVoters {
         self.voters.values()
     }
 
-    /// The voter set of the bootstrap checkpoint, with each voter at the default controller listener,
-    /// whose name is taken as it is.
+    /// The voter set of the bootstrap checkpoint, with each voter at the default controller
+    /// listener, whose name is taken as it is.
     pub fn to_voter_set(&self, listener: &ListenerName) -> VoterSet {
         self.iter().map(|voter| voter.to_voter_node(listener)).collect()
     }
@@ -325,8 +328,8 @@ impl DynamicVoters {
 /// Writes the voters by ascending id.
 impl fmt::Display for DynamicVoters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, voter) in self.iter().enumerate() {
-            write!(f, "{}{voter}", if place == 0 { "" } else { "," })?;
+        for (index, voter) in self.iter().enumerate() {
+            write!(f, "{}{voter}", if index == 0 { "" } else { "," })?;
         }
         Ok(())
     }
@@ -342,8 +345,8 @@ impl FromStr for DynamicVoters {
     }
 }
 
-/// As Java writes a host: an IPv6 address with all its eight parts, or as the IPv4 address that it stands for; an empty
-/// host as `localhost`; any other as it is.
+/// As Java writes a host: an IPv6 address with all its eight parts, or as the IPv4 address that it
+/// stands for; an empty host as `localhost`; any other as it is.
 fn as_java_writes(host: &Host) -> Host {
     if host.is_empty() {
         return "localhost".into();
@@ -360,7 +363,7 @@ fn trim(text: &str) -> &str {
     text.trim_matches(|character| character <= ' ')
 }
 
-/// Why a text, or an id, host and port, is no voter.
+/// Why a string, or an id, host and port, is not a valid voter.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseVoterError {
@@ -370,7 +373,7 @@ pub enum ParseVoterError {
     /// Nothing is before the `@`.
     #[error("no node id before the @")]
     EmptyNodeId,
-    /// The id is no number.
+    /// The id is not a number.
     #[error("the node id is no number: {0}")]
     NodeId(#[source] ParseIntError),
     /// The id is negative.
@@ -391,12 +394,12 @@ pub enum ParseVoterError {
     /// No colon follows the port.
     #[error("no directory id: no colon after the port")]
     NoDirectoryId,
-    /// The port is no number. An IPv6 address must be in brackets.
+    /// The port is not a number. An IPv6 address must be in brackets.
     #[error("the port is no number: {0}")]
     Port(#[source] ParseIntError),
     /// The port is not one of 1 to 65535.
     ///
-    /// `Deviation:` Kafka takes 0, to which no node can connect.
+    /// `Deviation:` Kafka accepts 0, to which no node can connect.
     #[error("port {port} is not from 1 to 65535")]
     PortOutOfRange {
         /// The port.
@@ -407,7 +410,7 @@ pub enum ParseVoterError {
     DirectoryId(#[from] ParseDirectoryIdError),
 }
 
-/// Why a text is not the voters of a quorum.
+/// Why a string is not the voters of a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseVotersError {
@@ -420,7 +423,7 @@ pub enum ParseVotersError {
         /// The id.
         node_id: i32,
     },
-    /// One of them is no voter.
+    /// One of them is invalid.
     #[error(transparent)]
     Voter(#[from] ParseVoterError),
 }

@@ -17,7 +17,8 @@ pub enum DescribeVersion {
     V2,
 }
 
-/// A leader's answer to `DescribeQuorum`. Fields that the version does not have are at their defaults.
+/// A leader's response to `DescribeQuorum`. Fields that the version does not have are at their
+/// defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumDescription {
@@ -45,9 +46,10 @@ pub struct ReplicaDescription {
     pub directory_id: Option<DirectoryId>,
     /// Where its log ends, as far as the leader knows; -1 if unknown.
     pub log_end_offset: i64,
-    /// When it last fetched, in milliseconds since the Unix epoch; -1 if it never did. From version 1 on.
+    /// When it last fetched, in milliseconds since the Unix epoch; -1 if it never did. From version
+    /// 1 on.
     pub last_fetch_timestamp: i64,
-    /// The last time when it had all that the leader had; -1 if it never did. From version 1 on.
+    /// The last time when it was caught up with the leader; -1 if it never was. From version 1 on.
     pub last_caught_up_timestamp: i64,
 }
 
@@ -62,10 +64,11 @@ pub struct NodeDescription {
 }
 
 impl Leader {
-    /// What `DescribeQuorum` returns: the voters, and the observers whose session is not over. O(voters + observers).
+    /// What `DescribeQuorum` returns: the voters, and the observers whose session has not expired.
+    /// O(voters + observers).
     ///
-    /// The leader remembers times of the monotonic clock. `timestamp` is the time of the wall clock at `now`, by which they
-    /// are converted.
+    /// The leader stores times of the monotonic clock. `timestamp` is the time of the wall clock at
+    /// `now`, by which they are converted.
     pub fn describe_quorum(
         &self,
         version: DescribeVersion,

@@ -1,12 +1,13 @@
-//! How far the log is committed.
+//! The leader's high watermark.
 
 use alloc::vec::Vec;
 
-/// The largest end offset that a majority of voters has reached, given that of each voter. -1 stands for an unknown one;
-/// `None` if a majority is unknown.
+/// The largest end offset that a majority of voters has reached, given that of each voter. -1
+/// stands for an unknown one; `None` if a majority is unknown.
 ///
 /// A leader commits this offset if a record of its own epoch lies below: see
-/// [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that nothing is allocated. O(voters).
+/// [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that nothing is
+/// allocated. O(voters).
 ///
 /// ```
 /// use kafka_coordination::kraft::voter_changes::majority_end_offset;
@@ -16,15 +17,15 @@ use alloc::vec::Vec;
 /// assert_eq!(majority_end_offset(&mut [20, -1]), None);
 /// ```
 pub fn majority_end_offset(ends: &mut [i64]) -> Option<i64> {
-    let place = ends.len() / 2;
-    if place >= ends.len() {
+    let index = ends.len() / 2;
+    if index >= ends.len() {
         return None;
     }
-    let (_, &mut end, _) = ends.select_nth_unstable_by(place, |one, other| other.cmp(one));
+    let (_, &mut end, _) = ends.select_nth_unstable_by(index, |one, other| other.cmp(one));
     (end >= 0).then_some(end)
 }
 
-/// The committed end of the log, and memory to find it in.
+/// The high watermark, with scratch space to compute it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct HighWatermark {
     epoch_start_offset: i64,
@@ -47,8 +48,9 @@ impl HighWatermark {
         self.offset
     }
 
-    /// Moves to what a majority of voters has reached, if that is ahead and a record of the leader's
-    /// own epoch lies below; returns the offset if it moved. `ends`: see [`majority_end_offset`].
+    /// Moves to what a majority of voters has reached, if that is ahead and a record of the
+    /// leader's own epoch lies below; returns the offset if it moved. `ends`: see
+    /// [`majority_end_offset`].
     pub(super) fn advance(&mut self, ends: impl Iterator<Item = i64>) -> Option<i64> {
         self.scratch.clear();
         self.scratch.extend(ends);

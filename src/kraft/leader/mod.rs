@@ -1,4 +1,4 @@
-//! What a leader knows from its election until it steps down.
+//! A leader's state from its election until it resigns.
 
 mod describe;
 mod high_watermark;
@@ -22,7 +22,7 @@ use thiserror::Error;
 /// How recently a replica must have fetched to be added to the voters, in milliseconds: an hour.
 pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 
-/// What is known when a replica is elected.
+/// The result of an election, from which a [`Leader`] starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
     /// The replica's own entry among the voters, as it is configured.
@@ -88,7 +88,7 @@ pub enum LeaderError {
 }
 
 impl LeaderError {
-    /// The code that Kafka answers to such a fetch.
+    /// The error code that Kafka returns for such a fetch.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NegativeOffset { .. } => ErrorCode::InvalidRequest,
@@ -103,14 +103,14 @@ impl LeaderError {
 pub enum Upgrade {
     /// The epoch started at level 1 or above: there is nothing to upgrade to.
     NotNeeded,
-    /// The epoch started at level 0. These are the static voters, with what each has reported of itself by
-    /// `UpdateRaftVoter`. They are kept in memory, and lost with the epoch.
+    /// The epoch started at level 0. These are the static voters, with what each has reported of
+    /// itself by `UpdateRaftVoter`. They are kept in memory, and lost with the epoch.
     Collecting(VoterSet),
     /// An upgrade to this level was accepted.
     Requested(KRaftVersion),
 }
 
-/// Something that is due after a time, again and again.
+/// A periodic timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Period {
     timer: Timer,
@@ -123,11 +123,12 @@ impl Period {
     }
 }
 
-/// What a leader knows from its election until it steps down: how far the log of each replica goes, how far its own is
-/// committed, and whether a majority still fetches. Kafka: `LeaderState`.
+/// A leader's state from its election until it resigns: the log end offset of each replica, the
+/// high watermark, and whether a majority still fetches. Kafka: `LeaderState`.
 ///
-/// The host reports appends and flushes of the leader's log, and valid fetches. [`next_deadline`](Self::next_deadline) says
-/// when to look at [`check_quorum_remaining_ms`](Self::check_quorum_remaining_ms) and
+/// The host reports appends and flushes of the leader's log, and valid fetches.
+/// [`next_deadline`](Self::next_deadline) returns when to check
+/// [`check_quorum_remaining_ms`](Self::check_quorum_remaining_ms) and
 /// [`begin_quorum_remaining_ms`](Self::begin_quorum_remaining_ms).
 ///
 /// ```
@@ -167,13 +168,15 @@ impl Period {
 /// # Ok::<(), LeaderError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[doc(alias = "LeaderState")]
 pub struct Leader {
     local: VoterNode,
     epoch: i32,
     granting_voters: Vec<i32>,
     replicas: Replicas,
-    /// The last reported end of the leader's own log. What is known of the leader as a replica may be behind that: a
-    /// voter that comes back without directory id is at first where it was when it left.
+    /// The last reported end of the leader's own log. The leader's own replica state may be behind
+    /// that: a voter that is added again without a directory id starts at the offset that it had
+    /// when it was removed.
     appended: i64,
     /// How much of the leader's own log counts for commits.
     flushed: Option<i64>,
@@ -217,7 +220,7 @@ impl Leader {
             flushed: None,
             high_watermark: HighWatermark::new(epoch_start_offset),
             check_quorum: Period { timer: Timer::new(check_ms, now), period_ms: check_ms },
-            // At once, and then each half of a fetch time-out, but not all the time.
+            // Due at once, and then every half fetch timeout, at least 1 ms apart.
             begin_quorum: Period {
                 timer: Timer::new(0, now),
                 period_ms: (fetch_timeout_ms / 2).max(1),
@@ -227,7 +230,8 @@ impl Leader {
         })
     }
 
-    /// The leader's own entry among the voters, as it is configured. Its endpoints are those that it reports to others.
+    /// The leader's own entry among the voters, as it is configured. Its endpoints are those that
+    /// it reports to others.
     pub const fn local(&self) -> &VoterNode {
         &self.local
     }
@@ -251,11 +255,11 @@ impl Leader {
         &self.granting_voters
     }
 
-    /// The leader's own log ends at `end_offset` after an append, which may have changed the voters:
-    /// `voters` are the latest ones in it. Returns the high watermark if it moved.
+    /// The leader's own log ends at `end_offset` after an append, which may have changed the
+    /// voters: `voters` are the latest ones in it. Returns the high watermark if it moved.
     ///
-    /// `voters` is compared with the known ones, cheaply if it is a clone of them. O(1) if the voters stay the same,
-    /// O(voters²) otherwise.
+    /// `voters` is compared with the known ones, cheaply if it is a clone of them. O(1) if the
+    /// voters stay the same, O(voters²) otherwise.
     ///
     /// # Errors
     /// - [`LeaderError::EndOffsetWentBack`]: a leader's log does not get shorter.
@@ -280,11 +284,11 @@ impl Leader {
         Ok(None)
     }
 
-    /// The leader's own log is durable up to `end_offset`, exclusive, and counts so far for commits.
-    /// Returns the high watermark if it moved. O(voters).
+    /// The leader's own log is durable up to `end_offset`, exclusive, and counts so far for
+    /// commits. Returns the high watermark if it moved. O(voters).
     ///
-    /// `Deviation:` Kafka counts what is appended, before it is flushed, so that records which a single voter
-    /// has reported as committed may be lost.
+    /// `Deviation:` Kafka counts what is appended, before it is flushed, so that records which a
+    /// single voter has reported as committed may be lost.
     ///
     /// # Errors
     /// - [`LeaderError::EndOffsetWentBack`]: less than was flushed.
@@ -303,9 +307,9 @@ impl Leader {
     /// A replica fetched from `offset`, validly: its log neither diverged, nor was it sent to a
     /// snapshot. Returns the high watermark if it moved.
     ///
-    /// A negative id is no replica and leaves no trace. An offset below that of an earlier fetch is
-    /// taken: the replica has lost its disk. O(voters + log observers), and no allocation except for a new observer;
-    /// once a minute a new one costs O(observers).
+    /// A negative id is not a replica, and is not recorded. An offset below that of an earlier
+    /// fetch is accepted: the replica has lost its disk. O(voters + log observers), and no
+    /// allocation except for a new observer; once a minute a new one costs O(observers).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`]: the leader does not fetch from itself.
@@ -343,11 +347,12 @@ impl Leader {
         Ok(self.advance_high_watermark())
     }
 
-    /// A replica fetched a snapshot, or updated its entry among the voters. A voter that does counts for check-quorum.
-    /// O(voters).
+    /// Records that a replica fetched a snapshot, or updated its entry among the voters. For a
+    /// voter this counts for check-quorum. O(voters).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`].
+    #[doc(alias = "updateCheckQuorumForFollowingVoter")]
     pub fn heard_from(&mut self, replica: ReplicaKey, now: Monotonic) -> Result<(), LeaderError> {
         if replica.id == self.id() {
             return Err(LeaderError::IsLeader { id: replica.id });
@@ -359,18 +364,18 @@ impl Leader {
         Ok(())
     }
 
-    /// The voter with this id answered `BeginQuorumEpoch`.
+    /// The voter with this id responded to `BeginQuorumEpoch`.
     ///
-    /// `Deviation:` an id that is not a voter, like that of one that was removed meanwhile, is ignored; it ends
-    /// Kafka's process.
+    /// `Deviation:` an id that is not a voter, like that of one that was removed meanwhile, is
+    /// ignored; it terminates Kafka.
     pub fn acknowledged(&mut self, voter_id: i32) {
         if let Some(voter) = self.replicas.voter_mut(voter_id) {
             voter.state.has_acknowledged = true;
         }
     }
 
-    /// The end of the committed part of the log, exclusive. `None` until a record of the leader's own
-    /// epoch is committed, with which all before it are. It never goes back.
+    /// The end of the committed part of the log, exclusive. `None` until a record of the leader's
+    /// own epoch is committed, with which all before it are. It never decreases.
     pub const fn high_watermark(&self) -> Option<i64> {
         self.high_watermark.offset()
     }
@@ -391,24 +396,24 @@ impl Leader {
         self.replicas.set()
     }
 
-    /// What is known of the voters, by id.
+    /// The state of each voter, by id.
     pub fn voter_states(&self) -> impl ExactSizeIterator<Item = &ReplicaState> {
         self.replicas.voters.iter().map(|voter| &voter.state)
     }
 
-    /// What is known of the observers, by key.
+    /// The state of each observer, by key.
     pub fn observer_states(&self) -> impl ExactSizeIterator<Item = &ReplicaState> {
         self.replicas.observers.iter()
     }
 
-    /// Forgets the observers whose session is over, as Kafka does when it describes the quorum. Here that happens when a new
-    /// observer comes.
+    /// Removes the observers whose session has expired, as Kafka does when it describes the quorum.
+    /// This crate does so when a new observer fetches.
     #[doc(hidden)]
     pub fn expire_observers(&mut self, now: Monotonic) {
         self.replicas.observers.expire(now);
     }
 
-    /// What is known of the voter that `key` is, or of the observer with exactly that key.
+    /// The state of the voter that `key` matches, or of the observer with exactly that key.
     pub fn replica(&self, key: &ReplicaKey) -> Option<&ReplicaState> {
         self.replicas.get(key)
     }
@@ -418,10 +423,10 @@ impl Leader {
         self.replicas.get(&self.local.key)?.end_offset
     }
 
-    /// Whether a replica may be added to the voters: it is an observer, had all that the leader had at least once, and fetched
-    /// within [`CAUGHT_UP_WITHIN_MS`].
+    /// Whether a replica may be added to the voters: it is an observer, was caught up at least
+    /// once, and fetched within [`CAUGHT_UP_WITHIN_MS`].
     ///
-    /// `Deviation:` Kafka takes times up to 0 of its clock for "never".
+    /// `Deviation:` Kafka treats times up to 0 of its clock as "never".
     pub fn is_caught_up(&self, replica: &ReplicaKey, now: Monotonic) -> bool {
         let Some(state) = self.replicas.observers.get(replica) else { return false };
         state.last_caught_up.is_some() && !state.is_silent_for(CAUGHT_UP_WITHIN_MS, now)
@@ -433,15 +438,16 @@ impl Leader {
         (!self.is_only_voter()).then_some(due)
     }
 
-    /// Milliseconds until the leader must resign, because no majority has fetched for one and a half fetch
-    /// time-outs. 0 if it must, [`i64::MAX`] if it is the only voter.
+    /// Milliseconds until the leader must resign, because no majority has fetched for one and a
+    /// half fetch timeouts. 0 if it must, [`i64::MAX`] if it is the only voter.
     ///
     /// `Deviation:` in Kafka a leader with one voter never has to, even if that is another replica.
     pub fn check_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
         if self.is_only_voter() { i64::MAX } else { self.check_quorum.timer.remaining_ms(now) }
     }
 
-    /// Starts the interval of check-quorum anew if a majority has fetched; the leader counts if it is a voter.
+    /// Restarts the check-quorum timer if a majority has fetched; the leader counts if it is a
+    /// voter.
     fn restart_check_quorum(&mut self, now: Monotonic) {
         let leader = self.local.key.id;
         let voters = &mut self.replicas.voters;
@@ -469,15 +475,15 @@ impl Leader {
         self.begin_quorum.timer.remaining_ms(now)
     }
 
-    /// The voters to which `BeginQuorumEpoch` is sent when it is due: those that have not fetched for half
-    /// a fetch time-out, and so may not know who leads (KAFKA-16926).
+    /// The voters to which `BeginQuorumEpoch` is sent when it is due: those that have not fetched
+    /// for half a fetch timeout, and so may not know the leader (KAFKA-16926).
     pub fn begin_quorum_targets(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
         let period_ms = self.begin_quorum.period_ms;
         self.voter_states()
             .filter(move |state| state.key.id != self.id() && state.is_silent_for(period_ms, now))
     }
 
-    /// `BeginQuorumEpoch` was sent, and is due again after half a fetch time-out.
+    /// `BeginQuorumEpoch` was sent, and is due again after half a fetch timeout.
     pub fn restart_begin_quorum(&mut self, now: Monotonic) {
         self.begin_quorum.restart(now);
     }
@@ -487,8 +493,8 @@ impl Leader {
         &self.upgrade
     }
 
-    /// The static voters, with what each has reported of itself. `None` if the epoch started at level 1 or
-    /// an upgrade was accepted.
+    /// The static voters, with what each has reported of itself. `None` if the epoch started at
+    /// level 1 or an upgrade was accepted.
     pub const fn volatile_voters(&self) -> Option<&VoterSet> {
         match &self.upgrade {
             Upgrade::Collecting(voters) => Some(voters),
@@ -519,7 +525,7 @@ impl Leader {
         self.upgrade = Upgrade::Requested(level);
     }
 
-    /// Has the leader resign: it is asked to, or it does not vote any more.
+    /// Makes the leader resign, on request or because it is no longer a voter.
     pub fn request_resignation(&mut self) {
         self.is_resign_requested = true;
     }

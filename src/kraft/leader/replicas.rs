@@ -1,4 +1,4 @@
-//! What a leader knows of each replica, voter or observer.
+//! The leader's state for each replica, voter or observer.
 
 use crate::kraft::voters::{Endpoints, ReplicaKey, VoterSet};
 use crate::time::Monotonic;
@@ -6,7 +6,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
-/// What a leader knows of a replica, voter or observer. Kafka: `LeaderState.ReplicaState`.
+/// The leader's state for one replica, voter or observer. Kafka: `LeaderState.ReplicaState`.
 ///
 /// Times are those of the leader's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -34,7 +34,8 @@ impl ReplicaState {
         }
     }
 
-    /// The replica's key. A missing directory id may be learned, and does not change then.
+    /// The replica's key. A missing directory id may be filled in later, and never changes after
+    /// that.
     pub const fn key(&self) -> ReplicaKey {
         self.key
     }
@@ -44,7 +45,8 @@ impl ReplicaState {
         &self.endpoints
     }
 
-    /// The offset of its last fetch: it has all records below. For the leader itself, the end of its log. `None` if unknown.
+    /// The offset of its last fetch: it has all records below. For the leader itself, the end of
+    /// its log. `None` if unknown.
     pub const fn end_offset(&self) -> Option<i64> {
         self.end_offset
     }
@@ -59,12 +61,12 @@ impl ReplicaState {
         self.leader_end_at_last_fetch
     }
 
-    /// The last time when it had all that the leader had.
+    /// The last time when it was caught up with the leader.
     pub const fn last_caught_up(&self) -> Option<Monotonic> {
         self.last_caught_up
     }
 
-    /// Whether it knows that this leader leads: it fetched, or answered `BeginQuorumEpoch`.
+    /// Whether it has acknowledged this leader, by a fetch or a response to `BeginQuorumEpoch`.
     pub const fn has_acknowledged(&self) -> bool {
         self.has_acknowledged
     }
@@ -141,7 +143,7 @@ impl Replicas {
         self.voters.iter_mut().find(|voter| voter.state.key.matches(key))
     }
 
-    /// What is known of that replica; a new observer is added.
+    /// The state of that replica. An unknown one is added as an observer.
     pub(super) fn known_or_new(&mut self, key: ReplicaKey) -> &mut ReplicaState {
         match self.voters.iter_mut().find(|voter| voter.state.key.matches(&key)) {
             Some(voter) => &mut voter.state,
@@ -149,9 +151,11 @@ impl Replicas {
         }
     }
 
-    /// Takes over another voter set. What is known of a replica is kept, and a voter that was removed becomes an observer.
+    /// Switches to another voter set. The state of each replica is kept, and a voter that was
+    /// removed becomes an observer.
     ///
-    /// Fetches of the running check-quorum interval stay with the voters that stay. Returns whether the set has changed.
+    /// Fetches of the running check-quorum interval stay with the voters that stay. Returns whether
+    /// the set has changed.
     pub(super) fn set_voters(&mut self, set: &VoterSet) -> bool {
         if self.set == *set {
             return false;
@@ -159,7 +163,7 @@ impl Replicas {
         let mut old = mem::take(&mut self.voters);
         for node in set {
             let same_id = old.iter().position(|voter| voter.state.key.id == node.key.id);
-            let voter = same_id.map(|place| old.remove(place));
+            let voter = same_id.map(|index| old.remove(index));
             let voter = voter.filter(|voter| voter.state.key.matches(&node.key));
             let observer = self.observers.remove(&node.key);
             let mut voter = voter.unwrap_or_else(|| {
@@ -179,33 +183,36 @@ impl Replicas {
     }
 }
 
-/// How long an observer that stopped fetching is remembered, in milliseconds.
+/// How long an observer that stopped fetching is tracked, in milliseconds.
 pub const OBSERVER_SESSION_MS: i64 = 300_000;
 
-/// How many observers a leader remembers at most.
+/// The maximum number of observers that a leader tracks.
 ///
-/// Beyond that, a new one is served but not remembered until the session of another one is over: it is not described, and
-/// cannot be added to the voters. So a replica that fetches regularly is not forgotten, however many others come.
+/// Beyond that, a new one is served but not tracked until the session of another one expires: it is
+/// not described, and cannot be added to the voters. So a replica that fetches regularly is never
+/// displaced, however many others fetch.
 ///
-/// `Deviation:` Kafka remembers any number, each until a `DescribeQuorum` is served after it has expired.
+/// `Deviation:` Kafka tracks any number, each until a `DescribeQuorum` is served after it has
+/// expired.
 pub const OBSERVERS_MAX: usize = 10_000;
 
-/// How often expired observers are looked for, in milliseconds: when a new one comes, so that each costs little.
-const SWEEP_MS: i64 = 60_000;
+/// The minimum interval between scans for expired observers, in milliseconds. A new observer
+/// triggers the scan, so its cost is amortised.
+const EXPIRY_INTERVAL_MS: i64 = 60_000;
 
-/// The observers of a leader, by key. The leader itself, if it does not vote, is one of them and is
-/// never forgotten.
+/// The observers of a leader, by key. The leader itself, if it does not vote, is one of them and
+/// never expires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Observers {
     leader: ReplicaKey,
     states: BTreeMap<ReplicaKey, ReplicaState>,
     /// When expired ones were last removed.
-    swept: Monotonic,
+    last_expiry: Monotonic,
 }
 
 impl Observers {
     pub(super) const fn new(leader: ReplicaKey, now: Monotonic) -> Self {
-        Self { leader, states: BTreeMap::new(), swept: now }
+        Self { leader, states: BTreeMap::new(), last_expiry: now }
     }
 
     pub(super) fn get(&self, key: &ReplicaKey) -> Option<&ReplicaState> {
@@ -236,31 +243,31 @@ impl Observers {
         key: ReplicaKey,
         now: Monotonic,
     ) -> Option<&mut ReplicaState> {
-        let has_place = self.states.contains_key(&key) || self.has_room(now);
-        has_place.then(|| self.known_or_new(key))
+        let has_room = self.states.contains_key(&key) || self.has_room(now);
+        has_room.then(|| self.known_or_new(key))
     }
 
-    /// Removes the observers whose session is over.
+    /// Removes the observers whose session has expired.
     pub(super) fn expire(&mut self, now: Monotonic) {
         let leader = self.leader;
         self.states.retain(|_, state| is_current(state, leader, now));
-        self.swept = now;
+        self.last_expiry = now;
     }
 
-    /// The observers whose session is not over, by key.
+    /// The observers whose session has not expired, by key.
     pub(super) fn current(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
         self.iter().filter(move |state| is_current(state, self.leader, now))
     }
 
     fn has_room(&mut self, now: Monotonic) -> bool {
-        if now.millis_since(self.swept) >= SWEEP_MS {
+        if now.millis_since(self.last_expiry) >= EXPIRY_INTERVAL_MS {
             self.expire(now);
         }
         self.states.len() < OBSERVERS_MAX
     }
 }
 
-/// Whether an observer's session is not over. That of the leader itself never is.
+/// Whether an observer's session has not expired. That of the leader itself never does.
 fn is_current(state: &ReplicaState, leader: ReplicaKey, now: Monotonic) -> bool {
     state.key == leader || !state.is_silent_for(OBSERVER_SESSION_MS, now)
 }
@@ -299,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_ones_go_when_a_new_one_comes() {
+    fn a_new_observer_removes_expired_ones() {
         let mut observers = Observers::new(LEADER, at(0));
         fetch(&mut observers, 1, 5);
         fetch(&mut observers, 2, 2 * OBSERVER_SESSION_MS);
@@ -307,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_fetches_regularly_is_not_forgotten() {
+    fn a_replica_that_fetches_regularly_stays_tracked() {
         let most = i32::try_from(OBSERVERS_MAX).unwrap();
         let mut observers = Observers::new(LEADER, at(0));
         // More than there is room for, each once a second.
@@ -321,13 +328,13 @@ mod tests {
     }
 
     #[test]
-    fn all_are_looked_through_once_a_minute_at_most() {
+    fn expired_observers_are_scanned_for_at_most_once_a_minute() {
         let mut observers = Observers::new(LEADER, at(0));
         let mut looks = 0;
         for id in 1..100_000 {
-            let before = observers.swept;
+            let before = observers.last_expiry;
             fetch(&mut observers, id, i64::from(id) * 10);
-            looks += i32::from(observers.swept != before);
+            looks += i32::from(observers.last_expiry != before);
             assert!(observers.iter().len() <= OBSERVERS_MAX);
         }
         // 1,000 seconds.

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 impl Leader {
-    /// The other voters, those with the longest logs first: the candidates that `EndQuorumEpoch` names. Of equals the lower
-    /// key comes first, and voters that never fetched come last. O(voters · log voters).
+    /// The other voters, those with the longest logs first: the candidates that `EndQuorumEpoch`
+    /// names. Of equals the lower key comes first, and voters that never fetched come last.
+    /// O(voters · log voters).
     pub fn preferred_successors(&self) -> Vec<ReplicaKey> {
         let local = self.local().key;
         let others = self.voter_states().filter(|state| !state.key().matches(&local));
@@ -18,12 +19,14 @@ impl Leader {
     }
 }
 
-/// How long a voter waits before it stands for election after a leader's `EndQuorumEpoch`, in milliseconds.
+/// How long a voter waits before it starts an election after a leader's `EndQuorumEpoch`, in
+/// milliseconds.
 ///
 /// `candidates` are those that the request names, in its order, without directory ids where it has
-/// none; `backoff_max_ms` is `controller.quorum.election.backoff.max.ms`. The first candidate does not wait. The last one
-/// waits half of the maximum, and each one before it half as long. A voter that is not named waits for the maximum, but not
-/// at all if the request names none. O(candidates).
+/// none; `backoff_max_ms` is `controller.quorum.election.backoff.max.ms`. The first candidate does
+/// not wait. The last one waits half of the maximum, and each one before it half as long. A voter
+/// that is not named waits for the maximum, but not at all if the request names none.
+/// O(candidates).
 ///
 /// ```
 /// use kafka_coordination::kraft::inside::end_quorum_backoff_ms;
@@ -50,11 +53,11 @@ pub fn end_quorum_backoff_ms(
     let wait = match candidates.position(|candidate| candidate.matches(&local)) {
         None => most,
         Some(0) => 0,
-        Some(place) => {
-            // 31 places are enough to wait 0 ms; Kafka's shift counts 32 and more from 0 again.
+        Some(index) => {
+            // A shift of 31 is enough for a backoff of 0 ms. Java's shift wraps around at 32.
             let halved = |times: usize| most >> times.min(31);
             let base = halved(count.saturating_sub(1));
-            let doublings = u32::try_from(place.saturating_sub(1)).unwrap_or(u32::MAX);
+            let doublings = u32::try_from(index.saturating_sub(1)).unwrap_or(u32::MAX);
             let factor = 1_u64.checked_shl(doublings).unwrap_or(u64::MAX);
             base.saturating_mul(factor).min(most)
         }
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn each_place_waits_twice_as_long() {
+    fn each_candidate_waits_twice_as_long_as_the_one_before() {
         assert_eq!(waits(1, 1_000), [0]);
         assert_eq!(waits(2, 1_000), [0, 500]);
         assert_eq!(waits(3, 1_000), [0, 250, 500]);

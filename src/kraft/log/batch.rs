@@ -1,7 +1,7 @@
 //! Record batches of format 2, as the metadata log and its snapshots hold them.
 
 use super::control_record::{ControlMessage, ControlRecord, ControlRecordType};
-use super::record_error::{EncodeError, RecordError, whole_or_nothing};
+use super::record_error::{EncodeError, RecordError, write_or_roll_back};
 use crate::codec::{
     BatchHeader, HEADER, MAGIC, Malformed, Reader, RecordBatchError, checksums, put_record, seal,
     split_first,
@@ -31,8 +31,8 @@ pub struct MetadataBatch<'a> {
 
 /// Reads the batches of a log or a snapshot, up to the end or the first error.
 ///
-/// The checksum of each is verified before the batch is read. A last batch that is cut off is ignored. Kafka:
-/// `RecordsIterator`.
+/// The checksum of each is verified before the batch is read. A last batch that is cut off is
+/// ignored. Kafka: `RecordsIterator`.
 ///
 /// What is allocated is bounded by the bytes, not by the count of records that they claim.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ fn parse(bytes: &[u8]) -> Result<MetadataBatch<'_>, BatchError> {
         if count <= 0 {
             return Err(BatchError::Count { count });
         }
-        // Not the header's delta: that is what Kafka counts by.
+        // Kafka uses the record count here, not the header's last offset delta.
         let records = Reader::new(bytes.get(HEADER..).unwrap_or_default());
         (Some(parse_records(records, count)?), count - 1)
     } else {
@@ -120,8 +120,8 @@ fn parse_records(
     Ok(records)
 }
 
-/// Reads a control record by the rules of Kafka's `RecordsIterator`, which are not those for records of clients: it has
-/// a key, a value, the batch's timestamp and no headers.
+/// Reads a control record by the rules of Kafka's `RecordsIterator`, which are not those for
+/// records of clients: it has a key, a value, the batch's timestamp and no headers.
 fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError> {
     reader.int8("attributes")?;
     let delta = reader.varint("timestamp delta")?;
@@ -147,7 +147,8 @@ fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], B
     }
 }
 
-/// A batch that is being written at the end of a buffer. All its records have its timestamp, and no headers.
+/// A batch that is being written at the end of a buffer. All its records have its timestamp, and no
+/// headers.
 #[derive(Debug)]
 pub(super) struct Encoder<'o> {
     out: &'o mut Vec<u8>,
@@ -192,16 +193,16 @@ impl<'o> Encoder<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was written
-    /// remains at the end of the buffer.
+    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was
+    /// written remains at the end of the buffer.
     pub(super) fn finish(self) -> Result<(), EncodeError> {
         let Self { out, start, mut header, .. } = self;
         let batch = out.get_mut(start..).unwrap_or_default();
         let length = batch.len();
         header.last_offset_delta = header.count - 1;
         match batch.first_chunk_mut() {
-            Some(place) if header.count > 0 && i32::try_from(length).is_ok() => {
-                *place = header.to_bytes();
+            Some(index) if header.count > 0 && i32::try_from(length).is_ok() => {
+                *index = header.to_bytes();
             }
             _ => return Err(EncodeError::TooLarge { length }),
         }
@@ -210,8 +211,8 @@ impl<'o> Encoder<'o> {
     }
 }
 
-/// Appends to `out` the batch of these control records, at offsets from `base_offset` on, in an epoch
-/// and at a time; equal to what Kafka writes. O(bytes).
+/// Appends to `out` the batch of these control records, at offsets from `base_offset` on, in an
+/// epoch and at a time; equal to what Kafka writes. O(bytes).
 ///
 /// # Errors
 /// [`EncodeError`]. Nothing is appended then.
@@ -222,7 +223,7 @@ pub fn encode_control_batch(
     records: &[ControlRecord],
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    whole_or_nothing(out, |out| {
+    write_or_roll_back(out, |out| {
         let mut batch = ControlBatch::new(base_offset, epoch, timestamp, out);
         for record in records {
             batch.push(record)?;
@@ -270,15 +271,16 @@ impl<'o> ControlBatch<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was written
-    /// remains at the end of `out`.
+    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was
+    /// written remains at the end of `out`.
     pub fn finish(self) -> Result<(), EncodeError> {
         self.encoder.finish()
     }
 }
 
-/// Appends to `out` the batch of these records of the state machine, one a value, without keys, at offsets from
-/// `base_offset` on, in an epoch and at a time; equal to what Kafka writes, uncompressed. O(bytes).
+/// Appends to `out` the batch of these records of the state machine, one a value, without keys, at
+/// offsets from `base_offset` on, in an epoch and at a time; equal to what Kafka writes,
+/// uncompressed. O(bytes).
 ///
 /// # Errors
 /// [`EncodeError`]: also for no records at all. Nothing is appended then.
@@ -289,7 +291,7 @@ pub fn encode_data_batch<V: AsRef<[u8]>>(
     values: impl IntoIterator<Item = V>,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    whole_or_nothing(out, |out| {
+    write_or_roll_back(out, |out| {
         let mut batch = Encoder::new(base_offset, epoch, timestamp, false, out);
         for value in values {
             batch.push(None, value.as_ref())?;
@@ -298,8 +300,9 @@ pub fn encode_data_batch<V: AsRef<[u8]>>(
     })
 }
 
-/// Appends to `out` the bytes of a batch of the quorum's log: values and control records as Kafka's leaders write them at
-/// this time, without compression; a batch that came from a leader as it is. O(bytes).
+/// Appends to `out` the bytes of a batch of the quorum's log: values and control records as Kafka's
+/// leaders write them at this time, without compression; a batch that came from a leader as it is.
+/// O(bytes).
 ///
 /// # Errors
 /// [`EncodeError`]: of what is too large, has no records, or does not have as many as there are offsets. Nothing is
@@ -354,9 +357,9 @@ pub enum BatchError {
     /// The checksum is wrong.
     #[error("checksum {expected:08x}, but the bytes have {actual:08x}")]
     Checksum {
-        /// What the batch says.
+        /// The checksum in the batch's header.
         expected: u32,
-        /// What its bytes have.
+        /// The checksum of its bytes.
         actual: u32,
     },
     /// A control batch without records.
@@ -365,7 +368,7 @@ pub enum BatchError {
         /// The number.
         count: i32,
     },
-    /// The offsets go back or beyond the highest there is.
+    /// The offsets decrease or overflow.
     #[error("a batch from offset {base_offset} on, which spans {delta} more")]
     Offsets {
         /// The first offset.
@@ -397,7 +400,8 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Whether the bytes were damaged, rather than written so: what Kafka answers `CORRUPT_MESSAGE` to.
+    /// Whether the bytes were damaged, rather than written so. Kafka returns `CORRUPT_MESSAGE` for
+    /// these.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Length { .. } | Self::Checksum { .. })
             || matches!(self, Self::Magic { magic } if *magic < 0 || *magic > MAGIC)

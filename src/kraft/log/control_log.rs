@@ -1,4 +1,4 @@
-//! What the control records of a log say up to an offset, committed or not.
+//! The voters and `kraft.version` according to a log's control records, committed or not.
 
 #[cfg(feature = "std")]
 use super::batch::MetadataBatch;
@@ -15,9 +15,9 @@ use thiserror::Error;
 /// The voters and the level of `kraft.version` along a log, read up to an offset. Kafka:
 /// `KRaftControlRecordStateMachine`.
 ///
-/// A control record holds from the moment at which it is read, committed or not. The voters in force are the last ones
-/// of the log, or the static ones of the configuration while the log has none. The host reports every append,
-/// truncation and snapshot.
+/// A control record takes effect when it is read, committed or not. The voters in effect are the
+/// last ones of the log, or the static ones of the configuration while the log has none. The host
+/// reports every append, truncation and snapshot.
 ///
 /// ```
 /// use kafka_coordination::kraft::log::{ControlLog, ControlRecord, NextRead};
@@ -37,6 +37,7 @@ use thiserror::Error;
 /// # Ok::<(), kafka_coordination::kraft::log::ControlLogError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "KRaftControlRecordStateMachine")]
 pub struct ControlLog {
     voters: VoterHistory,
     versions: LogHistory<KRaftVersion>,
@@ -92,8 +93,9 @@ impl ControlLog {
         }
     }
 
-    /// What the host has to read next, given the id of its latest snapshot and the bounds of its log. Call this at the
-    /// start, and after a snapshot was installed, until it returns [`NextRead::Nothing`].
+    /// What the host has to read next, given the id of its latest snapshot and the bounds of its
+    /// log. Call this at the start, and after a snapshot was installed, until it returns
+    /// [`NextRead::Nothing`].
     pub fn next_read(
         &mut self,
         latest_snapshot: Option<OffsetAndEpoch>,
@@ -115,8 +117,9 @@ impl ControlLog {
         NextRead::Nothing
     }
 
-    /// Replaces everything by the control records of the snapshot that ends at `end_offset`. Wherever they stand in the
-    /// file, they hold at `end_offset - 1`, which is -1 for the bootstrap checkpoint.
+    /// Replaces everything by the control records of the snapshot that ends at `end_offset`.
+    /// Wherever they are in the file, they take effect at `end_offset - 1`, which is -1 for the
+    /// bootstrap checkpoint.
     ///
     /// # Errors
     /// [`ControlLogError`]; nothing changes then.
@@ -135,12 +138,12 @@ impl ControlLog {
         Ok(())
     }
 
-    /// Reads a batch of control records that the log holds from `base_offset` on, each at an offset of
-    /// its own. O(records), and O(voters) for those of voters.
+    /// Reads a batch of control records that the log holds from `base_offset` on, each at an offset
+    /// of its own. O(records), and O(voters) for those of voters.
     ///
     /// # Errors
-    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing changes
-    /// then.
+    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
+    /// changes then.
     pub fn on_control_batch(
         &mut self,
         base_offset: i64,
@@ -148,7 +151,7 @@ impl ControlLog {
     ) -> Result<(), ControlLogError> {
         let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
         let next_offset = self.advance(base_offset, base_offset.checked_add(count))?;
-        // The offset comes second: none is asked for behind the last record's.
+        // The offsets are zipped second, so that none is computed past the last record's.
         for (record, offset) in records.iter().zip(base_offset..) {
             self.apply(offset, record)?;
         }
@@ -156,12 +159,12 @@ impl ControlLog {
         Ok(())
     }
 
-    /// Passes over a batch of data that the log holds from `base_offset` to `last_offset`, or over
+    /// Skips a batch of data that the log holds from `base_offset` to `last_offset`, or over
     /// several that follow each other. O(1).
     ///
     /// # Errors
-    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing changes
-    /// then.
+    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
+    /// changes then.
     pub fn on_data(&mut self, base_offset: i64, last_offset: i64) -> Result<(), ControlLogError> {
         self.next_offset = self.advance(base_offset, last_offset.checked_add(1))?;
         Ok(())
@@ -181,11 +184,11 @@ impl ControlLog {
         self.on_control_batch(batch.base_offset, &records)
     }
 
-    /// The log was truncated and now ends at `end_offset`, which may be lower than what was asked for, as a log drops
-    /// whole batches. The next batch is read from there.
+    /// The log was truncated and now ends at `end_offset`, which may be lower than what was asked
+    /// for, as a log drops whole batches. The next batch is read from there.
     ///
-    /// `Deviation:` Kafka goes on reading where it was, and never reads what takes the place of the
-    /// truncated records: a new leader's voters, say.
+    /// `Deviation:` Kafka continues reading at its old position, and never reads the records that
+    /// replace the truncated ones, such as a new leader's voters.
     pub fn truncate_to(&mut self, end_offset: i64) {
         // The bootstrap checkpoint is no part of the log.
         let end_offset = end_offset.max(0);
@@ -195,28 +198,30 @@ impl ControlLog {
         self.next_offset = self.next_offset.min(end_offset);
     }
 
-    /// A snapshot that ends at `end_offset` is complete. What holds only before its last record is forgotten.
+    /// A snapshot that ends at `end_offset` is complete. Entries that were superseded before its
+    /// last record are dropped.
     ///
-    /// `Deviation:` Kafka keeps what holds at the record behind, and may so drop voters that a snapshot
-    /// with the same end would have to hold.
+    /// `Deviation:` Kafka keeps the entry that is in effect one record later, and so may drop
+    /// voters that a snapshot with the same end must contain.
     pub fn on_snapshot(&mut self, end_offset: i64) {
         let last = end_offset.saturating_sub(1);
         self.voters.truncate_old_entries(last);
         self.versions.truncate_old_entries(last);
     }
 
-    /// The end of what is read. -1 if nothing is; 0 if the bootstrap checkpoint is, or there is none.
+    /// The end of what is read. -1 if nothing is; 0 if the bootstrap checkpoint is, or there is
+    /// none.
     pub const fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// The voter set in force: the last one of the log, else the static one. O(1).
+    /// The voter set in effect: the last one of the log, else the static one. O(1).
     pub fn voters(&self) -> &VoterSet {
         self.voters.last_value()
     }
 
-    /// The offset of the voter set in force: -1 if it is that of the bootstrap checkpoint, `None` if it
-    /// is the static one.
+    /// The offset of the voter set in effect: -1 if it is that of the bootstrap checkpoint, `None`
+    /// if it is the static one.
     pub fn voters_offset(&self) -> Option<i64> {
         self.voters.last_offset()
     }
@@ -234,12 +239,13 @@ impl ControlLog {
         !self.static_voters().is_empty() && self.voters_offset().is_some()
     }
 
-    /// The level of `kraft.version` in force. O(1).
+    /// The level of `kraft.version` in effect. O(1).
     pub fn kraft_version(&self) -> KRaftVersion {
         self.versions.last_entry().map(|(_, version)| *version).unwrap_or_default()
     }
 
-    /// The voter set that the log holds at `offset`; `None` if there is only the static one. O(log n).
+    /// The voter set that the log holds at `offset`; `None` if there is only the static one. O(log
+    /// n).
     ///
     /// # Errors
     /// [`NotReadError`] if the log is not read so far.
@@ -257,7 +263,7 @@ impl ControlLog {
         Ok(self.versions.value_at_or_before(offset).copied().unwrap_or_default())
     }
 
-    /// What a snapshot that ends at `end_offset` says of the quorum.
+    /// The header of a snapshot that ends at `end_offset`.
     ///
     /// # Errors
     /// [`NotReadError`] if the log is not read so far.
@@ -324,7 +330,7 @@ impl ControlLog {
     /// | --- | --- | --- | --- |
     /// | 0 | | | nothing |
     /// | 1 | from the bootstrap checkpoint | | version and voters: so the content of the checkpoint, which no leader serves, gets into the log |
-    /// | 1 | from a record of the log | differs from `local` | version and voters, with the entry put right |
+    /// | 1 | from a record of the log | differs from `local` | version and voters, with the entry updated |
     /// | 1 | from a record of the log | is `local` | nothing |
     ///
     /// O(voters).
@@ -403,7 +409,7 @@ pub enum ControlLogError {
     /// A snapshot has two records of voters, or two of the level.
     #[error(transparent)]
     History(#[from] HistoryError),
-    /// A record makes no sense.
+    /// A record is invalid.
     #[cfg(feature = "std")]
     #[error(transparent)]
     Record(#[from] InvalidControlRecord),

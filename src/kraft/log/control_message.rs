@@ -1,7 +1,7 @@
-//! The values of control records, as they stand in a log.
+//! The values of control records, as they are serialised in a log.
 
 use super::record_error::{
-    EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, read_count, whole_or_nothing,
+    EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, read_count, write_or_roll_back,
 };
 use crate::codec::Reader;
 use crate::kraft::voters::ReplicaKey;
@@ -22,18 +22,19 @@ pub struct LeaderChangeMessage {
 }
 
 impl LeaderChangeMessage {
-    /// Appends the message to `out` in version 0, which is what logs hold, or 1, which has directory
-    /// ids.
+    /// Appends the message to `out` in version 0, which is what logs hold, or 1, which has
+    /// directory ids.
     ///
     /// # Errors
-    /// [`EncodeError::Version`]; [`EncodeError::DirectoryId`] in version 0. Nothing is appended then.
+    /// [`EncodeError::Version`]; [`EncodeError::DirectoryId`] in version 0. Nothing is appended
+    /// then.
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let with_directories = match version {
             0 => false,
             1 => true,
             _ => return Err(EncodeError::Version { version }),
         };
-        whole_or_nothing(out, |out| {
+        write_or_roll_back(out, |out| {
             out.extend_from_slice(&self.version.to_be_bytes());
             out.extend_from_slice(&self.leader_id.to_be_bytes());
             for voters in [&self.voters, &self.granting_voters] {

@@ -1,4 +1,4 @@
-//! Control records: what the log of the quorum says of the quorum itself.
+//! Control records: the records in which the quorum stores its own state.
 
 use super::control_message::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord,
@@ -58,8 +58,8 @@ impl ControlRecordType {
         [0, 0, high, low]
     }
 
-    /// The number of the type that a record's key names, known or not. Keys of later versions are read as well, without
-    /// what they have more.
+    /// The number of the type that a record's key names, known or not. Keys of later versions are
+    /// read as well, and their extra fields are ignored.
     ///
     /// # Errors
     /// [`RecordError::Key`], [`RecordError::KeyVersion`]: an `INVALID_RECORD`.
@@ -74,7 +74,7 @@ impl ControlRecordType {
     }
 }
 
-/// A control record that makes sense.
+/// A validated control record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ControlRecord {
@@ -87,7 +87,7 @@ pub enum ControlRecord {
     },
     /// A snapshot ends.
     SnapshotFooter,
-    /// From here on this level of `kraft.version` holds.
+    /// This level of `kraft.version` is in effect from here on.
     KRaftVersion(KRaftVersion),
     /// From here on these are the voters.
     Voters(VoterSet),
@@ -143,7 +143,7 @@ impl ControlRecord {
     }
 }
 
-/// A control record as it stands in the bytes of a log, valid or not.
+/// A control record as it was decoded from a log, valid or not.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ControlMessage<'a> {
@@ -160,8 +160,8 @@ pub enum ControlMessage<'a> {
 }
 
 impl<'a> ControlMessage<'a> {
-    /// Reads a control record of the quorum's log or of its snapshots. Bytes after the message are ignored, as in
-    /// Kafka.
+    /// Reads a control record of the quorum's log or of its snapshots. Bytes after the message are
+    /// ignored, as in Kafka.
     ///
     /// Only a leader change allocates, and no more than its bytes can hold. O(bytes).
     ///
@@ -201,10 +201,10 @@ impl<'a> ControlMessage<'a> {
         }
     }
 
-    /// The record, if it makes sense.
+    /// The record, if it is valid.
     ///
     /// # Errors
-    /// [`InvalidControlRecord`] if it can be read, but makes no sense.
+    /// [`InvalidControlRecord`] if it can be read, but is invalid.
     pub fn to_record(&self) -> Result<ControlRecord, InvalidControlRecord> {
         Ok(match self {
             Self::LeaderChange(message) => {
@@ -227,19 +227,19 @@ impl<'a> ControlMessage<'a> {
     }
 }
 
-/// Why a control record that can be read makes no sense.
+/// Why a control record that can be read is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvalidControlRecord {
     /// The level of `kraft.version` is not known.
     #[error(transparent)]
     Version(#[from] UnknownKRaftVersion),
-    /// The voters are no voter set.
+    /// The voters are not a valid voter set.
     #[error(transparent)]
     Voters(#[from] InvalidVoter),
 }
 
-/// The first batch of a snapshot: what it says of the quorum.
+/// The first batch of a snapshot, with the state of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
     /// The timestamp of the last record of the log that the snapshot stands for.

@@ -1,13 +1,13 @@
-//! What a log says at each of its offsets.
+//! The history of a value along the offsets of a log.
 
 use crate::kraft::voters::VoterSet;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The values that the records of a log set: each holds from its record on, until the next one. Kafka:
-/// `TreeMapLogHistory`.
+/// The values that the records of a log set: each holds from its record on, until the next one.
+/// Kafka: `TreeMapLogHistory`.
 ///
-/// Offsets start at -1, which is where the content of the bootstrap checkpoint stands.
+/// Offsets start at -1, which is the offset of the bootstrap checkpoint's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogHistory<T> {
     /// By ascending offset, each once.
@@ -40,7 +40,7 @@ impl<T> LogHistory<T> {
         Ok(())
     }
 
-    /// The value that holds at `offset`. Its record may stand there. O(log n).
+    /// The value in effect at `offset`, including a record at that offset. O(log n).
     pub fn value_at_or_before(&self, offset: i64) -> Option<&T> {
         let after = self.entries.partition_point(|&(at, _)| at <= offset);
         self.entries.get(after.checked_sub(1)?).map(|(_, value)| value)
@@ -109,7 +109,8 @@ pub enum HistoryError {
     },
 }
 
-/// The voter sets of a log, and the static one that is in force while there are none. Kafka: `VoterSetHistory`.
+/// The voter sets of a log, and the static one that is in effect while there are none. Kafka:
+/// `VoterSetHistory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterHistory {
     static_voters: VoterSet,
@@ -124,8 +125,8 @@ impl VoterHistory {
 
     /// Adds the voter set of the record at `offset`. O(1), and O(n) for the voters.
     ///
-    /// A set is taken even if its majorities do not overlap those of the set before. That is how a quorum is rebuilt
-    /// after a disaster (KAFKA-17973).
+    /// A set is accepted even if its majorities do not overlap those of the set before. That is how
+    /// a quorum is rebuilt after a disaster (KAFKA-17973).
     ///
     /// # Errors
     /// [`HistoryError`].
@@ -141,7 +142,7 @@ impl VoterHistory {
         Ok(())
     }
 
-    /// The set that the log has at `offset`. Its record may stand there. Never the static set.
+    /// The set in effect at `offset`, including a record at that offset. Never the static set.
     pub fn value_at_or_before(&self, offset: i64) -> Option<&VoterSet> {
         self.history.value_at_or_before(offset)
     }
@@ -156,7 +157,7 @@ impl VoterHistory {
         self.last_entry().map(|(offset, _)| offset)
     }
 
-    /// The last set of the log, else the static one: the set in force.
+    /// The last set of the log, else the static one: the set in effect.
     pub fn last_value(&self) -> &VoterSet {
         self.last_entry().map_or(&self.static_voters, |(_, voters)| voters)
     }

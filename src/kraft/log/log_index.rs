@@ -1,15 +1,15 @@
-//! What a replica knows of its log without reading it: its bounds, its epochs, its snapshots.
+//! The index of a replica's log: its bounds, its epochs, its snapshots.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::fmt;
 use thiserror::Error;
 
-/// The end of a log, or of a part from its start: the offset after the last record, and that record's epoch. Kafka:
-/// `OffsetAndEpoch`.
+/// The end of a log, or of a part from its start: the offset after the last record, and that
+/// record's epoch. Kafka: `OffsetAndEpoch`.
 ///
-/// It is also the id of a snapshot of that part. Of two logs, the one with the greater end is ahead: ends are ordered
-/// by epoch, then by offset.
+/// It is also the id of a snapshot of that part. Of two logs, the one with the greater end is
+/// ahead: ends are ordered by epoch, then by offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OffsetAndEpoch {
     /// The offset, exclusive.
@@ -69,8 +69,8 @@ pub struct BelowHighWatermark {
     pub high_watermark: i64,
 }
 
-/// The bounds of a log, the offsets at which its epochs start, and its snapshots. The host reports what changes.
-/// O(epochs + snapshots).
+/// The bounds of a log, the offsets at which its epochs start, and its snapshots. The host reports
+/// what changes. O(epochs + snapshots).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogIndex {
     start_offset: i64,
@@ -117,7 +117,7 @@ impl LogIndex {
         self.end_offset
     }
 
-    /// The end of the part that is known to be committed, exclusive. It never goes back.
+    /// The end of the part that is known to be committed, exclusive. It never decreases.
     pub const fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
@@ -132,7 +132,8 @@ impl LogIndex {
         self.snapshots.last().copied()
     }
 
-    /// The epoch at the end of the log: that of its last record, or of a leader that has not written yet.
+    /// The epoch at the end of the log: that of its last record, or of a leader that has not
+    /// written yet.
     pub fn last_fetched_epoch(&self) -> i32 {
         let snapshot = || self.latest_snapshot().map_or(0, |snapshot| snapshot.epoch);
         self.epochs.last().map_or_else(snapshot, |(epoch, _)| *epoch)
@@ -147,7 +148,7 @@ impl LogIndex {
     pub fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
         let above = self.epochs.partition_point(|(known, _)| *known <= epoch);
         let next = self.epochs.get(above);
-        let last = above.checked_sub(1).and_then(|place| self.epochs.get(place));
+        let last = above.checked_sub(1).and_then(|index| self.epochs.get(index));
         match (last, next) {
             (_, None) => self.end(),
             (Some((epoch, _)), Some((_, end))) => OffsetAndEpoch::new(*end, *epoch),
@@ -178,7 +179,8 @@ impl LogIndex {
         LogPosition::Valid
     }
 
-    /// The offset to which to truncate this log, given that it differs from its leader's from `diverging` on.
+    /// The offset to which to truncate this log, given that it differs from its leader's from
+    /// `diverging` on.
     pub fn truncation_offset(&self, diverging: OffsetAndEpoch) -> i64 {
         if diverging.epoch == 0 {
             return diverging.offset.min(self.end_offset);
@@ -201,11 +203,12 @@ impl LogIndex {
         self.end_offset = last_offset.saturating_add(1);
     }
 
-    /// The end of the part that must not be truncated, exclusive: what is known to be committed, or is in a snapshot,
-    /// since snapshots have committed records alone. After a start only the snapshots are known.
+    /// The end of the part that must not be truncated, exclusive: what is known to be committed, or
+    /// is in a snapshot, since snapshots have committed records only. After a start only the
+    /// snapshots are known.
     ///
-    /// `Deviation:` Kafka truncates what a snapshot has, and then knows neither the voters nor `kraft.version` of
-    /// before.
+    /// `Deviation:` Kafka truncates what a snapshot has, and then knows neither the voters nor
+    /// `kraft.version` of before.
     pub fn committed_offset(&self) -> i64 {
         let latest = self.latest_snapshot().map_or(0, |snapshot| snapshot.offset);
         if latest <= self.end_offset {
@@ -242,30 +245,32 @@ impl LogIndex {
 
     /// A snapshot was made or found.
     pub fn add_snapshot(&mut self, snapshot: OffsetAndEpoch) {
-        if let Err(place) = self.snapshots.binary_search(&snapshot) {
-            self.snapshots.insert(place, snapshot);
+        if let Err(index) = self.snapshots.binary_search(&snapshot) {
+            self.snapshots.insert(index, snapshot);
         }
     }
 
-    /// Whether the log is behind a snapshot that does not exist here yet: when it is installed, it replaces the log. It
-    /// is ahead of the whole log and of all snapshots, and has all that is committed.
+    /// Whether the log is behind a snapshot that does not exist here yet: when it is installed, it
+    /// replaces the log. It is ahead of the whole log and of all snapshots, and has all that is
+    /// committed.
     pub fn is_behind(&self, snapshot: OffsetAndEpoch) -> bool {
         self.latest_snapshot().is_none_or(|latest| latest < snapshot)
             && self.high_watermark <= snapshot.offset
             && Self::is_ahead(snapshot, self.end())
     }
 
-    /// Whether a snapshot has records that a log with this end lacks: it is of a later epoch, or another one and no
-    /// shorter.
+    /// Whether a snapshot has records that a log with this end lacks: it is of a later epoch, or
+    /// differs from that end and is not shorter.
     ///
-    /// `Deviation:` in Kafka one of an earlier epoch has none, however long. A replica that has led a later epoch, of
-    /// which nothing was committed, then never gets the records that its leader has in a snapshot alone.
+    /// `Deviation:` in Kafka a snapshot of an earlier epoch is never ahead, however long it is. A
+    /// replica that has led a later epoch, in which nothing was committed, then never gets the
+    /// records that its leader has only in a snapshot.
     fn is_ahead(snapshot: OffsetAndEpoch, end: OffsetAndEpoch) -> bool {
         snapshot.epoch > end.epoch || snapshot != end && snapshot.offset >= end.offset
     }
 
-    /// If the latest snapshot is ahead of the whole log, it replaces the log, which is empty then and starts at its
-    /// end. Returns whether it did.
+    /// If the latest snapshot is ahead of the whole log, it replaces the log, which is empty then
+    /// and starts at its end. Returns whether it did.
     pub fn truncate_to_latest_snapshot(&mut self) -> bool {
         let newest = self.epochs.last().map_or(0, |(epoch, _)| *epoch);
         let end = OffsetAndEpoch::new(self.end_offset, newest);
@@ -277,8 +282,8 @@ impl LogIndex {
         true
     }
 
-    /// The records and the older snapshots before `snapshot` are deleted, if that is allowed: the snapshot exists, and
-    /// is in the committed part of the log. Returns whether it is.
+    /// The records and the older snapshots before `snapshot` are deleted, if that is allowed: the
+    /// snapshot exists, and is in the committed part of the log. Returns whether it is.
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let offset = snapshot.offset;
         let allowed = self.snapshots.contains(&snapshot)

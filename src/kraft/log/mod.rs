@@ -1,4 +1,4 @@
-//! The metadata log: what a replica knows of it without reading it, what its control records say, and their bytes.
+//! The metadata log: its index, the state that its control records define, and their serialisation.
 //!
 //! | | |
 //! | --- | --- |
@@ -7,7 +7,7 @@
 //! | [`ControlRecord`] | one control record |
 //! | `encode_log_batch`, `MetadataBatches` | the bytes of batches, equal to Kafka's (feature `std`) |
 //! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | the bytes of snapshots (feature `std`) |
-//! | [`ControlMessage`], [`VotersRecord`] and their like | control records as they stand in the bytes, valid or not |
+//! | [`ControlMessage`], [`VotersRecord`] and others | control records as decoded, valid or not |
 
 #[cfg(feature = "std")]
 mod batch;

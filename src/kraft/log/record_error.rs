@@ -1,4 +1,4 @@
-//! The texts and lists of control records, and why a record cannot be read or written.
+//! The strings and arrays of control records, and why a record cannot be read or written.
 
 use crate::codec::{Malformed, Reader, put_uvarint};
 use alloc::vec::Vec;
@@ -28,19 +28,19 @@ pub enum RecordError {
         /// How many bytes are left.
         remaining: usize,
     },
-    /// A number of variable size has more than five bytes.
+    /// A varint has more than five bytes.
     #[error("{field} has too many bytes for a number")]
     VarintTooLong {
         /// What was to be read.
         field: &'static str,
     },
-    /// A text or list that must be there is null.
+    /// A string or list that must be there is null.
     #[error("{field} is null")]
     Null {
         /// What was to be read.
         field: &'static str,
     },
-    /// A text is longer than any may be: 32767 bytes.
+    /// A string is longer than any may be: 32767 bytes.
     #[error("{field} of {length} bytes")]
     StringTooLong {
         /// What was to be read.
@@ -48,9 +48,10 @@ pub enum RecordError {
         /// How many bytes it claims.
         length: usize,
     },
-    /// A text is not UTF-8.
+    /// A string is not UTF-8.
     ///
-    /// `Deviation:` Kafka puts U+FFFD into its place, and so cannot write the record back as it was.
+    /// `Deviation:` Kafka puts U+FFFD into its place, and so cannot write the record back as it
+    /// was.
     #[error("{field} is not UTF-8")]
     NotUtf8 {
         /// What was to be read.
@@ -74,7 +75,8 @@ pub enum RecordError {
         /// The version.
         version: i16,
     },
-    /// The metadata log has no control records of this type: they end transactions, or the type is unknown.
+    /// The metadata log has no control records of this type: they end transactions, or the type is
+    /// unknown.
     #[error("control record of type {type_id}")]
     Type {
         /// The number of the type.
@@ -86,8 +88,8 @@ pub enum RecordError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodeError {
-    /// A text has more than 32767 bytes.
-    #[error("a text of {length} bytes")]
+    /// A string has more than 32767 bytes.
+    #[error("a string of {length} bytes")]
     StringTooLong {
         /// How many bytes it has.
         length: usize,
@@ -126,8 +128,8 @@ pub enum EncodeError {
 /// What every structure ends with: the number of its tagged fields.
 pub(super) const NO_TAGGED_FIELDS: u8 = 0;
 
-/// The longest text, in bytes.
-const MAX_TEXT: usize = 32_767;
+/// The longest string, in bytes.
+const MAX_STRING: usize = 32_767;
 
 impl From<Malformed> for RecordError {
     fn from(malformed: Malformed) -> Self {
@@ -157,21 +159,21 @@ pub(super) fn read_count(
     Ok(count as usize)
 }
 
-/// Reads a text, whose bytes are yet to be checked by [`utf8`].
+/// Reads a string, whose bytes are yet to be checked by [`utf8`].
 #[inline]
-pub(super) fn read_text<'a>(
+pub(super) fn read_string<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,
 ) -> Result<&'a [u8], RecordError> {
     let length = reader.uvarint(field)?.checked_sub(1).ok_or(RecordError::Null { field })?;
     let length = length as usize;
-    if length > MAX_TEXT {
+    if length > MAX_STRING {
         return Err(RecordError::StringTooLong { field, length });
     }
     Ok(reader.take(length, field)?)
 }
 
-/// The text that stands in these bytes.
+/// The string that these bytes encode.
 #[inline]
 pub(super) fn utf8<'a>(field: &'static str, text: &'a [u8]) -> Result<&'a str, RecordError> {
     core::str::from_utf8(text).map_err(|_| RecordError::NotUtf8 { field })
@@ -185,10 +187,10 @@ pub(super) fn put_length(length: usize, out: &mut Vec<u8>) -> Result<(), EncodeE
     Ok(())
 }
 
-/// Writes a text.
+/// Writes a string.
 pub(super) fn put_string(text: &str, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let length = text.len();
-    if length > MAX_TEXT {
+    if length > MAX_STRING {
         return Err(EncodeError::StringTooLong { length });
     }
     put_length(length, out)?;
@@ -196,8 +198,8 @@ pub(super) fn put_string(text: &str, out: &mut Vec<u8>) -> Result<(), EncodeErro
     Ok(())
 }
 
-/// Takes back what `write` has written, should it fail.
-pub(super) fn whole_or_nothing(
+/// Rolls back what `write` has written if it fails.
+pub(super) fn write_or_roll_back(
     out: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
 ) -> Result<(), EncodeError> {

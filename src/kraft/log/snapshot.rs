@@ -7,8 +7,8 @@ use crate::time::Timestamp;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// Appends to `out` the first batch of the snapshot whose id has this epoch. Returns the offset at which the next batch
-/// starts: offsets in a snapshot count from 0, and are not those of the log.
+/// Appends to `out` the first batch of the snapshot whose id has this epoch. Returns the offset at
+/// which the next batch starts: offsets in a snapshot count from 0, and are not those of the log.
 ///
 /// # Errors
 /// [`EncodeError`]. Nothing is appended then.
@@ -67,7 +67,8 @@ impl<'a> SnapshotReader<'a> {
         self.last_contained_log_timestamp
     }
 
-    /// Reads to the end, and returns all control records. Of batches of data only the checksums are verified.
+    /// Reads to the end, and returns all control records. Of batches of data only the checksums are
+    /// verified.
     ///
     /// # Errors
     /// [`MetadataSnapshotError`].
@@ -103,7 +104,7 @@ pub enum MetadataSnapshotError {
     /// A batch cannot be read.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// A control record makes no sense.
+    /// A control record is invalid.
     #[error(transparent)]
     Record(#[from] InvalidControlRecord),
 }

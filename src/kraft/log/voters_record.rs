@@ -1,8 +1,8 @@
 //! The voters as the log holds them.
 
 use super::record_error::{
-    EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, put_string, read_count, read_text,
-    utf8, whole_or_nothing,
+    EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, put_string, read_count, read_string,
+    utf8, write_or_roll_back,
 };
 use crate::codec::{Malformed, Reader};
 use crate::kraft::voters::{
@@ -13,13 +13,13 @@ use alloc::vec::Vec;
 use thiserror::Error;
 
 /// The least bytes of a voter: id, directory id, no endpoints, versions, no tagged fields twice.
-const LEAST_VOTER: usize = 4 + 16 + 1 + 4 + 1 + 1;
+const MIN_VOTER_BYTES: usize = 4 + 16 + 1 + 4 + 1 + 1;
 
 /// The least bytes of an endpoint: empty name and host, port, no tagged fields.
-const LEAST_ENDPOINT: usize = 1 + 1 + 2 + 1;
+const MIN_ENDPOINT_BYTES: usize = 1 + 1 + 2 + 1;
 
-/// A view of the voters in the bytes of a record: in the record's order, with names as they are, repeated or not.
-/// Kafka: `VotersRecord`.
+/// A view of the voters in the bytes of a record: in the record's order, with names as they are,
+/// repeated or not. Kafka: `VotersRecord`.
 ///
 /// [`to_voter_set`](Self::to_voter_set) makes a [`VoterSet`] of them.
 #[derive(Clone, Copy, Debug)]
@@ -55,14 +55,15 @@ pub struct RecordEndpoint<'a> {
 }
 
 impl<'a> VotersRecord<'a> {
-    /// Checks the message at the start of `bytes`, and removes it from them. Copies and allocates nothing. O(bytes).
+    /// Checks the message at the start of `bytes`, and removes it from them. Copies and allocates
+    /// nothing. O(bytes).
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, RecordError> {
         let mut reader = Reader::new(bytes);
         let version = reader.int16("version")?;
-        let count = read_count(&mut reader, "voters", LEAST_VOTER)?;
+        let count = read_count(&mut reader, "voters", MIN_VOTER_BYTES)?;
         let voters = reader;
         for _ in 0..count {
             read_voter(&mut reader, RecordEndpoints::read)?;
@@ -83,8 +84,8 @@ impl<'a> VotersRecord<'a> {
         (0..self.count).map_while(move |_| read_voter(&mut reader, RecordEndpoints::read).ok())
     }
 
-    /// The voter set: names are upper-cased; of several voters with one id, and of several endpoints
-    /// with one name, the last stays.
+    /// The voter set: names are upper-cased; of several voters with one id, and of several
+    /// endpoints with one name, the last stays.
     ///
     /// # Errors
     /// [`InvalidVoter`].
@@ -93,7 +94,7 @@ impl<'a> VotersRecord<'a> {
     }
 }
 
-/// The endpoints of a voter that stands in bytes.
+/// The endpoints of a voter, as a view of encoded bytes.
 #[derive(Clone, Debug)]
 pub struct RecordEndpoints<'a> {
     /// Invariant: `count` endpoints can be read.
@@ -135,7 +136,7 @@ fn read_voter<'a, E, F: From<RecordError> + From<Malformed>>(
 ) -> Result<RecordVoter<E>, F> {
     let id = reader.int32("voter id")?;
     let directory_id = u128::from_be_bytes(reader.array("voter directory id")?);
-    let count = read_count(reader, "endpoints", LEAST_ENDPOINT)?;
+    let count = read_count(reader, "endpoints", MIN_ENDPOINT_BYTES)?;
     let endpoints = endpoints(reader, count)?;
     let min_supported_version = reader.int16("min supported version")?;
     let max_supported_version = reader.int16("max supported version")?;
@@ -150,8 +151,8 @@ fn read_endpoint<'a, N, F: From<RecordError> + From<Malformed>>(
     reader: &mut Reader<'a>,
     name: impl FnOnce(&'a [u8]) -> Result<N, F>,
 ) -> Result<(N, &'a str, u16), F> {
-    let name = name(read_text(reader, "name")?)?;
-    let host = utf8("host", read_text(reader, "host")?)?;
+    let name = name(read_string(reader, "name")?)?;
+    let host = utf8("host", read_string(reader, "host")?)?;
     let port = u16::from_be_bytes(reader.array("port")?);
     reader.skip_tagged_fields()?;
     Ok((name, host, port))
@@ -173,15 +174,15 @@ fn read_voter_set(reader: &mut Reader<'_>, count: usize) -> Result<VoterSet, Inv
     Ok(VoterSet::new(voters))
 }
 
-/// Reads the endpoints of a voter. Names are shared with those in the same places of `like`, for
+/// Reads the endpoints of a voter. Names are shared with those at the same indexes of `like`, since
 /// voters mostly have the same listeners.
 fn read_endpoints(
     reader: &mut Reader<'_>,
     count: usize,
     like: Option<&Endpoints>,
 ) -> Result<Endpoints, InvalidVoter> {
-    Endpoints::try_new(count, |place| {
-        let known = like.and_then(|like| like.iter().nth(place)).map(|known| &known.listener);
+    Endpoints::try_new(count, |index| {
+        let known = like.and_then(|like| like.iter().nth(index)).map(|known| &known.listener);
         let (listener, host, port) = read_endpoint(reader, |name| match known {
             Some(known) if known.as_str().as_bytes() == name => Ok(known.clone()),
             _ => Ok::<_, InvalidVoter>(ListenerName::normalised(utf8("name", name)?)?),
@@ -203,7 +204,7 @@ pub fn encode_voters<'a, E>(
 where
     E: ExactSizeIterator<Item = RecordEndpoint<'a>>,
 {
-    whole_or_nothing(out, |out| {
+    write_or_roll_back(out, |out| {
         out.extend_from_slice(&version.to_be_bytes());
         put_length(voters.len(), out)?;
         for voter in voters {
@@ -227,23 +228,24 @@ where
 }
 
 impl VoterSet {
-    /// Reads the `VotersRecord` at the start of `bytes`, and removes it from them: [`VotersRecord::decode`] and
-    /// [`VotersRecord::to_voter_set`] in one pass. O(bytes), and O(n log n) if the voters do not ascend.
+    /// Reads the `VotersRecord` at the start of `bytes`, and removes it from them:
+    /// [`VotersRecord::decode`] and [`VotersRecord::to_voter_set`] in one pass. O(bytes), and O(n
+    /// log n) if the voters do not ascend.
     ///
     /// # Errors
     /// [`InvalidVoter`].
     pub fn decode(bytes: &mut &[u8]) -> Result<Self, InvalidVoter> {
         let mut reader = Reader::new(bytes);
         reader.int16("version")?;
-        let count = read_count(&mut reader, "voters", LEAST_VOTER)?;
+        let count = read_count(&mut reader, "voters", MIN_VOTER_BYTES)?;
         let voters = read_voter_set(&mut reader, count)?;
         reader.skip_tagged_fields()?;
         *bytes = reader.rest();
         Ok(voters)
     }
 
-    /// Appends to `out` the `VotersRecord` of these voters: by ascending id, each one's endpoints by
-    /// ascending name. O(bytes).
+    /// Appends to `out` the `VotersRecord` of these voters: by ascending id, each one's endpoints
+    /// by ascending name. O(bytes).
     ///
     /// # Errors
     /// [`EncodeError::StringTooLong`]. Nothing is appended then.
@@ -260,17 +262,17 @@ impl VoterSet {
     }
 }
 
-/// Why bytes, or the voters of a record, are no voter set.
+/// Why bytes, or the voters of a record, are not a valid voter set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvalidVoter {
-    /// The bytes are no record; never of a [`VotersRecord`].
+    /// The bytes are not a record. Never returned for a [`VotersRecord`].
     #[error(transparent)]
     Record(#[from] RecordError),
     /// A listener's name is blank.
     #[error(transparent)]
     Listener(#[from] BlankListenerName),
-    /// The supported versions are no range.
+    /// The supported versions are not a valid range.
     #[error(transparent)]
     Versions(#[from] InvalidVersionRange),
 }

@@ -1,4 +1,4 @@
-//! Elections: votes that are granted, asked for and counted, and the change of role that follows.
+//! Elections: granting, requesting and counting votes, and the transitions that follow.
 
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -14,10 +14,11 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 
 impl Replica {
-    /// Answers a `Vote`.
+    /// Handles a `Vote`.
     ///
-    /// The replica moves on to the epoch that the request names even if it does not grant the vote, be it a pre-vote or meant
-    /// for another directory. A vote that is granted is durable before it is answered.
+    /// The replica moves on to the request's epoch even if it does not grant the vote, also for a
+    /// pre-vote or a request that is meant for another directory. A granted vote is durable before
+    /// the response is sent.
     pub fn handle_vote(
         &mut self,
         id: RequestId,
@@ -35,8 +36,8 @@ impl Replica {
                 Ok(granted) => (ErrorCode::None, granted),
                 Err(error) => (error, false),
             };
-            let answer = replica.answer(header, error, granted);
-            replica.reply(id, Reply::Vote(answer));
+            let response = replica.response(header, error, granted);
+            replica.reply(id, Reply::Vote(response));
             Ok(())
         });
     }
@@ -48,7 +49,8 @@ impl Replica {
         context: &mut Context<'_>,
     ) -> Result<Result<bool, ErrorCode>, Fatal> {
         let VoteRequest { voter, candidate, epoch, log_end, is_pre_vote } = *request;
-        // A candidate's log ends in an earlier epoch than the one that it stands for. In a pre-vote, the two may be equal.
+        // A candidate's log ends in an earlier epoch than the one that it wants to lead. In a
+        // pre-vote, the two may be equal.
         let is_legal = log_end.offset >= 0
             && log_end.epoch >= 0
             && if is_pre_vote { log_end.epoch <= epoch } else { log_end.epoch < epoch };
@@ -64,7 +66,7 @@ impl Replica {
         if epoch > self.quorum.epoch() {
             self.become_unattached(epoch, None, context)?;
         }
-        if !self.is_meant(voter) {
+        if !self.is_addressed_to_local(voter) {
             return Ok(Err(ErrorCode::InvalidVoterKey));
         }
         let is_up_to_date = log_end >= self.log.end();
@@ -72,7 +74,7 @@ impl Replica {
         // A replica without a node id cannot vote.
         let granted = self.config.quorum.local_id.is_some()
             && (state.can_grant_vote(candidate, is_up_to_date, is_pre_vote)
-                || is_pre_vote && is_up_to_date && self.is_leader_silent(context.now));
+                || is_pre_vote && is_up_to_date && self.has_fetch_timed_out(context.now));
         if granted && !is_pre_vote && state.voted_key().is_none() {
             let latest = LogVoters::from(&self.control);
             let (random, now) = (&mut context.random, context.now);
@@ -83,16 +85,16 @@ impl Replica {
         Ok(Ok(granted))
     }
 
-    /// Whether this is a follower whose leader has not answered for a fetch time-out.
+    /// Whether this is a follower whose fetch timeout has expired.
     ///
-    /// `Deviation:` an observer grants pre-votes then. In Kafka it defends its leader for ever, as it does not give it up. If
-    /// that leader is gone for good, and had made the observer a voter without its knowledge, no replica may be elected
-    /// without its pre-vote.
-    fn is_leader_silent(&self, now: Monotonic) -> bool {
+    /// `Deviation:` an observer grants pre-votes then. In Kafka it rejects them forever, since it
+    /// never leaves its leader. If that leader is gone permanently, and had made the observer a
+    /// voter without its knowledge, its pre-vote may be needed to elect any replica.
+    fn has_fetch_timed_out(&self, now: Monotonic) -> bool {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
 
-    /// Does what every change of role entails. What has to be durable goes first.
+    /// Does what every transition requires. The election state is persisted first.
     pub(super) fn entered(&mut self, entered: Entered, context: &Context<'_>) {
         if let Some(persist) = entered.persist {
             self.persist(persist);
@@ -118,13 +120,13 @@ impl Replica {
         let (random, now) = (&mut context.random, context.now);
         let entered = self.quorum.become_unattached(epoch, leader_id, latest, random, now)?;
         self.entered(entered, context);
-        self.fail_parked(ErrorCode::NotLeaderOrFollower);
-        self.tell_leader_change();
+        self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
+        self.notify_leader_change();
         self.connections.reset_all();
         Ok(())
     }
 
-    /// Stands for election: asks the voters first whether they would grant their votes.
+    /// Starts an election with a round of pre-votes.
     pub(super) fn become_prospective(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_prospective(latest, &mut context.random, context.now)?;
@@ -133,17 +135,18 @@ impl Replica {
         self.count_votes(context)
     }
 
-    /// Asks for votes. A peer that does not know pre-votes has the replica begin with this.
+    /// Requests binding votes. The replica starts here if a peer does not support pre-votes.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_candidate(latest, &mut context.random, context.now)?;
         self.entered(entered, context);
-        self.tell_leader_change();
+        self.notify_leader_change();
         self.connections.reset_all();
         self.count_votes(context)
     }
 
-    /// Sends `Vote` to each voter that has not answered yet. Returns the milliseconds until there is more to send.
+    /// Sends `Vote` to each voter that has not responded yet. Returns the milliseconds until there
+    /// is more to send.
     pub(super) fn request_votes(&mut self, context: &Context<'_>) -> i64 {
         let (tally, is_pre_vote) = match self.quorum.state() {
             EpochState::Prospective(state) => (state.tally(), true),
@@ -157,7 +160,7 @@ impl Replica {
         let voters: Vec<ReplicaKey> = tally.voters(VoterAnswer::Unrecorded).collect();
         let mut wait_ms = i64::MAX;
         for voter in voters {
-            // It may have left the voters meanwhile.
+            // It may have been removed from the voters meanwhile.
             let Some(node) = self.voter_node(voter.id) else { continue };
             let request = Request::Vote(VoteRequest {
                 voter: Some(voter),
@@ -171,21 +174,23 @@ impl Replica {
         wait_ms
     }
 
-    /// Counts the answer of a voter.
-    pub(super) fn take_vote(
+    /// Counts the response of a voter.
+    pub(super) fn handle_vote_response(
         &mut self,
         voter: i32,
         granted: bool,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        // A replica that seeks no votes any more ignores the answer, and a nominee that of a voter that was removed.
+        // The response is ignored if the replica no longer requests votes, or if the voter was
+        // removed.
         match self.quorum.state_mut().record_vote(voter, granted) {
             Ok(_) => self.count_votes(context),
             Err(_) => Ok(()),
         }
     }
 
-    /// Goes on if a majority has granted its vote, or back if none is left.
+    /// Moves to the next state if a majority has granted its vote, or back if no majority is
+    /// possible.
     pub(super) fn count_votes(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         match self.quorum.state() {
             EpochState::Prospective(state) if state.tally().is_granted() => {
@@ -201,7 +206,8 @@ impl Replica {
         }
     }
 
-    /// A prospective replica would not be elected. It goes back to the leader that it knows, if it knows one.
+    /// A prospective replica would not be elected. It goes back to the leader that it knows, if it
+    /// knows one.
     pub(super) fn lose_election(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let state = self.quorum.state();
         let (epoch, leader) = (state.epoch(), state.leader_id());

@@ -1,4 +1,4 @@
-//! Following: how a replica hears of its leader, fetches from it or looks for it, and takes what it answers.
+//! The follower: how a replica discovers its leader, fetches from it, and handles its responses.
 
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -19,8 +19,8 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 
 impl Replica {
-    /// Answers a `BeginQuorumEpoch`. The replica follows the sender, but its fetch time-out goes on: this is no answer to a
-    /// fetch.
+    /// Handles a `BeginQuorumEpoch`. The replica follows the sender, but its fetch timeout keeps
+    /// running: this is not a fetch response.
     pub fn handle_begin_quorum_epoch(
         &mut self,
         id: RequestId,
@@ -35,18 +35,19 @@ impl Replica {
                 return Ok(());
             }
             let BeginQuorumEpochRequest { leader_id, epoch, leader_endpoints, .. } = request;
-            let mut error = replica.hear_leader(*leader_id, *epoch, leader_endpoints, context)?;
-            if error.is_none() && !replica.is_meant(request.voter) {
+            let mut error =
+                replica.handle_leader_request(*leader_id, *epoch, leader_endpoints, context)?;
+            if error.is_none() && !replica.is_addressed_to_local(request.voter) {
                 error = Some(ErrorCode::InvalidVoterKey);
             }
-            let answer = replica.answer(header, error.unwrap_or(ErrorCode::None), ());
-            replica.reply(id, Reply::BeginQuorumEpoch(answer));
+            let response = replica.response(header, error.unwrap_or(ErrorCode::None), ());
+            replica.reply(id, Reply::BeginQuorumEpoch(response));
             Ok(())
         });
     }
 
-    /// Answers an `EndQuorumEpoch`. A follower stands for election, at once if it is the preferred successor, else after a
-    /// while. It grants pre-votes from now on (KAFKA-20895).
+    /// Handles an `EndQuorumEpoch`. A follower starts an election, at once if it is the preferred
+    /// successor, else after a while. It grants pre-votes from now on (KAFKA-20895).
     pub fn handle_end_quorum_epoch(
         &mut self,
         id: RequestId,
@@ -61,7 +62,8 @@ impl Replica {
                 return Ok(());
             }
             let EndQuorumEpochRequest { leader_id, epoch, leader_endpoints, .. } = request;
-            let error = replica.hear_leader(*leader_id, *epoch, leader_endpoints, context)?;
+            let error =
+                replica.handle_leader_request(*leader_id, *epoch, leader_endpoints, context)?;
             if error.is_none() {
                 let candidates = request.preferred_candidates.iter().copied();
                 let backoff_ms = replica.config.quorum.local_key().map_or(0, |local| {
@@ -73,17 +75,18 @@ impl Replica {
                     replica.wake = Some(now);
                 }
             }
-            let answer = replica.answer(header, error.unwrap_or(ErrorCode::None), ());
-            replica.reply(id, Reply::EndQuorumEpoch(answer));
+            let response = replica.response(header, error.unwrap_or(ErrorCode::None), ());
+            replica.reply(id, Reply::EndQuorumEpoch(response));
             Ok(())
         });
     }
 
-    /// Takes over what a request says of its sender, which leads or has led. Returns the error, if the request is refused:
-    /// the sender is neither this replica, nor another one than the leader that is known.
+    /// Applies the leader and epoch of a `BeginQuorumEpoch` or `EndQuorumEpoch`. Returns the error
+    /// if the request is rejected, as it is if the sender is this replica or contradicts the known
+    /// leader.
     ///
-    /// `Deviation:` a request that is refused so ends Kafka's process.
-    fn hear_leader(
+    /// `Deviation:` such a request terminates Kafka.
+    fn handle_leader_request(
         &mut self,
         leader_id: i32,
         epoch: i32,
@@ -113,8 +116,8 @@ impl Replica {
         if named.is_empty() { self.control.voters().endpoints(leader_id) } else { named.clone() }
     }
 
-    /// Takes over the leader that a message names, if that is news. It is neither this replica, nor another leader of the
-    /// epoch than the one that is known.
+    /// Applies the leader that a message names, if it is new. The caller has checked that it is not
+    /// this replica, and does not contradict the known leader.
     pub(super) fn maybe_transition(
         &mut self,
         leader_id: Option<i32>,
@@ -142,7 +145,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes over the leader of this epoch, of which none was known.
+    /// Applies the leader of this epoch, which had no known leader.
     pub(super) fn learn_leader(
         &mut self,
         leader_id: i32,
@@ -155,7 +158,7 @@ impl Replica {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.note_leader(leader_id, latest, context.now)?;
         self.entered(entered, context);
-        self.tell_leader_change();
+        self.notify_leader_change();
         self.connections.reset_all();
         Ok(())
     }
@@ -172,9 +175,9 @@ impl Replica {
         let entered = self.quorum.become_follower(epoch, leader_id, endpoints, latest, now)?;
         self.drop_download();
         self.entered(entered, context);
-        self.tell_leader_change();
+        self.notify_leader_change();
         self.connections.reset_all();
-        self.fail_parked(ErrorCode::NotLeaderOrFollower);
+        self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         Ok(())
     }
 
@@ -185,13 +188,14 @@ impl Replica {
         }
     }
 
-    /// Does what is due of a follower that votes. Returns the milliseconds until something is due again.
+    /// Polls a follower that is a voter. Returns the milliseconds until the next poll.
     pub(super) fn poll_voter(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let EpochState::Follower(follower) = self.quorum.state() else { return Ok(i64::MAX) };
         let remaining = follower.remaining_fetch_ms(now);
         if remaining == 0 {
-            // While the log changes it is not known where it ends, nor whether the replica is a voter.
+            // While the log changes it is not known where it ends, nor whether the replica is a
+            // voter.
             if self.log_change.is_some() {
                 return Ok(i64::MAX);
             }
@@ -229,7 +233,7 @@ impl Replica {
         self.send_change(request, context)
     }
 
-    /// Does what is due of a follower that does not vote. Returns the milliseconds until something is due again.
+    /// Polls a follower that is an observer. Returns the milliseconds until the next poll.
     pub(super) fn poll_observer(&mut self, context: &mut Context<'_>) -> i64 {
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let may_join = self.config.can_become_voter
@@ -239,7 +243,7 @@ impl Replica {
         let Some(local) = self.config.quorum.local_node().filter(|_| may_join) else {
             return self.fetch_from_best(context);
         };
-        // Another directory of this node may still be a voter: it has to go first.
+        // Another directory of this node may still be a voter. It has to be removed first.
         let request = match self.control.voters().get(local.key.id) {
             Some(old) => Request::RemoveVoter(old.key),
             None => Request::AddVoter(AddVoterRequest {
@@ -251,7 +255,8 @@ impl Replica {
         self.send_change(request, context)
     }
 
-    /// Sends the leader a request that changes voters. The next one is considered a while after it was sent.
+    /// Sends the leader a request that changes voters. The next one is considered a while after it
+    /// was sent.
     fn send_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
         // A leader whose address at this listener is unknown can only be found by asking others.
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
@@ -262,12 +267,12 @@ impl Replica {
         if let Some(follower) = self.follower_mut() {
             follower.restart_update_voter(context.now);
         }
-        // A fetch from another node may be in flight, and be given up earlier.
+        // A fetch from another node may be in flight, and time out earlier.
         sent.wait_ms.min(self.connections.bootstrap_backoff_ms(context.now))
     }
 
-    /// Fetches from the leader, or asks a bootstrap server while the leader does not answer. Returns the milliseconds until
-    /// that may be done again.
+    /// Fetches from the leader, or asks a bootstrap server while the leader does not respond.
+    /// Returns the milliseconds until that may be done again.
     fn fetch_from_best(&mut self, context: &mut Context<'_>) -> i64 {
         if !self.is_log_settled() {
             return i64::MAX;
@@ -296,7 +301,8 @@ impl Replica {
         self.send(leader, request, context).wait_ms
     }
 
-    /// Asks a bootstrap server, if nothing is in flight. Returns the milliseconds until that may be done again.
+    /// Asks a bootstrap server, if nothing is in flight. Returns the milliseconds until that may be
+    /// done again.
     pub(super) fn fetch_from_bootstrap(&mut self, context: &mut Context<'_>) -> i64 {
         if !self.is_log_settled() {
             return i64::MAX;
@@ -328,7 +334,8 @@ impl Replica {
         ReplicaKey::new(quorum.local_id.unwrap_or(-1), quorum.local_directory_id)
     }
 
-    /// Whether the log is as the next fetch will say it is: a replica that may vote acknowledges what is durable.
+    /// Whether the next fetch may report the log's end: a replica that may vote acknowledges only
+    /// durable records.
     fn is_log_settled(&self) -> bool {
         self.log_change.is_none()
             && (!self.flushes_what_it_fetches() || self.flushed >= self.log.end_offset())
@@ -338,8 +345,8 @@ impl Replica {
         self.config.can_become_voter || !self.is_observer()
     }
 
-    /// Takes the leader's answer to a fetch. Returns whether the next request may follow at once.
-    pub(super) fn take_records(
+    /// Handles the leader's fetch response. Returns whether the next request may follow at once.
+    pub(super) fn handle_fetch_response(
         &mut self,
         fetched: FetchedRecords<Vec<LogBatch>>,
         context: &mut Context<'_>,
@@ -348,7 +355,7 @@ impl Replica {
             return Ok(Connection::BackOff);
         };
         let known = follower.high_watermark();
-        let mut is_of_use = true;
+        let mut made_progress = true;
         if let Some(diverging) = fetched.diverging {
             if let Some(high_watermark) = known.filter(|known| diverging.offset < *known) {
                 return Err(Fatal::Diverged { offset: diverging.offset, high_watermark });
@@ -356,17 +363,18 @@ impl Replica {
             self.truncate(self.log.truncation_offset(diverging))?;
         } else if let Some(snapshot) = fetched.snapshot {
             let is_sound = snapshot.epoch >= 0 && snapshot.offset >= 0;
-            let is_news = !self.log.snapshots().contains(&snapshot);
-            if !is_sound || is_news && !self.log.is_behind(snapshot) {
+            let is_new = !self.log.snapshots().contains(&snapshot);
+            if !is_sound || is_new && !self.log.is_behind(snapshot) {
                 return Ok(Connection::BackOff);
             }
             self.open_download(snapshot);
         } else {
-            is_of_use = self.append_fetched(fetched.records);
+            made_progress = self.append_fetched(fetched.records);
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {
                 self.commit_as_follower(high_watermark)?;
             }
-            // Another server may have sent all that the snapshot has. It does not replace the log then.
+            // Another server may have sent all that the snapshot has. It does not replace the log
+            // then.
             if self.download.is_some_and(|download| !self.log.is_behind(download.snapshot)) {
                 self.drop_download();
             }
@@ -374,11 +382,12 @@ impl Replica {
         if let Some(follower) = self.follower_mut() {
             follower.fetch_succeeded(context.now);
         }
-        Ok(if is_of_use { Connection::Free } else { Connection::BackOff })
+        Ok(if made_progress { Connection::Free } else { Connection::BackOff })
     }
 
-    /// Appends whole batches in order, up to one of a later epoch than this one (KAFKA-18723). Returns whether there are none
-    /// or some of them were appended: what cannot be taken is not asked for again at once.
+    /// Appends whole batches in order, up to one of a later epoch than this one (KAFKA-18723).
+    /// Returns whether there are none or some of them were appended: batches that cannot be
+    /// appended are not fetched again at once.
     fn append_fetched(&mut self, batches: Vec<LogBatch>) -> bool {
         let epoch = self.quorum.epoch();
         let (is_empty, before) = (batches.is_empty(), self.log.end_offset());
@@ -415,18 +424,19 @@ impl Replica {
         Ok(())
     }
 
-    /// The log is committed up to here, as the leader says.
+    /// Applies the leader's high watermark.
     pub(super) fn commit_as_follower(&mut self, high_watermark: i64) -> Result<(), Fatal> {
         let high_watermark = high_watermark.min(self.log.end_offset());
         let Some(follower) = self.follower_mut() else { return Ok(()) };
-        // A high watermark below the known one is no news.
+        // A high watermark below the known one is ignored.
         if follower.update_high_watermark(Some(high_watermark)) == Ok(true) {
-            // A leader that was just elected may know a lower one than this replica has known in another role.
+            // A leader that was just elected may know a lower one than this replica has known in
+            // another role.
             if high_watermark >= self.log.high_watermark() {
                 self.effect(ReplicaEffect::HighWatermark(high_watermark));
             }
             self.log.set_high_watermark(high_watermark);
         }
-        self.feed_application()
+        self.update_listener()
     }
 }

@@ -1,4 +1,4 @@
-//! Leading: fetches that are served or wait, the term of a leader from its election to its resignation.
+//! The leader: serving and delaying fetches, from its election to its resignation.
 
 use super::voter_changes::Leading;
 use super::writes::Accumulator;
@@ -20,44 +20,46 @@ use crate::time::{Monotonic, Timestamp};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// The answer to a fetch; the host reads the records.
+/// The response to a fetch; the host reads the records.
 type Served = FetchedRecords<Option<ReadRecords>>;
 
-/// Fetches of replicas in later epochs, which a leader refuses one after the other.
+/// A run of fetches from replicas in later epochs, which the leader has rejected.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Refusing {
+pub(super) struct RejectedFetches {
     /// The leader's own epoch.
     epoch: i32,
     since: Monotonic,
     latest: Monotonic,
 }
 
-/// A fetch that waits for records, or for a new high watermark.
+/// A delayed fetch, which waits for records or for a new high watermark.
 #[derive(Clone, Debug)]
-struct ParkedFetch {
+struct DelayedFetch {
     id: RequestId,
     header: RequestHeader<'static>,
     request: FetchRecordsRequest,
     deadline: Monotonic,
 }
 
-/// The fetches that wait for the leader's next append, in the order in which they came. All of them have what there is.
+/// The fetches that wait for the leader's next append, in order of arrival. All of them are at the
+/// log end offset. Kafka: `fetchPurgatory`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ParkedFetches {
-    /// By number.
-    fetches: BTreeMap<u64, ParkedFetch>,
-    /// The deadline of each, and its number.
+pub(super) struct DelayedFetches {
+    /// By sequence number.
+    fetches: BTreeMap<u64, DelayedFetch>,
+    /// The deadline of each, and its sequence number.
     deadlines: BTreeSet<(Monotonic, u64)>,
     next: u64,
 }
 
-impl ParkedFetches {
-    /// The most fetches that wait at a time. Every replica has one.
+impl DelayedFetches {
+    /// The maximum number of delayed fetches. Every replica has one.
     const MAX: usize = 10_000;
 
-    /// Lets a fetch wait. If there are too many, returns the one that would wait longest: the fetches of replicas, which wait
-    /// for half a second, are not kept out by peers that would wait for days.
-    fn park(&mut self, fetch: ParkedFetch) -> Option<ParkedFetch> {
+    /// Delays a fetch. If there are too many, returns the one with the latest deadline, so that
+    /// peers which would wait for days cannot displace the fetches of replicas, which wait for half
+    /// a second.
+    fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
         let number = self.next;
         self.next = number.wrapping_add(1);
         self.deadlines.insert((fetch.deadline, number));
@@ -69,13 +71,13 @@ impl ParkedFetches {
         self.fetches.remove(&longest)
     }
 
-    /// Milliseconds until a fetch has waited long enough.
+    /// Milliseconds until the next delayed fetch expires.
     pub(super) fn wait_ms(&self, now: Monotonic) -> Option<i64> {
         self.deadlines.first().map(|(deadline, _)| deadline.millis_since(now))
     }
 
-    /// Removes a fetch that has waited long enough.
-    fn take_due(&mut self, now: Monotonic) -> Option<ParkedFetch> {
+    /// Removes an expired fetch.
+    fn take_due(&mut self, now: Monotonic) -> Option<DelayedFetch> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         let (_, number) = self.deadlines.pop_first()?;
         self.fetches.remove(&number)
@@ -83,16 +85,16 @@ impl ParkedFetches {
 }
 
 impl Replica {
-    /// The first version of `Fetch` whose answer has the leader's address.
+    /// The first version of `Fetch` whose response has the leader's address.
     const FETCH_WITH_NODES: i16 = 17;
 
-    /// Answers a `Fetch` of the metadata partition, at once or when there are records.
+    /// Handles a `Fetch` of the metadata partition, at once or when there are records.
     ///
-    /// `batch_base` is the first offset of the batch that holds the request's offset. It is that offset itself if the log ends
-    /// there or does not have it.
+    /// `batch_base` is the first offset of the batch that holds the request's offset. It is that
+    /// offset itself if the log ends there or does not have it.
     ///
-    /// O(voters + log observers), and O(log n) for a fetch that waits with n others. A new high watermark answers all that
-    /// wait.
+    /// O(voters + log observers), and O(log n) for a fetch that waits with n others. A new high
+    /// watermark completes all delayed fetches.
     pub fn handle_fetch(
         &mut self,
         id: RequestId,
@@ -120,7 +122,7 @@ impl Replica {
             if error.is_none() && may_wait(request, &body) {
                 let deadline = now.saturating_add(request.max_wait_ms.into());
                 let (version, listener) = (header.version, header.listener.clone());
-                let surplus = replica.parked.park(ParkedFetch {
+                let surplus = replica.delayed.delay(DelayedFetch {
                     id,
                     header: RequestHeader {
                         cluster_id: None,
@@ -133,12 +135,12 @@ impl Replica {
                 });
                 replica.wake = replica.wake.map_or(Some(deadline), |wake| Some(wake.min(deadline)));
                 if let Some(surplus) = surplus {
-                    replica.answer_fetch(&surplus, context);
+                    replica.complete_fetch(&surplus, context);
                 }
                 return Ok(());
             }
-            let answer = replica.answer_from(header, Self::FETCH_WITH_NODES, error, body);
-            replica.reply(id, Reply::Fetch(answer));
+            let response = replica.response_since(header, Self::FETCH_WITH_NODES, error, body);
+            replica.reply(id, Reply::Fetch(response));
             if error == ErrorCode::UnknownLeaderEpoch {
                 return replica.lead_later_epoch(request, context);
             }
@@ -146,7 +148,8 @@ impl Replica {
         });
     }
 
-    /// Returns what a fetch is answered now. What it says of the fetcher's log is recorded, unless `batch_base` is `None`.
+    /// Returns the current response to a fetch. Records the fetcher's position, unless `batch_base`
+    /// is `None`.
     fn serve_fetch(
         &mut self,
         request: &FetchRecordsRequest,
@@ -210,17 +213,19 @@ impl Replica {
         }
     }
 
-    /// Stands for election in the epoch of a replica that is refused because it is in a later one, and has been for a fetch
-    /// time-out: by then an ordinary election would be over. Epochs do not go back, so this is the only way to serve it.
+    /// Starts an election in the epoch of a replica whose fetches have been rejected for a fetch
+    /// timeout because it is in a later epoch. By then an ordinary election would be over. Epochs
+    /// never decrease, so this is the only way to serve it.
     ///
-    /// `Deviation:` Kafka's leader only refuses it, and learns of later epochs from requests for votes. But a voter that was
-    /// removed and does not know it may ask other replicas than this leader. It gets no records any more then, nor do the
-    /// replicas that it asks.
+    /// `Deviation:` Kafka's leader only rejects the replica, and sees later epochs only in `Vote`
+    /// requests. But a voter that was removed and does not know it may send those to replicas other
+    /// than this leader. Then neither that voter nor those replicas get any more records.
     ///
-    /// The leader stays where it is
-    /// - until something of its own epoch is committed, so that the log grows however often this happens;
+    /// The leader keeps its epoch
+    /// - until something of its own epoch is committed, so that the log grows however often this
+    ///   happens;
     /// - if it has written its own removal, which others may not be able to commit without it;
-    /// - if the replica's log is ahead of its own: then another leader is to be heard of.
+    /// - if the replica's log is ahead of its own, since there is another leader then.
     fn lead_later_epoch(
         &mut self,
         request: &FetchRecordsRequest,
@@ -231,47 +236,49 @@ impl Replica {
         if !is_settled || self.shutdown.is_some() || request.log_end > self.log.end() {
             return Ok(());
         }
-        let patience = i64::from(self.config.quorum.fetch_timeout_ms);
+        let timeout_ms = i64::from(self.config.quorum.fetch_timeout_ms);
         let (epoch, now) = (self.quorum.epoch(), context.now);
-        let refusing = self.refusing.filter(|refusing| {
-            refusing.epoch == epoch && now.millis_since(refusing.latest) <= patience
+        let rejected = self.rejected.filter(|rejected| {
+            rejected.epoch == epoch && now.millis_since(rejected.latest) <= timeout_ms
         });
-        let since = refusing.map_or(now, |refusing| refusing.since);
-        if now.millis_since(since) < patience {
-            self.refusing = Some(Refusing { epoch, since, latest: now });
+        let since = rejected.map_or(now, |rejected| rejected.since);
+        if now.millis_since(since) < timeout_ms {
+            self.rejected = Some(RejectedFetches { epoch, since, latest: now });
             return Ok(());
         }
         self.become_unattached(request.leader_epoch, None, context)?;
         self.become_prospective(context)
     }
 
-    /// Answers all fetches that wait: there are new records, or more are committed.
-    pub(super) fn answer_parked(&mut self, context: &mut Context<'_>) {
-        for parked in core::mem::take(&mut self.parked).fetches.into_values() {
-            self.answer_fetch(&parked, context);
+    /// Completes all delayed fetches: there are new records, or the high watermark has moved.
+    pub(super) fn complete_delayed_fetches(&mut self, context: &mut Context<'_>) {
+        for delayed in core::mem::take(&mut self.delayed).fetches.into_values() {
+            self.complete_fetch(&delayed, context);
         }
     }
 
-    /// Answers the fetches that have waited long enough, with what is known now.
-    pub(super) fn expire_parked(&mut self, context: &mut Context<'_>) {
-        while let Some(parked) = self.parked.take_due(context.now) {
-            self.answer_fetch(&parked, context);
+    /// Completes the delayed fetches that have expired.
+    pub(super) fn expire_delayed_fetches(&mut self, context: &mut Context<'_>) {
+        while let Some(delayed) = self.delayed.take_due(context.now) {
+            self.complete_fetch(&delayed, context);
         }
     }
 
-    /// That there is an answer is no sign of life of the fetcher, so nothing is recorded of it.
-    fn answer_fetch(&mut self, parked: &ParkedFetch, context: &mut Context<'_>) {
-        let (error, body) = self.serve_fetch(&parked.request, None, context);
-        let answer = self.answer_from(&parked.header, Self::FETCH_WITH_NODES, error, body);
-        self.reply(parked.id, Reply::Fetch(answer));
+    /// Completing a fetch does not show that the fetcher is alive, so its position is not recorded
+    /// again.
+    fn complete_fetch(&mut self, delayed: &DelayedFetch, context: &mut Context<'_>) {
+        let (error, body) = self.serve_fetch(&delayed.request, None, context);
+        let response = self.response_since(&delayed.header, Self::FETCH_WITH_NODES, error, body);
+        self.reply(delayed.id, Reply::Fetch(response));
     }
 
-    /// Refuses all fetches that wait.
-    pub(super) fn fail_parked(&mut self, error: ErrorCode) {
-        for parked in core::mem::take(&mut self.parked).fetches.into_values() {
+    /// Fails all delayed fetches.
+    pub(super) fn fail_delayed_fetches(&mut self, error: ErrorCode) {
+        for delayed in core::mem::take(&mut self.delayed).fetches.into_values() {
             let body = self.no_records();
-            let answer = self.answer_from(&parked.header, Self::FETCH_WITH_NODES, error, body);
-            self.reply(parked.id, Reply::Fetch(answer));
+            let response =
+                self.response_since(&delayed.header, Self::FETCH_WITH_NODES, error, body);
+            self.reply(delayed.id, Reply::Fetch(response));
         }
     }
 
@@ -289,7 +296,7 @@ impl Replica {
         self.log.start_epoch(epoch);
         self.effect(ReplicaEffect::StartEpoch { epoch });
         let mut accumulator = Accumulator::new(epoch, end_offset, &self.config);
-        // At the last of all offsets nothing can be written, and no replica can lead.
+        // At the maximum offset nothing can be written, and no replica can lead.
         if accumulator.control(records).is_err()
             && let Some(leader) = self.leader_mut()
         {
@@ -300,14 +307,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Does what is due of a leader. Returns the milliseconds until something is due again.
+    /// Polls a leader. Returns the milliseconds until the next poll.
     pub(super) fn poll_leader(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let is_shutting_down = self.shutdown.is_some();
         let Some(leader) = self.leader_mut() else { return Ok(i64::MAX) };
-        let gives_up =
+        let must_resign =
             leader.is_resignation_requested() || leader.check_quorum_remaining_ms(now) == 0;
-        if is_shutting_down || gives_up {
+        if is_shutting_down || must_resign {
             return self.resign_leadership(context).map(|()| 0);
         }
         let change_wait = self.poll_changes(now);
@@ -322,7 +329,8 @@ impl Replica {
         Ok(change_wait.min(append_wait).min(begin_wait).min(check_wait))
     }
 
-    /// Sends `BeginQuorumEpoch` to the voters that do not fetch. Returns the milliseconds until it is due again.
+    /// Sends `BeginQuorumEpoch` to the voters that do not fetch. Returns the milliseconds until it
+    /// is due again.
     fn begin_quorum_epoch(&mut self, context: &Context<'_>) -> i64 {
         let now = context.now;
         if self.quorum.is_only_voter(self.latest_voters()) {
@@ -351,7 +359,7 @@ impl Replica {
         wait_ms
     }
 
-    /// The log is committed up to here, as this leader counts.
+    /// The leader's high watermark has advanced.
     pub(super) fn commit_as_leader(
         &mut self,
         high_watermark: i64,
@@ -359,16 +367,16 @@ impl Replica {
     ) -> Result<(), Fatal> {
         self.log.set_high_watermark(high_watermark);
         self.effect(ReplicaEffect::HighWatermark(high_watermark));
-        self.changes_see_high_watermark(context.now);
-        self.answer_parked(context);
-        self.feed_application()
+        self.on_high_watermark_for_changes(context.now);
+        self.complete_delayed_fetches(context);
+        self.update_listener()
     }
 
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let successors = leader.preferred_successors();
-        // Answered while this replica still leads: the epoch has no other leader.
-        self.fail_parked(ErrorCode::NotLeaderOrFollower);
+        // Completed while this replica still leads: the epoch has no other leader.
+        self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);
         let entered = self.quorum.become_resigned(successors, latest, random, now)?;
@@ -377,7 +385,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Sends `EndQuorumEpoch` to the voters that have not answered it. Returns the milliseconds until something is due again.
+    /// Sends `EndQuorumEpoch` to the voters that have not responded to it. Returns the milliseconds
+    /// until something is due again.
     pub(super) fn poll_resigned(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let EpochState::Resigned(state) = self.quorum.state() else { return Ok(i64::MAX) };
         let (epoch, leader_id) = (state.epoch, state.local_id);
@@ -405,7 +414,7 @@ impl Replica {
         Ok(wait_ms.min(remaining))
     }
 
-    /// A voter has answered `BeginQuorumEpoch` or `EndQuorumEpoch`.
+    /// A voter has responded to `BeginQuorumEpoch` or `EndQuorumEpoch`.
     pub(super) fn acknowledged(&mut self, voter: i32) {
         match self.quorum.state_mut() {
             EpochState::Leader(leader) => leader.acknowledged(voter),
@@ -421,7 +430,8 @@ impl Replica {
         }
     }
 
-    /// What `DescribeQuorum` returns. `None` if this replica does not lead, which is `NOT_LEADER_OR_FOLLOWER`.
+    /// What `DescribeQuorum` returns. `None` if this replica does not lead, which is
+    /// `NOT_LEADER_OR_FOLLOWER`.
     ///
     /// `timestamp` is the time of the wall clock at `now`. O(voters + observers).
     pub fn describe_quorum(
@@ -437,9 +447,9 @@ impl Replica {
     }
 }
 
-/// Whether there is no news for the fetcher yet (KIP-1166).
+/// Whether the fetch may be delayed, since the response would contain nothing new (KIP-1166).
 fn may_wait(request: &FetchRecordsRequest, body: &Served) -> bool {
-    let is_news = match (request.high_watermark, body.high_watermark) {
+    let is_new = match (request.high_watermark, body.high_watermark) {
         (KnownHighWatermark::Unsupported, _) | (_, None) => false,
         (KnownHighWatermark::Unknown, Some(_)) => true,
         (KnownHighWatermark::At(known), Some(high_watermark)) => known < high_watermark,
@@ -448,5 +458,5 @@ fn may_wait(request: &FetchRecordsRequest, body: &Served) -> bool {
         && request.max_wait_ms > 0
         && body.diverging.is_none()
         && body.snapshot.is_none()
-        && !is_news
+        && !is_new
 }

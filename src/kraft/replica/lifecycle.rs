@@ -1,8 +1,8 @@
-//! A replica's life: how it starts, what it does when time passes, and how it ends.
+//! A replica's lifecycle: start, timeouts, resignation and shutdown.
 
-use super::leader::ParkedFetches;
+use super::leader::DelayedFetches;
+use super::listener::ListenerContext;
 use super::peers::Connections;
-use super::state_machine::Application;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::config::ReplicaConfig;
@@ -23,11 +23,11 @@ use thiserror::Error;
 pub struct Storage {
     /// The election state that was persisted last; `None` if there is none.
     pub election: Option<ElectionState>,
-    /// The bounds of the log, all of which is durable, and the snapshots that exist. The bootstrap checkpoint is one of
-    /// them, if the node was formatted with one.
+    /// The bounds of the log, all of which is durable, and the snapshots that exist. The bootstrap
+    /// checkpoint is one of them, if the node was formatted with one.
     pub log: LogIndex,
-    /// The control records of the latest snapshot and of the log, up to the end of the log, with the static voters of the
-    /// configuration.
+    /// The control records of the latest snapshot and of the log, up to the end of the log, with
+    /// the static voters of the configuration.
     pub control: ControlLog,
 }
 
@@ -39,7 +39,7 @@ pub enum StartReplicaError {
     #[error(transparent)]
     Quorum(#[from] StartError),
     /// There are neither bootstrap servers nor static voters to ask for the leader.
-    #[error("there is nobody to ask for the leader")]
+    #[error("no bootstrap servers and no static voters are configured")]
     NobodyToAsk,
     /// The control records were not read up to the log's end: see [`ControlLog::next_read`].
     #[error("control records are read up to {read}, and the log ends at {end_offset}")]
@@ -51,7 +51,7 @@ pub enum StartReplicaError {
     },
 }
 
-/// A shutdown that is under way.
+/// A shutdown that is in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shutdown {
     deadline: Monotonic,
@@ -79,7 +79,8 @@ pub enum ResignError {
 }
 
 impl Replica {
-    /// Starts a replica, which has effects to carry out then. The only voter of a quorum leads at once.
+    /// Starts a replica, which has effects to execute then. The only voter of a quorum leads at
+    /// once.
     ///
     /// # Errors
     ///
@@ -127,9 +128,9 @@ impl Replica {
             connections,
             leading: None,
             download: None,
-            parked: ParkedFetches::default(),
-            application: Application::new(),
-            refusing: None,
+            delayed: DelayedFetches::default(),
+            listener: ListenerContext::new(),
+            rejected: None,
             shutdown: None,
             wake: Some(now),
             effects: VecDeque::from([ReplicaEffect::Persist(started.persist)]),
@@ -148,32 +149,33 @@ impl Replica {
         Ok(replica)
     }
 
-    /// The next effect to carry out.
+    /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ReplicaEffect> {
         self.effects.pop_front()
     }
 
-    /// The effects whose end the host [has to report](ReplicaEffect) and has not yet. They tell why a replica stands still: as
-    /// long as the state machine has not applied what it was given, for example, nothing more is delivered.
+    /// The effects whose completion the host [has to report](ReplicaEffect) and has not yet. They
+    /// show why a replica makes no progress: for example, nothing more is delivered until the state
+    /// machine has applied the last delivery.
     ///
-    /// A `Send` is not among them: the replica gives it up after a while.
+    /// A `Send` is not among them, since a request times out.
     pub fn waits_for(&self) -> impl Iterator<Item = ReplicaEffect> {
         let end_offset = self.flushing.min(self.log.end_offset());
         let flush = (self.flushed < end_offset).then_some(ReplicaEffect::Flush { end_offset });
-        let others = [self.log_change.as_ref(), self.application.given()];
+        let others = [self.log_change.as_ref(), self.listener.delivered()];
         flush.into_iter().chain(others.into_iter().flatten().cloned())
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout); at once, if that time has passed. `None` if nothing waits for
-    /// time to pass, or the replica has stopped.
+    /// When to call [`handle_timeout`](Self::handle_timeout); at once, if that time has passed.
+    /// `None` if nothing waits for time to pass, or the replica has stopped.
     pub const fn next_deadline(&self) -> Option<Monotonic> {
         if self.fatal.is_some() { None } else { self.wake }
     }
 
-    /// Does what is due: gives up what has timed out, sends requests, writes records.
+    /// Does what is due: expires timeouts, sends requests, writes records.
     ///
-    /// O(1), some nanoseconds, if nothing is due. A fetch whose time is over costs O(log n) if n wait. New records are an
-    /// answer to all that wait, 10,000 at most: O(n).
+    /// O(1), some nanoseconds, if nothing is due. An expired fetch costs O(log n) if n are delayed.
+    /// New records complete all delayed fetches, 10,000 at most: O(n).
     pub fn handle_timeout(&mut self, random: &mut dyn Random, now: Monotonic) {
         if self.is_idle(now) {
             return;
@@ -183,25 +185,25 @@ impl Replica {
                 replica.wake = None;
                 return Ok(());
             }
-            replica.expire_parked(context);
+            replica.expire_delayed_fetches(context);
             let generation = replica.quorum.generation();
             let wait_ms = replica.poll_state(context)?;
-            replica.feed_application()?;
-            // A state that was just entered has something to do of its own. Without a time-out elections follow each other,
-            // but not in one moment.
-            let is_restless = replica.config.quorum.election_timeout_ms == 0;
+            replica.update_listener()?;
+            // A state that was just entered must be polled too. With an election timeout of 0,
+            // elections follow each other 1 ms apart.
+            let has_no_timeout = replica.config.quorum.election_timeout_ms == 0;
             let is_new = generation != replica.quorum.generation();
-            let wait_ms = if is_new { i64::from(is_restless) } else { wait_ms };
+            let wait_ms = if is_new { i64::from(has_no_timeout) } else { wait_ms };
             let shutdown_ms = replica.shutdown.map(|it| it.deadline.millis_since(now));
-            let waits = [Some(wait_ms), replica.parked.wait_ms(now), shutdown_ms];
+            let waits = [Some(wait_ms), replica.delayed.wait_ms(now), shutdown_ms];
             let wait_ms = waits.into_iter().flatten().min().unwrap_or(i64::MAX);
             replica.wake = (wait_ms < i64::MAX).then(|| now.saturating_add(wait_ms));
             Ok(())
         });
     }
 
-    /// Whether nothing is due. An update of a follower's entry among the voters sets no deadline, as in Kafka, but is done
-    /// when the host calls.
+    /// Whether nothing is due. An update of a follower's entry among the voters sets no deadline,
+    /// as in Kafka, but is done when the host calls.
     fn is_idle(&self, now: Monotonic) -> bool {
         let is_due = match self.quorum.state() {
             EpochState::Follower(follower) => follower.update_voter_due(now),
@@ -210,7 +212,7 @@ impl Replica {
         !is_due && self.wake.is_none_or(|wake| wake > now)
     }
 
-    /// Does what is due in the current role. Returns the milliseconds until something is due again.
+    /// Polls the current role. Returns the milliseconds until the next poll.
     fn poll_state(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let is_observer = self.is_observer();
@@ -239,7 +241,7 @@ impl Replica {
         }
     }
 
-    /// Gives up the leadership of `epoch` soon. Does nothing if that epoch is over.
+    /// Resigns from the leadership of `epoch` at the next poll. Does nothing if that epoch is over.
     ///
     /// # Errors
     ///
@@ -261,8 +263,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Shuts the replica down within `timeout_ms` milliseconds: a leader resigns, and a voter waits until it knows another
-    /// leader. [`ReplicaEffect::ShutdownCompleted`] reports the end.
+    /// Shuts the replica down within `timeout_ms` milliseconds: a leader resigns, and a voter waits
+    /// until it knows another leader. [`ReplicaEffect::ShutdownCompleted`] reports the end.
     pub fn shut_down(&mut self, timeout_ms: u32, now: Monotonic) {
         if self.shutdown.is_none() {
             let deadline = now.saturating_add(timeout_ms.into());
@@ -271,7 +273,7 @@ impl Replica {
         }
     }
 
-    /// Returns whether a shutdown is over.
+    /// Returns whether a shutdown is complete.
     fn complete_shutdown(&mut self, context: &Context<'_>) -> bool {
         let Some(Shutdown { deadline, is_completed }) = self.shutdown else { return false };
         let has_time = deadline.millis_since(context.now) > 0;
@@ -282,7 +284,7 @@ impl Replica {
         if is_over && !is_completed {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
             // The only voter does not resign first.
-            self.fail_parked(ErrorCode::BrokerNotAvailable);
+            self.fail_delayed_fetches(ErrorCode::BrokerNotAvailable);
             self.end_changes(context.now);
             self.effect(ReplicaEffect::ShutdownCompleted { is_graceful: has_time });
         }

@@ -1,6 +1,7 @@
 //! The replica: it takes part in elections, replicates the log, and knows what is committed.
 
-// Rustdoc shows the methods of `Replica` in this order: that in which a host meets them.
+// Rustdoc shows the methods of `Replica` in this order, which is the order in which a host needs
+// them.
 mod lifecycle;
 
 mod peers;
@@ -15,7 +16,7 @@ mod writes;
 
 mod snapshots;
 
-mod state_machine;
+mod listener;
 
 mod voter_changes;
 
@@ -30,25 +31,25 @@ use crate::kraft::quorum::{QuorumState, TransitionError};
 use crate::random::Random;
 use crate::time::Monotonic;
 use alloc::collections::VecDeque;
-use leader::{ParkedFetches, Refusing};
+use leader::{DelayedFetches, RejectedFetches};
 use lifecycle::Shutdown;
+use listener::ListenerContext;
 use peers::Connections;
 use snapshots::Download;
-use state_machine::Application;
 use thiserror::Error;
 use voter_changes::Leading;
 
-/// Why a replica cannot go on: its own log or its peers contradict what it knows. It answers nothing and does nothing from
-/// then on, and the host drops it.
+/// Why a replica cannot continue: its own log or its peers contradict its state. It sends no
+/// responses and does nothing from then on, and the host drops it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Fatal {
-    /// The leader's log parts from the committed part of this one.
+    /// The leader's log diverges from the committed part of this one.
     #[error(
-        "the leader's log parts from this one at {offset}, below the high watermark {high_watermark}"
+        "the leader's log diverges from this one at {offset}, below the high watermark {high_watermark}"
     )]
     Diverged {
-        /// The offset at which they part.
+        /// The offset at which they diverge.
         offset: i64,
         /// The end of the committed part.
         high_watermark: i64,
@@ -86,17 +87,20 @@ struct Context<'a> {
 
 /// One replica of the metadata quorum. Kafka: `KafkaRaftClient`.
 ///
-/// The host hands in requests, responses, the time and the outcomes of I/O. After each, it carries out the effects that
-/// [`poll_effect`](Self::poll_effect) returns, in their order. [`next_deadline`](Self::next_deadline) says when to call
-/// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. Hand in what has come by then first: a
-/// time-out that is due takes effect even if a response waits that would have prevented it.
+/// The host passes in requests, responses, the time and the outcomes of I/O. After each, it
+/// executes the effects that [`poll_effect`](Self::poll_effect) returns, in their order.
+/// [`next_deadline`](Self::next_deadline) returns when to call
+/// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. First pass in
+/// what has arrived by then: a timeout that is due takes effect even if a response waits that would
+/// have prevented it.
 ///
 /// # A host
 ///
-/// This one has the only voter of a quorum, and keeps its log in a vector. It handles every effect, and reports the end of
-/// those that the replica [waits for](Self::waits_for). The repository's `examples/kraft.rs` has a quorum of three in one
-/// process, and `examples/controller` is a host with sockets and files. With the feature `wire`, `wire::kraft` converts the
-/// messages from and to bytes.
+/// This one has the only voter of a quorum, and keeps its log in a vector. It handles every effect,
+/// and reports the completion of those that the replica [waits for](Self::waits_for). The
+/// repository's `examples/kraft.rs` has a quorum of three in one process, and `examples/controller`
+/// is a host with sockets and files. With the feature `wire`, `wire::kraft` converts the messages
+/// from and to bytes.
 ///
 #[cfg_attr(feature = "std", doc = "```")]
 #[cfg_attr(not(feature = "std"), doc = "```text")]
@@ -148,14 +152,14 @@ struct Context<'a> {
 ///                     self.machine.extend(self.log.iter().filter(is_new).cloned());
 ///                     replica.applied(to, random, now);
 ///                 }
-///                 // What is in the snapshot takes the place of what the state machine has. The
-///                 // bootstrap checkpoint, which comes first, has nothing for this one.
+///                 // The snapshot replaces the state machine's content. The bootstrap checkpoint,
+///                 // which comes first, has nothing for this state machine.
 ///                 ReplicaEffect::LoadSnapshot(id) => {
 ///                     self.machine.clear();
 ///                     replica.applied(id.offset, random, now);
 ///                 }
 ///
-///                 // From a leader that has a part of the log in a snapshot alone.
+///                 // From a leader that has a part of the log only in a snapshot.
 ///                 ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
 ///                     self.snapshot.clear();
 ///                 }
@@ -171,10 +175,10 @@ struct Context<'a> {
 ///                     let failed = Response::Failed(ErrorCode::BrokerNotAvailable);
 ///                     replica.handle_response(correlation, failed, random, now);
 ///                 }
-///                 // To whoever sent the request with this id.
+///                 // To the sender of the request with this id.
 ///                 ReplicaEffect::Reply { .. } => {}
 ///
-///                 // News that a host may use.
+///                 // Notifications that a host may use.
 ///                 ReplicaEffect::StartEpoch { .. }
 ///                 | ReplicaEffect::HighWatermark(_)
 ///                 | ReplicaEffect::LeaderChanged { .. }
@@ -239,6 +243,7 @@ struct Context<'a> {
 /// # }
 /// ```
 #[derive(Debug)]
+#[doc(alias("KafkaRaftClient", "RaftClient"))]
 pub struct Replica {
     config: ReplicaConfig,
     quorum: QuorumState,
@@ -247,15 +252,15 @@ pub struct Replica {
     flushed: i64,
     /// How much of the log the host was last asked to make durable.
     flushing: i64,
-    /// The truncation or the install whose end the host has not reported yet.
+    /// The truncation or snapshot installation whose completion the host has not reported yet.
     log_change: Option<ReplicaEffect>,
     control: ControlLog,
     connections: Connections,
     leading: Option<Leading>,
     download: Option<Download>,
-    parked: ParkedFetches,
-    refusing: Option<Refusing>,
-    application: Application,
+    delayed: DelayedFetches,
+    rejected: Option<RejectedFetches>,
+    listener: ListenerContext,
     shutdown: Option<Shutdown>,
     /// When there is something to do; `None` if nothing waits for time to pass.
     wake: Option<Monotonic>,
@@ -264,7 +269,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// The part that the replica plays in its epoch.
+    /// The replica's role in its epoch.
     pub const fn role(&self) -> ReplicaRole {
         self.quorum.state().kind()
     }
@@ -279,22 +284,26 @@ impl Replica {
         self.quorum.state().leader_id()
     }
 
-    /// Whether the replica is an observer: it is not among the latest voters of its log, committed or not.
+    /// Whether the replica is an observer: it is not among the latest voters of its log, committed
+    /// or not.
     ///
-    /// An observer does not stand for election. In three cases replicas therefore stop for good although all of them are up.
-    /// No committed record is lost, and an operator gets them going again:
+    /// An observer does not start an election. In three cases replicas therefore stop permanently
+    /// although all of them are up. No committed record is lost, and an operator can recover them:
     ///
-    /// - **No replica leads.** A leader wrote its own removal, and crashed before enough of the other voters had it. They need
-    ///   its vote, which it gives to no log that is shorter than its own. Stop one of the voters that are left, replace its log
-    ///   and its snapshots by those of the removed replica, keep its quorum-state file, and start it. To avoid this, stop a
-    ///   leader by [`shut_down`](Self::shut_down) before it is removed.
-    /// - **One of Kafka's controllers defends a leader that is gone for good.** That leader had made it a voter, which it does
-    ///   not know, and no replica is elected without its pre-vote. Restart it. An observer of this crate grants pre-votes when
-    ///   it has not heard from its leader for a fetch time-out.
-    /// - **A leader that is one of Kafka's controllers refuses some replicas** with `UNKNOWN_LEADER_EPOCH`. A voter that was
-    ///   removed while it was away has stood for election. It and the replicas that it asked are in a later epoch, of which
-    ///   the leader does not hear. Stop them all, and then start them with empty disks. A leader of this crate moves on to the
-    ///   later epoch by itself.
+    /// - **No replica leads.** A leader wrote its own removal, and crashed before enough of the
+    ///   other voters had it. They need its vote, which it does not grant to a replica with a
+    ///   shorter log. Stop one of the voters that are left, replace its log and its snapshots by
+    ///   those of the removed replica, keep its quorum-state file, and start it. To avoid this,
+    ///   stop a leader by [`shut_down`](Self::shut_down) before it is removed.
+    /// - **One of Kafka's controllers rejects pre-votes in favour of a leader that is gone
+    ///   permanently.** That leader had made it a voter, which it does not know, and no replica is
+    ///   elected without its pre-vote. Restart it. An observer of this crate grants pre-votes once
+    ///   its fetch timeout has expired.
+    /// - **A leader that is one of Kafka's controllers refuses some replicas** with
+    ///   `UNKNOWN_LEADER_EPOCH`. A voter that was removed while it was away has started an
+    ///   election. It and the replicas that it asked are in a later epoch, which the leader never
+    ///   sees. Stop them all, and then start them with empty disks. A leader of this crate moves on
+    ///   to the later epoch by itself.
     pub fn is_observer(&self) -> bool {
         self.quorum.is_observer(self.latest_voters())
     }
@@ -309,17 +318,18 @@ impl Replica {
         &self.log
     }
 
-    /// What the control records of the log say.
+    /// The voters and `kraft.version` along the log.
     pub const fn control_log(&self) -> &ControlLog {
         &self.control
     }
 
-    /// The settings.
+    /// The config.
     pub const fn config(&self) -> &ReplicaConfig {
         &self.config
     }
 
-    /// The whole state of the epoch, which replays of Kafka's own steps compare and hosts do not need.
+    /// The whole state of the epoch, which replays of Kafka's own steps compare and hosts do not
+    /// need.
     #[doc(hidden)]
     pub const fn inspect(&self) -> &QuorumState {
         &self.quorum

@@ -1,5 +1,5 @@
-//! What all messages have in common: the checks of a request and the form of its answer, one request in flight to each node,
-//! and what every response says of epoch and leader.
+//! What all messages have in common: validating a request, building its response, one request in
+//! flight to each node, and the epoch and leader in every response.
 
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -24,10 +24,10 @@ enum Busy {
     BackingOff { failed: Monotonic },
 }
 
-/// What became of a request that was to be sent.
+/// The outcome of an attempt to send a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
-    /// The request's name, if it was sent.
+    /// The request's correlation id, if it was sent.
     pub(super) correlation: Option<Correlation>,
     /// Milliseconds until something may be sent to this node again.
     pub(super) wait_ms: i64,
@@ -56,7 +56,7 @@ impl Connections {
             busy: BTreeMap::new(),
             bootstrap,
             retry_backoff_ms: retry_backoff_ms.into(),
-            // A request that is given up as it is sent would be sent again for ever.
+            // A request that times out at once would be retried in a busy loop.
             request_timeout_ms: i64::from(request_timeout_ms).max(1),
             next_id: 0,
         }
@@ -71,8 +71,8 @@ impl Connections {
         limit.saturating_sub(now.millis_since(since)).max(0)
     }
 
-    /// Sends a request to a node, unless it owes a response or its connection backs off. A request that has timed out is
-    /// forgotten: its response comes too late.
+    /// Sends a request to a node, unless one is in flight or the connection backs off. A request
+    /// that has timed out is dropped, and its late response is ignored.
     pub(super) fn send(
         &mut self,
         to: Node,
@@ -103,21 +103,21 @@ impl Connections {
         })
     }
 
-    /// Forgets the connections that are idle again. Returns whether a request is in flight.
+    /// Removes the connections that are idle again. Returns whether a request is in flight.
     pub(super) fn has_any_in_flight(&mut self, now: Monotonic) -> bool {
-        self.forget_idle(now);
+        self.remove_idle(now);
         self.busy.values().any(|busy| matches!(busy, Busy::Awaiting { .. }))
     }
 
-    /// Needed now and then if the replica talks to nodes only once.
-    pub(super) fn forget_idle(&mut self, now: Monotonic) {
+    /// Keeps the map small if the replica contacts nodes only once.
+    pub(super) fn remove_idle(&mut self, now: Monotonic) {
         let mut busy = core::mem::take(&mut self.busy);
         busy.retain(|_, busy| self.remaining_ms(*busy, now) > 0);
         self.busy = busy;
     }
 
-    /// The first idle bootstrap server from a random one on; `None` while a request is in flight to any node. One draw, if
-    /// nothing is in flight.
+    /// The first idle bootstrap server from a random one on; `None` while a request is in flight to
+    /// any node. Draws one random number, if nothing is in flight.
     pub(super) fn ready_bootstrap(
         &mut self,
         now: Monotonic,
@@ -135,7 +135,7 @@ impl Connections {
 
     /// Milliseconds until a bootstrap server may be asked.
     pub(super) fn bootstrap_backoff_ms(&mut self, now: Monotonic) -> i64 {
-        self.forget_idle(now);
+        self.remove_idle(now);
         let mut backoff = self.retry_backoff_ms;
         for busy in self.busy.values() {
             let remaining = self.remaining_ms(*busy, now);
@@ -151,7 +151,7 @@ impl Connections {
         }
     }
 
-    /// Whether the node owes this response.
+    /// Whether this response is expected from the node.
     fn is_expected(&self, correlation: Correlation) -> bool {
         matches!(self.busy.get(&correlation.node), Some(Busy::Awaiting { id, .. }) if *id == correlation.id)
     }
@@ -178,7 +178,7 @@ impl Connections {
         self.busy.remove(&node);
     }
 
-    /// Forgets all requests: their responses are not for the state that follows.
+    /// Drops all requests in flight: their responses do not apply to the next state.
     pub(super) fn reset_all(&mut self) {
         self.busy.clear();
     }
@@ -186,9 +186,9 @@ impl Connections {
 
 /// Why the handling of a response ends early.
 enum Stop {
-    /// The replica cannot go on.
+    /// The replica cannot continue.
     Fatal(Fatal),
-    /// What the response says of epoch and leader is all that counts.
+    /// Only the response's epoch and leader matter, and they have been applied.
     Handled(Connection),
 }
 
@@ -199,10 +199,10 @@ impl From<Fatal> for Stop {
 }
 
 impl Replica {
-    /// Takes the response to a request that was sent, or the news that there will be none.
+    /// Handles the response to a request that was sent, or the request's failure.
     ///
-    /// A response that is not expected any more is dropped: it came too late, or the replica has changed its role since it
-    /// sent the request.
+    /// A response that is not expected any more is dropped: it came too late, or the replica has
+    /// changed its role since it sent the request.
     pub fn handle_response(
         &mut self,
         correlation: Correlation,
@@ -215,16 +215,16 @@ impl Replica {
                 return Ok(());
             }
             replica.wake = Some(now);
-            let connection = match replica.respond(correlation, response, context) {
+            let connection = match replica.dispatch_response(correlation, response, context) {
                 Ok(connection) | Err(Stop::Handled(connection)) => connection,
                 Err(Stop::Fatal(fatal)) => return Err(fatal),
             };
             replica.connections.received(correlation, connection, now);
-            replica.feed_application()
+            replica.update_listener()
         });
     }
 
-    fn respond(
+    fn dispatch_response(
         &mut self,
         correlation: Correlation,
         response: Response,
@@ -234,12 +234,12 @@ impl Replica {
         let is_prospective = self.role() == ReplicaRole::Prospective;
         match response {
             Response::ApiVersions { .. } | Response::Broker => {
-                return Ok(self.probe_answered(correlation, &response, context.now));
+                return Ok(self.handle_probe_response(correlation, &response, context.now));
             }
             Response::Failed(_) if self.is_probe(correlation) => {
-                return Ok(self.probe_answered(correlation, &response, context.now));
+                return Ok(self.handle_probe_response(correlation, &response, context.now));
             }
-            // The peer does not know pre-votes.
+            // The peer does not support pre-votes.
             Response::Failed(ErrorCode::UnsupportedVersion)
             | Response::Vote(Answer { error: ErrorCode::UnsupportedVersion, .. })
                 if is_prospective =>
@@ -247,24 +247,24 @@ impl Replica {
                 self.become_candidate(context)?;
             }
             Response::Failed(error) => check_response(error)?,
-            Response::Vote(answer) => {
-                let granted = self.answered(answer, context)?;
-                self.take_vote(source, granted, context)?;
+            Response::Vote(response) => {
+                let granted = self.check_body(response, context)?;
+                self.handle_vote_response(source, granted, context)?;
             }
-            Response::BeginQuorumEpoch(answer) | Response::EndQuorumEpoch(answer) => {
-                self.answered(answer, context)?;
+            Response::BeginQuorumEpoch(response) | Response::EndQuorumEpoch(response) => {
+                self.check_body(response, context)?;
                 self.acknowledged(source);
             }
-            Response::Fetch(answer) => {
-                let fetched = self.answered(answer, context)?;
-                return Ok(self.take_records(fetched, context)?);
+            Response::Fetch(response) => {
+                let fetched = self.check_body(response, context)?;
+                return Ok(self.handle_fetch_response(fetched, context)?);
             }
-            Response::FetchSnapshot(answer) => {
-                let answer = self.partition_answered(answer, context)?;
-                return Ok(self.take_snapshot(answer, context.now));
+            Response::FetchSnapshot(response) => {
+                let response = self.check_partition(response, context)?;
+                return Ok(self.handle_snapshot_response(response, context.now));
             }
             Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
-                self.hear_epoch(error, leader_id, epoch, leader_endpoints, context)?;
+                self.handle_common_response(error, leader_id, epoch, leader_endpoints, context)?;
                 if !matches!(error, ErrorCode::None | ErrorCode::UnsupportedVersion) {
                     return Ok(Connection::BackOff);
                 }
@@ -288,35 +288,36 @@ impl Replica {
         Ok(Connection::Free)
     }
 
-    /// The API's own part of an answer that succeeded.
-    fn answered<T>(&mut self, answer: Answer<T>, context: &mut Context<'_>) -> Result<T, Stop> {
-        let PartitionAnswer { error, body, .. } = self.partition_answered(answer, context)?;
+    /// The API-specific fields of a successful response.
+    fn check_body<T>(&mut self, response: Answer<T>, context: &mut Context<'_>) -> Result<T, Stop> {
+        let PartitionAnswer { error, body, .. } = self.check_partition(response, context)?;
         if error.is_none() { Ok(body) } else { Err(Stop::Handled(Connection::BackOff)) }
     }
 
-    /// The answer for the metadata partition, whose error remains to be looked at.
-    fn partition_answered<T>(
+    /// The data of the metadata partition. The caller still has to check its error.
+    fn check_partition<T>(
         &mut self,
-        answer: Answer<T>,
+        response: Answer<T>,
         context: &mut Context<'_>,
     ) -> Result<PartitionAnswer<T>, Stop> {
-        let Answer { error, partition, nodes } = answer;
+        let Answer { error, partition, nodes } = response;
         if !error.is_none() {
             check_response(error)?;
         }
         let partition = partition.ok_or(Stop::Handled(Connection::BackOff))?;
         let PartitionAnswer { error, leader_id, epoch, .. } = partition;
-        // The answer names the leader's address under the listener by which it came.
+        // The response names the leader's address under the listener by which it came.
         let endpoints = leader_id.map_or_else(Endpoints::empty, |leader_id| {
             let nodes = nodes.iter().map(|node| (node.id, &*node.host, node.port));
             Endpoints::from_response(&self.config.listener, leader_id, nodes)
         });
-        self.hear_epoch(error, leader_id, epoch, endpoints, context)?;
+        self.handle_common_response(error, leader_id, epoch, endpoints, context)?;
         Ok(partition)
     }
 
-    /// Takes over what a response says of epoch and leader. An error if that is all that counts.
-    fn hear_epoch(
+    /// Applies a response's epoch and leader. Returns an error if the rest of the response must be
+    /// ignored. Kafka: `maybeHandleCommonResponse`.
+    fn handle_common_response(
         &mut self,
         error: ErrorCode,
         leader_id: Option<i32>,
@@ -324,8 +325,9 @@ impl Replica {
         endpoints: Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), Stop> {
-        // A replica that led, and came back with an empty disk, is still named by the others. It knows of no leader
-        // then: it does not lead, and cannot follow itself. Kafka's process ends on it until another one is elected.
+        // A former leader that restarted with an empty disk is still named as leader by the others.
+        // It treats the leader as unknown: it does not lead, and cannot follow itself. Kafka
+        // terminates on such a response until another leader is elected.
         let leader_id = leader_id.filter(|leader| Some(*leader) != self.config.quorum.local_id);
         let endpoints = match leader_id {
             Some(leader_id) => self.endpoints_of(leader_id, &endpoints),
@@ -339,19 +341,15 @@ impl Replica {
         if epoch > local
             || matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower)
         {
-            // `Deviation:` Kafka's process ends on it. But one peer that is wrong stops no replica.
+            // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
             if self.is_contradicted_by(leader_id, epoch) {
-                tracing::warn!(epoch, ?leader_id, "an answer names another leader of the epoch");
+                tracing::warn!(epoch, ?leader_id, "a response names another leader of the epoch");
                 return Err(Stop::Handled(Connection::BackOff));
             }
             let generation = self.quorum.generation();
             self.maybe_transition(leader_id, epoch, endpoints, context)?;
-            let is_news = generation != self.quorum.generation();
-            return Err(Stop::Handled(if is_news {
-                Connection::Free
-            } else {
-                Connection::BackOff
-            }));
+            let is_new = generation != self.quorum.generation();
+            return Err(Stop::Handled(if is_new { Connection::Free } else { Connection::BackOff }));
         }
         if let Some(leader_id) = leader_id {
             let known = self.leader_id();
@@ -369,8 +367,8 @@ impl Replica {
             }
         }
         match error {
-            // Kafka's process ends on an invalid request, and sends one to a wrong voter again at once. What this replica
-            // sends is valid, so the peer is wrong.
+            // Kafka terminates on an invalid request, and sends one to a wrong voter again at once.
+            // What this replica sends is valid, so the peer is wrong.
             ErrorCode::BrokerNotAvailable
             | ErrorCode::InvalidRequest
             | ErrorCode::InvalidVoterKey => Err(Stop::Handled(Connection::BackOff)),
@@ -378,7 +376,7 @@ impl Replica {
         }
     }
 
-    /// Sends a request to a node, unless it owes a response or its connection backs off.
+    /// Sends a request to a node, unless one is in flight or the connection backs off.
     pub(super) fn send(&mut self, to: Node, request: Request, context: &Context<'_>) -> Sent {
         self.connections.send(to, request, &mut self.effects, context.now)
     }
@@ -428,25 +426,26 @@ impl Replica {
     }
 
     /// Whether a request is meant for this replica.
-    pub(super) fn is_meant(&self, voter: Option<ReplicaKey>) -> bool {
+    pub(super) fn is_addressed_to_local(&self, voter: Option<ReplicaKey>) -> bool {
         let Some(voter) = voter.filter(|voter| voter.id >= 0) else { return true };
         let directory_id = self.config.quorum.local_directory_id;
         Some(voter.id) == self.config.quorum.local_id
             && voter.directory_id.is_none_or(|meant| meant == directory_id)
     }
 
-    /// The answer to a request about the metadata partition, with the leader as it is known now.
-    pub(super) fn answer<T>(
+    /// The response to a request about the metadata partition, with the leader as it is known now.
+    pub(super) fn response<T>(
         &self,
         header: &RequestHeader<'_>,
         error: ErrorCode,
         body: T,
     ) -> Answer<T> {
-        self.answer_from(header, 1, error, body)
+        self.response_since(header, 1, error, body)
     }
 
-    /// As [`answer`](Self::answer), for an API whose answer has the leader's address from this version on.
-    pub(super) fn answer_from<T>(
+    /// As [`response`](Self::response), for an API whose response has the leader's address from
+    /// this version on.
+    pub(super) fn response_since<T>(
         &self,
         header: &RequestHeader<'_>,
         with_nodes_from: i16,
@@ -475,20 +474,21 @@ impl Replica {
         self.effects.push_back(effect);
     }
 
-    /// Has the host persist an election state. Of states that follow each other only the last one is written: it keeps what
-    /// the others have promised. Answers that were to go out in between go out after it.
+    /// Makes the host persist an election state. Of consecutive states only the last one is
+    /// written, since it keeps the promises of the others. Responses that were queued in between
+    /// are sent after it.
     pub(super) fn persist(&mut self, persist: Persist) {
-        let is_said = |effect: &ReplicaEffect| {
+        let is_outgoing = |effect: &ReplicaEffect| {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })
         };
-        match self.effects.iter_mut().rev().find(|effect| !is_said(effect)) {
+        match self.effects.iter_mut().rev().find(|effect| !is_outgoing(effect)) {
             Some(ReplicaEffect::Persist(last)) => *last = persist,
             _ => self.effect(ReplicaEffect::Persist(persist)),
         }
     }
 
-    /// Runs a handler, unless the replica has stopped. Stops it if the handler fails; what the handler has decided before
-    /// that stands.
+    /// Runs a handler, unless the replica has stopped. Stops it if the handler fails; the effects
+    /// that the handler has queued before that remain.
     pub(super) fn run(
         &mut self,
         now: Monotonic,
@@ -506,7 +506,7 @@ impl Replica {
     }
 }
 
-/// Takes the error of a whole response: nothing in it is looked at.
+/// Handles the top-level error of a response. The rest of the response is ignored.
 const fn check_response(error: ErrorCode) -> Result<(), Stop> {
     Err(match error {
         ErrorCode::ClusterAuthorizationFailed => Stop::Fatal(Fatal::Unauthorised),

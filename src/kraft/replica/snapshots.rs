@@ -19,12 +19,13 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Download {
     pub(super) snapshot: OffsetAndEpoch,
-    /// How many bytes have come so far.
+    /// How many bytes have been received so far.
     pub(super) position: i64,
 }
 
 impl Replica {
-    /// Answers a `FetchSnapshot`. `size` is the size of the snapshot that the request names, if it exists.
+    /// Handles a `FetchSnapshot`. `size` is the size of the snapshot that the request names, if it
+    /// exists.
     pub fn handle_fetch_snapshot(
         &mut self,
         id: RequestId,
@@ -49,8 +50,8 @@ impl Replica {
                 position: request.position,
                 bytes: read,
             };
-            let answer = replica.answer(header, error, body);
-            replica.reply(id, Reply::FetchSnapshot(answer));
+            let response = replica.response(header, error, body);
+            replica.reply(id, Reply::FetchSnapshot(response));
             Ok(())
         });
     }
@@ -97,20 +98,22 @@ impl Replica {
         }
     }
 
-    /// Takes the leader's answer to a `FetchSnapshot`.
-    pub(super) fn take_snapshot(
+    /// Handles the leader's `FetchSnapshot` response.
+    pub(super) fn handle_snapshot_response(
         &mut self,
-        answer: PartitionAnswer<FetchedSnapshot<Bytes>>,
+        response: PartitionAnswer<FetchedSnapshot<Bytes>>,
         now: Monotonic,
     ) -> Connection {
         if self.role() != ReplicaRole::Follower {
             return Connection::BackOff;
         }
-        let FetchedSnapshot { snapshot, size, position, bytes } = answer.body;
-        if answer.error == ErrorCode::SnapshotNotFound || snapshot.offset < 0 || snapshot.epoch < 0
+        let FetchedSnapshot { snapshot, size, position, bytes } = response.body;
+        if response.error == ErrorCode::SnapshotNotFound
+            || snapshot.offset < 0
+            || snapshot.epoch < 0
         {
             self.drop_download();
-        } else if !answer.error.is_none() || !self.take_bytes(snapshot, size, position, bytes) {
+        } else if !response.error.is_none() || !self.append_chunk(snapshot, size, position, bytes) {
             return Connection::BackOff;
         }
         if let Some(follower) = self.follower_mut() {
@@ -119,9 +122,9 @@ impl Replica {
         Connection::Free
     }
 
-    /// Takes a part of the snapshot that is being received. Returns whether it is the next one: Kafka's process ends on any
-    /// other.
-    fn take_bytes(
+    /// Appends a chunk to the snapshot that is being received. Returns whether it is the next
+    /// chunk. Kafka terminates on any other.
+    fn append_chunk(
         &mut self,
         snapshot: OffsetAndEpoch,
         size: i64,
@@ -145,8 +148,8 @@ impl Replica {
         true
     }
 
-    /// Reports that the snapshot that was received is durable, and that the log starts at its end if the snapshot is ahead of
-    /// the whole log. `control_records` are those of the snapshot.
+    /// Reports that the snapshot that was received is durable, and that the log starts at its end
+    /// if the snapshot is ahead of the whole log. `control_records` are those of the snapshot.
     pub fn snapshot_installed(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -170,8 +173,9 @@ impl Replica {
         });
     }
 
-    /// Whether the state machine may make this snapshot: it is of the committed part of the log, and does not exist yet. It has
-    /// to end where a batch ends, which the host checks (KAFKA-14619).
+    /// Whether the state machine may make this snapshot: it is of the committed part of the log,
+    /// and does not exist yet. It has to end where a batch ends, which the host checks
+    /// (KAFKA-14619).
     pub fn may_make_snapshot(&self, snapshot: OffsetAndEpoch) -> bool {
         let OffsetAndEpoch { offset, epoch } = snapshot;
         (self.log.start_offset()..=self.log.high_watermark()).contains(&offset)
@@ -179,8 +183,9 @@ impl Replica {
             && !self.log.snapshots().contains(&snapshot)
     }
 
-    /// Reports that the host has made this snapshot, durably. Returns whether it counts, which it does if
-    /// [`may_make_snapshot`](Self::may_make_snapshot) allows it. What the control records say before it is forgotten.
+    /// Reports that the host has made this snapshot, durably. Returns whether it counts, which it
+    /// does if [`may_make_snapshot`](Self::may_make_snapshot) allows it. The history of control
+    /// records before it is dropped.
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let may = self.may_make_snapshot(snapshot);
         if may {
@@ -190,8 +195,9 @@ impl Replica {
         may
     }
 
-    /// Returns whether the host may delete the records and the older snapshots before this snapshot: it exists, and is within
-    /// the committed part of the log. If so, the replica takes them for deleted.
+    /// Returns whether the host may delete the records and the older snapshots before this
+    /// snapshot: it exists, and is within the committed part of the log. If so, the replica treats
+    /// them as deleted.
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         self.log.delete_before(snapshot)
     }

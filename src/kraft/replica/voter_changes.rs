@@ -1,4 +1,4 @@
-//! Changes of voters: requests that a leader takes up, and what they need of the log and the network.
+//! Voter changes: the requests that a leader accepts, and their use of the log and the network.
 
 use super::Replica;
 use super::peers::Connections;
@@ -11,8 +11,8 @@ use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
 use crate::kraft::message::{AddVoter, Node, RemoveVoter, Request, Response, UpdateVoter};
 use crate::kraft::voter_changes::{
-    Carrier, ChangeError, Changes, Connection, CurrentLeader, ProbeOutcome, Receiver, ReceiverRole,
-    UpgradeError, UpgradeMode, View, admit_add, admit_remove, admit_update,
+    ChangeError, Changes, Connection, CurrentLeader, EffectSink, ProbeOutcome, Receiver,
+    ReceiverRole, UpgradeError, UpgradeMode, View, admit_add, admit_remove, admit_update,
 };
 use crate::kraft::voters::{Endpoint, KRaftVersion};
 use crate::random::Random;
@@ -26,7 +26,7 @@ use alloc::vec::Vec;
 pub(super) struct Leading {
     pub(super) accumulator: Accumulator,
     changes: Changes,
-    /// The question to the voter of the change under way.
+    /// The `ApiVersions` request to the voter of the change in progress.
     probe: Option<Correlation>,
 }
 
@@ -37,8 +37,9 @@ impl Leading {
     }
 }
 
-/// Carries out a change: answers go to the effects, records to the accumulator, and questions to the network.
-struct Hands<'a> {
+/// Executes a change: responses go to the effects, records to the accumulator, and probes to the
+/// network.
+struct ReplicaSink<'a> {
     effects: &'a mut VecDeque<ReplicaEffect>,
     connections: &'a mut Connections,
     accumulator: &'a mut Accumulator,
@@ -48,8 +49,8 @@ struct Hands<'a> {
     has_failed: bool,
 }
 
-impl Carrier for Hands<'_> {
-    fn answer(
+impl EffectSink for ReplicaSink<'_> {
+    fn respond(
         &mut self,
         request: RequestId,
         result: Result<(), ChangeError>,
@@ -61,11 +62,12 @@ impl Carrier for Hands<'_> {
 
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
         if let Some(last) = self.probe.take() {
-            // The change that asked is over. Its voter may not even be reached where it was asked.
+            // The change that sent this probe is over. Its voter may not even be reachable at that
+            // address.
             self.connections.received(last, Connection::Free, self.now);
         }
         // Requests name any id, and each is a connection.
-        self.connections.forget_idle(self.now);
+        self.connections.remove_idle(self.now);
         let node = Node::at(voter_id, &endpoint);
         let sent = self.connections.send(node, Request::ApiVersions, self.effects, self.now);
         *self.probe = sent.correlation;
@@ -80,7 +82,7 @@ impl Carrier for Hands<'_> {
 }
 
 impl Replica {
-    /// Answers an `AddRaftVoter`, at once if it is refused, else when the voter is added.
+    /// Handles an `AddRaftVoter`. Responds at once if it is rejected, else when the voter is added.
     pub fn handle_add_voter(
         &mut self,
         id: RequestId,
@@ -92,8 +94,8 @@ impl Replica {
             match admit_add(request, &replica.receiver()) {
                 Ok(endpoint) => {
                     let endpoint = endpoint.clone();
-                    replica.take_change(now, |changes, view, hands| {
-                        changes.add(id, request, endpoint, view, hands);
+                    replica.start_change(now, |changes, view, sink| {
+                        changes.add(id, request, endpoint, view, sink);
                     });
                 }
                 Err(error) => replica.refuse_change(id, error, None),
@@ -102,7 +104,8 @@ impl Replica {
         });
     }
 
-    /// Answers a `RemoveRaftVoter`, at once if it is refused, else when the voter is removed.
+    /// Handles a `RemoveRaftVoter`. Responds at once if it is rejected, else when the voter is
+    /// removed.
     pub fn handle_remove_voter(
         &mut self,
         id: RequestId,
@@ -112,8 +115,8 @@ impl Replica {
     ) {
         self.run(now, random, |replica, _| {
             match admit_remove(request, &replica.receiver()) {
-                Ok(()) => replica.take_change(now, |changes, view, hands| {
-                    changes.remove(id, &request.voter, view, hands);
+                Ok(()) => replica.start_change(now, |changes, view, sink| {
+                    changes.remove(id, &request.voter, view, sink);
                 }),
                 Err(error) => replica.refuse_change(id, error, None),
             }
@@ -121,8 +124,8 @@ impl Replica {
         });
     }
 
-    /// Answers an `UpdateRaftVoter`, at once if it is refused, else when the voter has answered what it supports, as in the
-    /// release after 4.4 (KAFKA-20661).
+    /// Handles an `UpdateRaftVoter`. Responds at once if it is rejected, else when the voter has
+    /// responded to `ApiVersions`, as in the release after 4.4 (KAFKA-20661).
     pub fn handle_update_voter(
         &mut self,
         id: RequestId,
@@ -134,8 +137,8 @@ impl Replica {
             match admit_update(request, &replica.receiver()) {
                 Ok(supported) => {
                     let listener = replica.config.listener.clone();
-                    replica.take_change(now, |changes, view, hands| {
-                        changes.update(id, request, supported, &listener, view, hands);
+                    replica.start_change(now, |changes, view, sink| {
+                        changes.update(id, request, supported, &listener, view, sink);
                     });
                 }
                 Err(error) => {
@@ -169,23 +172,23 @@ impl Replica {
         self.reply(id, Reply::VoterChange { result: Err(error), leader });
     }
 
-    /// Hands an admitted request to the changes.
-    fn take_change(
+    /// Passes an admitted request to the changes.
+    fn start_change(
         &mut self,
         now: Monotonic,
-        take: impl FnOnce(&mut Changes, View<'_>, &mut Hands<'_>),
+        take: impl FnOnce(&mut Changes, View<'_>, &mut ReplicaSink<'_>),
     ) {
-        self.with_changes(now, |changes, leader, log, hands| {
-            take(changes, View { leader, log, now }, hands);
+        self.with_changes(now, |changes, leader, log, sink| {
+            take(changes, View { leader, log, now }, sink);
         });
         self.wake = Some(now);
     }
 
-    /// Has the changes of this leadership, if it is one, do something.
+    /// Calls `act` with the voter changes, if this replica leads.
     fn with_changes<T>(
         &mut self,
         now: Monotonic,
-        act: impl FnOnce(&mut Changes, &mut Leader, LogVoters<'_>, &mut Hands<'_>) -> T,
+        act: impl FnOnce(&mut Changes, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
     ) -> Option<T> {
         let Self { leading: Some(leading), quorum, control, effects, connections, .. } = self
         else {
@@ -194,27 +197,27 @@ impl Replica {
         let EpochState::Leader(leader) = quorum.state_mut() else { return None };
         let Leading { accumulator, changes, probe } = leading;
         let has_failed = false;
-        let mut hands = Hands { effects, connections, accumulator, probe, now, has_failed };
-        let result = act(changes, leader, LogVoters::from(&*control), &mut hands);
-        if hands.has_failed {
+        let mut sink = ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
+        let result = act(changes, leader, LogVoters::from(&*control), &mut sink);
+        if sink.has_failed {
             leader.request_resignation();
         }
         Some(result)
     }
 
-    /// Gives up a change whose time is over. Returns the milliseconds until that of the running one is.
+    /// Expires a change that has timed out. Returns the milliseconds until the current one does.
     pub(super) fn poll_changes(&mut self, now: Monotonic) -> i64 {
-        let deadline = self.with_changes(now, |changes, leader, _, hands| {
-            changes.expire(leader, now, hands);
+        let deadline = self.with_changes(now, |changes, leader, _, sink| {
+            changes.expire(leader, now, sink);
             changes.deadline()
         });
         deadline.flatten().map_or(i64::MAX, |deadline| deadline.millis_since(now))
     }
 
-    /// More is committed. A leader that is no voter any more is to resign.
-    pub(super) fn changes_see_high_watermark(&mut self, now: Monotonic) {
-        let resigns = self.with_changes(now, |changes, leader, log, hands| {
-            changes.high_watermark_moved(leader, log, hands);
+    /// The high watermark has moved. A leader that is no longer a voter must resign.
+    pub(super) fn on_high_watermark_for_changes(&mut self, now: Monotonic) {
+        let resigns = self.with_changes(now, |changes, leader, log, sink| {
+            changes.high_watermark_moved(leader, log, sink);
             leader.is_resignation_requested()
         });
         if resigns == Some(true) {
@@ -226,9 +229,9 @@ impl Replica {
         self.leading.as_ref().is_some_and(|leading| leading.probe == Some(correlation))
     }
 
-    /// The node that was asked as a voter has answered `ApiVersions`, or there is no answer. One that is not waited for is
-    /// ignored: the change that asked is over, and another one may have asked another node.
-    pub(super) fn probe_answered(
+    /// A probed node has responded to `ApiVersions`, or the request has failed. An unexpected
+    /// response is ignored: its change is over, and another one may have probed another node.
+    pub(super) fn handle_probe_response(
         &mut self,
         correlation: Correlation,
         response: &Response,
@@ -246,34 +249,35 @@ impl Replica {
             }
             _ => None,
         };
-        let connection = self.with_changes(now, |changes, leader, log, hands| {
-            *hands.probe = None;
+        let connection = self.with_changes(now, |changes, leader, log, sink| {
+            *sink.probe = None;
             if let Some(outcome) = outcome {
-                return changes.probed(outcome, leader, log, now, hands);
+                return changes.probed(outcome, leader, log, now, sink);
             }
-            changes.probed_broker(leader, now, hands);
+            changes.probed_broker(leader, now, sink);
             Connection::Free
         });
         connection.unwrap_or(Connection::Free)
     }
 
-    /// Answers the request of a change whose leader shuts down.
+    /// Fails the request of the current change, since the leader shuts down.
     pub(super) fn end_changes(&mut self, now: Monotonic) {
-        self.with_changes(now, |changes, leader, _, hands| changes.close(leader, hands));
+        self.with_changes(now, |changes, leader, _, sink| changes.close(leader, sink));
     }
 
-    /// Ends what a replica has only while it leads. The request of a change under way is answered.
+    /// Drops the leader-only state, and fails the request of a change in progress.
     pub(super) fn end_leadership(&mut self, leader: &Leader, now: Monotonic) {
         if let Some(Leading { mut accumulator, mut changes, mut probe }) = self.leading.take() {
             let (effects, connections) = (&mut self.effects, &mut self.connections);
             let (accumulator, probe, has_failed) = (&mut accumulator, &mut probe, false);
-            let mut hands = Hands { effects, connections, accumulator, probe, now, has_failed };
-            changes.close(leader, &mut hands);
+            let mut sink =
+                ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
+            changes.close(leader, &mut sink);
         }
     }
 
-    /// The level of `kraft.version` that `ApiVersions` and `UpdateFeatures` report: that of the log, or the one to which this
-    /// leader is about to upgrade.
+    /// The level of `kraft.version` that `ApiVersions` and `UpdateFeatures` report: that of the
+    /// log, or the one to which this leader is about to upgrade.
     pub fn kraft_version(&self) -> KRaftVersion {
         let requested = match self.quorum.state() {
             EpochState::Leader(leader) => leader.requested_version(),
@@ -282,15 +286,19 @@ impl Replica {
         requested.unwrap_or_else(|| self.control.kraft_version())
     }
 
-    /// Upgrades `kraft.version` for a caller that led in `epoch`. Returns whether there is something to upgrade; it is
-    /// written when [`handle_timeout`](Self::handle_timeout) is called next, which is due then.
+    /// Upgrades `kraft.version` for a caller that led in `epoch`. Returns whether there is
+    /// something to upgrade; it is written when [`handle_timeout`](Self::handle_timeout) is called
+    /// next, which is due then.
     ///
     /// # Errors
     ///
-    /// [`UpgradeError::NotLeader`], or else the first that applies of [`StaleEpoch`](UpgradeError::StaleEpoch),
-    /// [`FutureEpoch`](UpgradeError::FutureEpoch), [`OtherLevelRequested`](UpgradeError::OtherLevelRequested),
-    /// [`Downgrade`](UpgradeError::Downgrade), [`NothingCollected`](UpgradeError::NothingCollected),
-    /// [`OtherVoters`](UpgradeError::OtherVoters), [`LevelUnsupported`](UpgradeError::LevelUnsupported),
+    /// [`UpgradeError::NotLeader`], or else the first that applies of
+    /// [`StaleEpoch`](UpgradeError::StaleEpoch), [`FutureEpoch`](UpgradeError::FutureEpoch),
+    /// [`OtherLevelRequested`](UpgradeError::OtherLevelRequested),
+    /// [`Downgrade`](UpgradeError::Downgrade),
+    /// [`NothingCollected`](UpgradeError::NothingCollected),
+    /// [`OtherVoters`](UpgradeError::OtherVoters),
+    /// [`LevelUnsupported`](UpgradeError::LevelUnsupported),
     /// [`NoDirectoryId`](UpgradeError::NoDirectoryId). Nothing changes then.
     pub fn upgrade_kraft_version(
         &mut self,
@@ -302,8 +310,8 @@ impl Replica {
         if self.fatal.is_some() {
             return Err(UpgradeError::NotLeader);
         }
-        let upgraded = self.with_changes(now, |changes, leader, log, hands| {
-            changes.upgrade(epoch, level, mode, leader, log, hands)
+        let upgraded = self.with_changes(now, |changes, leader, log, sink| {
+            changes.upgrade(epoch, level, mode, leader, log, sink)
         });
         let is_upgrade = upgraded.unwrap_or(Err(UpgradeError::NotLeader))?;
         self.wake = Some(now);

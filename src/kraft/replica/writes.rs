@@ -1,5 +1,5 @@
-//! What is written to the log: the records of a leader, in batches, and how the host reports that appends, flushes and
-//! truncations are done.
+//! What is written to the log: the records of a leader, in batches, and how the host reports that
+//! appends, flushes and truncations are done.
 
 use super::voter_changes::Leading;
 use super::{Context, Fatal, Replica};
@@ -45,7 +45,7 @@ pub enum ReplicaAppendError {
     TooLarge {
         /// The bytes of a batch with just these records.
         bytes: usize,
-        /// The most bytes of a batch.
+        /// The maximum number of bytes of a batch.
         limit: usize,
     },
     /// There is no offset left for them.
@@ -56,7 +56,7 @@ pub enum ReplicaAppendError {
 /// The bytes of a batch without records.
 const BATCH_HEADER: usize = 61;
 
-/// The bytes of a record's attributes, its difference of time (0), its key's length (none) and its count of headers (0).
+/// The bytes of a record's attributes, timestamp delta (0), key length (null) and header count (0).
 const RECORD_FIXED: usize = 4;
 
 /// The batch that is being filled.
@@ -69,8 +69,9 @@ struct Open {
 
 /// What a leader is to write in its epoch. Kafka: `BatchAccumulator`.
 ///
-/// Records of one append stand in one batch. Those that are only prepared wait until they are scheduled, and what is
-/// behind them waits too. Both the number of waiting batches and the bytes of each are bounded.
+/// Records of one append go into one batch. Those that are only prepared wait until they are
+/// scheduled, and what is behind them waits too. Both the number of waiting batches and the bytes
+/// of each are bounded.
 #[derive(Clone, Debug)]
 pub(super) struct Accumulator {
     epoch: i32,
@@ -100,7 +101,8 @@ impl Accumulator {
         }
     }
 
-    /// Takes records to be written once they are scheduled. Returns the offset of the last one.
+    /// Accepts records, which are written once they are scheduled. Returns the offset of the last
+    /// one.
     fn prepare(
         &mut self,
         epoch: i32,
@@ -154,7 +156,8 @@ impl Accumulator {
         self.prepared = None;
     }
 
-    /// Takes a control batch, which is written as soon as all before it is. Returns the offset of its last record.
+    /// Accepts a control batch, which is written as soon as all before it is. Returns the offset of
+    /// its last record.
     pub(super) fn control(
         &mut self,
         records: Vec<ControlRecord>,
@@ -198,7 +201,8 @@ impl Accumulator {
         self.prepared.is_none_or(|prepared| batch.last_offset < prepared)
     }
 
-    /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if nothing waits for time to pass.
+    /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if nothing waits for time to
+    /// pass.
     fn drain_in_ms(&self, now: Monotonic) -> i64 {
         if self.completed.front().is_some_and(|batch| self.is_writable(batch)) {
             return 0;
@@ -215,12 +219,13 @@ impl Accumulator {
 }
 
 impl Replica {
-    /// Takes records of the state machine, to be written in one batch once [`schedule_append`](Self::schedule_append) is
-    /// called. Returns the offset of the last one, which holds if this replica still leads then.
+    /// Accepts records of the state machine, to be written in one batch once
+    /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last one,
+    /// which holds if this replica still leads then.
     ///
     /// # Errors
     ///
-    /// The replica does not lead in that epoch, or cannot take the records; nothing changes.
+    /// The replica does not lead in that epoch, or cannot accept the records; nothing changes.
     pub fn prepare_append(
         &mut self,
         epoch: i32,
@@ -234,8 +239,9 @@ impl Replica {
         Ok(last_offset)
     }
 
-    /// Has the prepared records written, after at most
-    /// [`append_linger_ms`](ReplicaConfig::append_linger_ms): [`handle_timeout`](Self::handle_timeout) has the effects.
+    /// Schedules the prepared records to be written within
+    /// [`append_linger_ms`](ReplicaConfig::append_linger_ms).
+    /// [`handle_timeout`](Self::handle_timeout) produces the effects.
     ///
     /// # Errors
     ///
@@ -275,12 +281,13 @@ impl Replica {
             self.commit_as_leader(high_watermark, context)?;
         }
         if has_grown {
-            self.answer_parked(context);
+            self.complete_delayed_fetches(context);
         }
         Ok(wait_ms)
     }
 
-    /// Records that a batch is appended: what its control records say, and where the log ends. Returns whether it makes sense.
+    /// Records an appended batch: its control records, and the new log end offset. Returns whether
+    /// it is valid.
     pub(super) fn record_batch(&mut self, batch: &LogBatch) -> bool {
         let recorded = match &batch.content {
             BatchContent::Control(records)
@@ -299,7 +306,7 @@ impl Replica {
         recorded
     }
 
-    /// Has the host flush what was appended, if anything is not durable.
+    /// Makes the host flush what was appended, if anything is not durable.
     pub(super) fn flush(&mut self) {
         let end_offset = self.log.end_offset();
         if self.flushed < end_offset {
@@ -325,13 +332,15 @@ impl Replica {
         });
     }
 
-    /// Has the host truncate or replace the log. Until that is done, where it ends and who votes is not known.
+    /// Makes the host truncate or replace the log. Until that is done, the log end offset and the
+    /// voters are unknown.
     pub(super) fn change_log(&mut self, effect: ReplicaEffect) {
         self.log_change = Some(effect.clone());
         self.effect(effect);
     }
 
-    /// Reports that the log was truncated and ends at `end_offset`, which is what was asked for, or less.
+    /// Reports that the log was truncated and ends at `end_offset`, which is what was asked for, or
+    /// less.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
             if let Err(below) = replica.log.truncate_to(end_offset) {
@@ -346,7 +355,7 @@ impl Replica {
         });
     }
 
-    /// The log is as it is to be: what waited for that goes on.
+    /// The log change is complete, so polling resumes.
     pub(super) fn log_replaced(&mut self, context: &mut Context<'_>) {
         self.log_change = None;
         self.wake = Some(context.now);
@@ -357,10 +366,10 @@ impl Replica {
 
 /// The bytes of records in a batch that holds `first` records already.
 fn encoded_size(first: usize, records: &[Bytes]) -> usize {
-    let sizes = (first..).zip(records).map(|(place, value)| {
+    let sizes = (first..).zip(records).map(|(index, value)| {
         let length = value.len();
         let body = RECORD_FIXED
-            .saturating_add(varint_size(place))
+            .saturating_add(varint_size(index))
             .saturating_add(varint_size(length))
             .saturating_add(length);
         body.saturating_add(varint_size(body))

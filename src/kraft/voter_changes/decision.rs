@@ -1,5 +1,5 @@
-//! Whether voters may change and which ones come next, as functions of plain values: first whether a request is for this
-//! replica and makes sense, then whether the change can be made.
+//! Whether voters may change and which ones come next, as functions of plain values: first whether
+//! a request is for this replica and is valid, then whether the change can be made.
 
 use super::error::{ChangeError, UpgradeError};
 use crate::kraft::leader::Upgrade;
@@ -23,7 +23,7 @@ pub struct Receiver<'a> {
     pub role: ReceiverRole,
 }
 
-/// Whether a replica takes requests to change voters.
+/// Whether a replica accepts requests to change voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReceiverRole {
     /// It leads.
@@ -34,8 +34,8 @@ pub enum ReceiverRole {
     Other,
 }
 
-/// Checks whether an `AddRaftVoter` is for this replica and makes sense. Returns where to ask the new voter which levels of
-/// `kraft.version` it supports.
+/// Checks whether an `AddRaftVoter` is for this replica and is valid. Returns where to ask the new
+/// voter which levels of `kraft.version` it supports.
 ///
 /// # Errors
 /// In this order:
@@ -55,7 +55,7 @@ pub fn admit_add<'a>(
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: listener.clone() })
 }
 
-/// Checks whether a `RemoveRaftVoter` is for this replica and makes sense.
+/// Checks whether a `RemoveRaftVoter` is for this replica and is valid.
 ///
 /// # Errors
 /// Those of [`admit_add`], except for [`ChangeError::NoDefaultListener`].
@@ -65,8 +65,8 @@ pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Resul
     check_key(request.voter)
 }
 
-/// Checks whether an `UpdateRaftVoter` is for this replica and makes sense. Returns the levels that the voter claims to
-/// support.
+/// Checks whether an `UpdateRaftVoter` is for this replica and is valid. Returns the levels that
+/// the voter claims to support.
 ///
 /// # Errors
 /// In this order:
@@ -122,19 +122,20 @@ const fn check_key(voter: ReplicaKey) -> Result<(), ChangeError> {
     Ok(())
 }
 
-/// What a change of voters is decided on.
+/// The inputs of a decision on a voter change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Situation<'a> {
-    /// Whether a change is under way.
+    /// Whether a change is in progress.
     pub pending: PendingChange,
-    /// The leader's high watermark, once it has committed a record of its own epoch. An older one does not
-    /// count: a change that an earlier leader wrote may be in the log and not be committed.
+    /// The leader's high watermark, once it has committed a record of its own epoch. An older one
+    /// does not count: a change that an earlier leader wrote may be in the log and not be
+    /// committed.
     pub high_watermark: Option<i64>,
     /// The voters of the leader's log.
     pub log: LogVoters<'a>,
 }
 
-/// Whether a change is under way.
+/// Whether a change is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PendingChange {
     /// No.
@@ -144,7 +145,7 @@ pub enum PendingChange {
 }
 
 impl Situation<'_> {
-    /// The high watermark, if no change is under way.
+    /// The high watermark, if no change is in progress.
     fn idle(&self) -> Result<i64, ChangeError> {
         if self.pending == PendingChange::Yes {
             return Err(ChangeError::ChangePending);
@@ -235,8 +236,8 @@ pub fn decide_remove(
     Ok(situation.log.voters.remove_voter(voter)?)
 }
 
-/// Checks whether a voter's entry may be updated now. Returns where to ask the voter what it supports. That it is a voter at
-/// all is checked by [`decide_update`].
+/// Checks whether a voter's entry may be updated now. Returns where to ask the voter what it
+/// supports. That it is a voter at all is checked by [`decide_update`].
 ///
 /// # Errors
 /// In this order:
@@ -269,8 +270,8 @@ pub enum UpdatedVoters {
 
 /// The voters with an updated entry, given which levels the voter supports.
 ///
-/// `collected` are the static voters with the updates of this epoch, at level 0 of `kraft.version`. Directory ids are not
-/// compared there.
+/// `collected` are the static voters with the updates of this epoch, at level 0 of `kraft.version`.
+/// Directory ids are not compared there.
 ///
 /// # Errors
 /// In this order:
@@ -311,7 +312,7 @@ fn check_level(
     supports.ok_or(ChangeError::LevelUnsupported { id, level, supported })
 }
 
-/// Whether an upgrade is carried out.
+/// Whether an upgrade is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum UpgradeMode {
     /// Yes.
@@ -323,7 +324,7 @@ pub enum UpgradeMode {
 /// What an upgrade does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpgradeDecision {
-    /// Nothing: the level is in force, or asked for already.
+    /// Nothing: the level is in effect, or requested already.
     Nothing,
     /// It writes the level and, if they differ from those of the configuration, the voters.
     Write {

@@ -7,8 +7,8 @@ use crate::kraft::voters::{
 use alloc::boxed::Box;
 use thiserror::Error;
 
-/// Why a change of voters is refused or given up. The answer has [`code`](Self::code) and, if it has a field for it, the text,
-/// which is the crate's own.
+/// Why a voter change is rejected or aborted. The response has [`code`](Self::code) and, if it has
+/// a field for it, the message, which is the crate's own.
 ///
 /// `REQUEST_TIMED_OUT` is Kafka's "try again later".
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -44,13 +44,13 @@ pub enum ChangeError {
         /// The sender's.
         received: i32,
     },
-    /// The key is no voter's: the id is negative, or there is no directory id.
+    /// The key is not a valid voter's: the id is negative, or there is no directory id.
     #[error("{voter} is no key of a voter")]
     InvalidVoter {
         /// The key.
         voter: ReplicaKey,
     },
-    /// The levels are no range of levels.
+    /// The levels are not a valid range.
     #[error("levels {min} to {max} of kraft.version are no range")]
     InvalidVersions {
         /// The lowest level.
@@ -70,8 +70,8 @@ pub enum ChangeError {
         /// The id.
         id: i32,
     },
-    /// Another change is under way.
-    #[error("another change of voters is under way")]
+    /// Another change is in progress.
+    #[error("another change of voters is in progress")]
     ChangePending,
     /// The leader has not committed a record of its own epoch yet.
     #[error("the leader has not committed a record of its epoch yet")]
@@ -93,24 +93,24 @@ pub enum ChangeError {
         /// The high watermark.
         high_watermark: i64,
     },
-    /// The voter set cannot change so.
+    /// The voter set does not allow this change.
     #[error(transparent)]
     Voters(#[from] VoterChangeError),
-    /// The voter cannot be asked now which levels it supports.
+    /// No `ApiVersions` request can be sent to the voter now.
     #[error("replica {id} cannot be asked now for what it supports")]
     Unreachable {
         /// The voter's id.
         id: i32,
     },
-    /// The voter did not answer which levels it supports.
-    #[error("replica {id} does not tell what it supports: {error}")]
+    /// The `ApiVersions` request to the voter failed.
+    #[error("replica {id} failed ApiVersions: {error}")]
     ProbeFailed {
         /// The voter's id.
         id: i32,
-        /// The error of its answer, or what became of the request.
+        /// The error of its response, or the request's failure.
         error: ErrorCode,
     },
-    /// The node answers as a broker does, and brokers do not vote.
+    /// The node responded as a broker does, and brokers do not vote.
     #[error("node {id} is a broker, not a controller")]
     IsBroker {
         /// The node's id.
@@ -123,17 +123,17 @@ pub enum ChangeError {
         id: i32,
         /// The level.
         level: KRaftVersion,
-        /// The levels that it supports; `None` if its answer has none.
+        /// The levels that it supports; `None` if its response has none.
         supported: Option<SupportedVersions>,
     },
     /// The voter supports other levels than it claims.
-    #[error("replica {id} supports other levels of kraft.version than it said")]
+    #[error("replica {id} supports other levels of kraft.version than it claimed")]
     OtherVersions {
         /// The voter's id.
         id: i32,
         /// The levels that it claims.
         claimed: SupportedVersions,
-        /// The levels that it supports; `None` if its answer has none.
+        /// The levels that it supports; `None` if its response has none.
         supported: Option<SupportedVersions>,
     },
     /// The new voter is too far behind the leader.
@@ -148,13 +148,13 @@ pub enum ChangeError {
     /// The change was not done in time. If its record was written it may still be committed.
     #[error("the change was not done in time")]
     TimedOut,
-    /// The leader stepped down. If the change's record was written it may still be committed.
+    /// The leader resigned. If the change's record was written it may still be committed.
     #[error("the leader stepped down")]
     LeadershipLost,
 }
 
 impl ChangeError {
-    /// The code that Kafka answers.
+    /// The code that Kafka returns.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::InconsistentClusterId { .. } => ErrorCode::InconsistentClusterId,
@@ -208,7 +208,7 @@ pub enum UpgradeError {
         received: i32,
     },
     /// An upgrade to another level was accepted in this epoch.
-    #[error("an upgrade to level {} of kraft.version is under way", .requested.level())]
+    #[error("an upgrade to level {} of kraft.version is in progress", .requested.level())]
     OtherLevelRequested {
         /// That level.
         requested: KRaftVersion,
@@ -228,7 +228,7 @@ pub enum UpgradeError {
     #[error("the collected voters are not those that are configured")]
     OtherVoters,
     /// A voter does not support the level, or has not reported yet that it does.
-    #[error("voter {id} does not support level {} of kraft.version, or did not tell", .level.level())]
+    #[error("voter {id} does not support level {} of kraft.version, or has not reported it", .level.level())]
     LevelUnsupported {
         /// One such voter.
         id: i32,
@@ -244,7 +244,7 @@ pub enum UpgradeError {
 }
 
 impl UpgradeError {
-    /// The code that Kafka answers to `UpdateFeatures`.
+    /// The error code that Kafka returns for `UpdateFeatures`.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader | Self::StaleEpoch { .. } => ErrorCode::NotLeaderOrFollower,

@@ -1,8 +1,9 @@
-//! Adding, removing and updating voters (KIP-853), for a host that has a log and elections of its own.
+//! Adding, removing and updating voters (KIP-853), for a host that has a log and elections of its
+//! own.
 //!
-//! A [`Replica`](crate::kraft::Replica) does all of this itself. Without one, start at [`VoterChanges`]: it decides on the
-//! requests to a leader, one change at a time. [`Leader`] is what it decides by: how far the logs of the replicas go, and up to
-//! where the leader's own log is committed.
+//! A [`Replica`](crate::kraft::Replica) does all of this itself. Without one, start at
+//! [`VoterChanges`]: it decides on the requests to a leader, one change at a time. [`Leader`]
+//! supplies its inputs: the log end offset of each replica, and the high watermark.
 
 mod decision;
 mod error;
@@ -24,11 +25,11 @@ pub use decision::{
     admit_remove, admit_update, check_add, check_update, decide_add, decide_remove, decide_update,
     decide_upgrade,
 };
-pub(super) use pending::{Carrier, Changes, View};
+pub(super) use pending::{Changes, EffectSink, View};
 
 use crate::kraft::voters::{Endpoint, Endpoints, ListenerName};
 
-/// The leader, as the answer to `UpdateRaftVoter` names it.
+/// The leader, as the response to `UpdateRaftVoter` names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct CurrentLeader {
@@ -36,7 +37,8 @@ pub struct CurrentLeader {
     pub id: i32,
     /// Its epoch.
     pub epoch: i32,
-    /// Its address at the listener that received the request; `None` if it does not have that listener.
+    /// Its address at the listener that received the request; `None` if it does not have that
+    /// listener.
     pub endpoint: Option<Endpoint>,
 }
 

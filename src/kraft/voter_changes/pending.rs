@@ -1,4 +1,4 @@
-//! The change of voters that is under way: how it is taken up, goes on and ends.
+//! The voter change in progress: how it starts, continues and ends.
 
 use super::CurrentLeader;
 use super::decision::{
@@ -19,10 +19,11 @@ use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use alloc::vec::Vec;
 
-/// Carries out what a change needs: a replica does so at once, a [`VoterChanges`](crate::kraft::voter_changes::VoterChanges) asks its host.
-pub(in crate::kraft) trait Carrier {
-    /// Answers a request; `leader` is for `UpdateRaftVoter` alone.
-    fn answer(
+/// Receives the effects of a change: a replica executes them at once, a
+/// [`VoterChanges`](crate::kraft::voter_changes::VoterChanges) queues them for its host.
+pub(in crate::kraft) trait EffectSink {
+    /// Responds to a request. `leader` is only for `UpdateRaftVoter`.
+    fn respond(
         &mut self,
         request: RequestId,
         result: Result<(), ChangeError>,
@@ -32,11 +33,12 @@ pub(in crate::kraft) trait Carrier {
     /// Sends `ApiVersions` to a voter. Returns whether that is possible now.
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool;
 
-    /// Queues one control batch for the log. Returns the offset of its last record, if it is known yet.
+    /// Queues one control batch for the log. Returns the offset of its last record, if it is known
+    /// yet.
     fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64>;
 }
 
-/// What a request is decided on.
+/// The inputs of a decision on a request.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kraft) struct View<'a> {
     pub(in crate::kraft) leader: &'a Leader,
@@ -44,23 +46,25 @@ pub(in crate::kraft) struct View<'a> {
     pub(in crate::kraft) now: Monotonic,
 }
 
-/// The changes of voters in one leader's epoch, one at a time. Requests come here when they are admitted.
+/// The changes of voters in one leader's epoch, one at a time. Requests come here when they are
+/// admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::kraft) struct Changes {
     timeout_ms: u32,
     lag_max: u64,
     pending: Option<Pending>,
-    /// When an addition or a removal was refused because of the change under way: the first one since one was taken up.
-    kept_out: Option<Monotonic>,
+    /// When an addition or a removal was first rejected because of a change in progress, since one
+    /// was last accepted.
+    first_blocked: Option<Monotonic>,
     written: Written,
 }
 
-/// A change that was taken up.
+/// A change that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pending {
-    /// The request, until it is answered.
+    /// The request, until its response is sent.
     request: Option<RequestId>,
-    /// The listener at which the answer has the leader's address, if it has.
+    /// The listener at which the response has the leader's address, if it has.
     listener: Option<ListenerName>,
     timer: Timer,
     stage: Stage,
@@ -68,13 +72,13 @@ struct Pending {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
-    /// The voter is asked which levels of `kraft.version` it supports.
+    /// The voter is probed with `ApiVersions` for its levels of `kraft.version`.
     Probing(Probed),
     /// The record is queued for the log, or is in it and not committed.
     Writing(Acknowledge),
 }
 
-/// A change that goes on when its voter has answered.
+/// A change that continues when its voter has responded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Probed {
     Add { voter: ReplicaKey, endpoints: Endpoints, acknowledge: Acknowledge },
@@ -83,10 +87,11 @@ enum Probed {
 
 /// The voters record that this leader wrote last, until it is committed.
 ///
-/// It outlives the change that it belongs to: the record of a change that is given up may still be on
-/// its way to the log.
+/// It outlives the change that it belongs to: the record of a change that has timed out may still
+/// be on its way to the log.
 ///
-/// `Deviation:` Kafka forgets it, and may write voters over it that differ in two.
+/// `Deviation:` Kafka does not track it, and may write a voter set after it that differs in two
+/// voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Written {
     Nothing,
@@ -105,19 +110,20 @@ impl Probed {
 }
 
 impl Pending {
-    /// Whether it may be given up for an addition or a removal. Nothing of it is written, and the replica that asked for
-    /// it, on its own behalf, asks again.
-    const fn may_give_way(&self) -> bool {
+    /// Whether an addition or a removal may preempt it: nothing of it is written, and the replica
+    /// that requested it for itself will retry.
+    const fn is_preemptible(&self) -> bool {
         let Stage::Probing(probed) = &self.stage else { return false };
         matches!(probed, Probed::Update(_) | Probed::Add { acknowledge: Acknowledge::Appended, .. })
     }
 }
 
 impl Changes {
-    /// No change, at the start of an epoch. `lag_max` is how many records a new voter may be behind the leader.
+    /// No change, at the start of an epoch. `lag_max` is how many records a new voter may be behind
+    /// the leader.
     pub(in crate::kraft) const fn new(timeout_ms: u32, lag_max: u64) -> Self {
         let written = Written::Nothing;
-        Self { timeout_ms, lag_max, pending: None, kept_out: None, written }
+        Self { timeout_ms, lag_max, pending: None, first_blocked: None, written }
     }
 
     pub(in crate::kraft) const fn pending(&self) -> PendingChange {
@@ -129,15 +135,15 @@ impl Changes {
         self.pending.as_ref().map(|pending| pending.timer.deadline())
     }
 
-    /// Gives up the change whose time is over. Its record, if it was written, stays in the log.
+    /// Expires a change that has timed out. Its record, if it was written, stays in the log.
     pub(in crate::kraft) fn expire(
         &mut self,
         leader: &Leader,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         if self.pending.as_ref().is_some_and(|pending| pending.timer.remaining_ms(now) == 0) {
-            self.finish(Err(ChangeError::TimedOut), leader, carrier);
+            self.finish(Err(ChangeError::TimedOut), leader, sink);
         }
     }
 
@@ -148,16 +154,18 @@ impl Changes {
         add: &AddVoter<'_>,
         endpoint: Endpoint,
         view: View<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
-        self.expire(view.leader, view.now, carrier);
-        if let Err(error) = check_add(&self.situation(self.keeps_out(view.now), view), add.voter) {
-            return self.keep_out(request, error, view.now, carrier);
+        self.expire(view.leader, view.now, sink);
+        if let Err(error) =
+            check_add(&self.situation(self.blocking_change(view.now), view), add.voter)
+        {
+            return self.reject(request, error, view.now, sink);
         }
-        self.let_in(view.leader, carrier);
+        self.preempt(view.leader, sink);
         let (voter, endpoints, acknowledge) = (add.voter, add.endpoints.clone(), add.acknowledge);
         let probed = Probed::Add { voter, endpoints, acknowledge };
-        self.probe(request, None, probed, endpoint, view, carrier);
+        self.probe(request, None, probed, endpoint, view, sink);
     }
 
     /// Removes a voter: unless [`decide_remove`] refuses, the other voters are written.
@@ -166,22 +174,22 @@ impl Changes {
         request: RequestId,
         voter: &ReplicaKey,
         view: View<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
-        self.expire(view.leader, view.now, carrier);
-        match decide_remove(&self.situation(self.keeps_out(view.now), view), voter) {
+        self.expire(view.leader, view.now, sink);
+        match decide_remove(&self.situation(self.blocking_change(view.now), view), voter) {
             Ok(voters) => {
-                self.let_in(view.leader, carrier);
+                self.preempt(view.leader, sink);
                 let acknowledge = Acknowledge::Committed;
                 self.begin(request, None, Stage::Writing(acknowledge), view.now);
-                self.write(voters, acknowledge, view.leader, carrier);
+                self.write(voters, acknowledge, view.leader, sink);
             }
-            Err(error) => self.keep_out(request, error, view.now, carrier),
+            Err(error) => self.reject(request, error, view.now, sink),
         }
     }
 
-    /// Updates the entry of a voter that supports these levels, as it says. Unless [`check_update`] refuses, it is asked at
-    /// its new endpoint what it supports.
+    /// Updates the entry of a voter that claims to support these levels. Unless [`check_update`]
+    /// rejects it, the voter is probed at its new endpoint.
     pub(in crate::kraft) fn update(
         &mut self,
         request: RequestId,
@@ -189,9 +197,9 @@ impl Changes {
         supported_versions: SupportedVersions,
         default_listener: &ListenerName,
         view: View<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
-        self.expire(view.leader, view.now, carrier);
+        self.expire(view.leader, view.now, sink);
         let id = update.voter.id;
         let endpoint = if id == view.leader.id() {
             Err(ChangeError::VoterIsLeader { id })
@@ -203,84 +211,84 @@ impl Changes {
             Ok(endpoint) => {
                 let (key, endpoints) = (update.voter, update.endpoints.clone());
                 let voter = Probed::Update(VoterNode { key, endpoints, supported_versions });
-                self.probe(request, Some(update.listener.clone()), voter, endpoint, view, carrier);
+                self.probe(request, Some(update.listener.clone()), voter, endpoint, view, sink);
             }
             Err(error) => {
                 let current = CurrentLeader::of(view.leader, &update.listener);
-                carrier.answer(request, Err(error), Some(current));
+                sink.respond(request, Err(error), Some(current));
             }
         }
     }
 
-    /// The voter that was asked has answered, or has not. Returns how the connection goes on. If no answer is waited for, the
-    /// change is over, or goes on already.
+    /// A probe has completed or failed. Returns the next state of the connection. Does nothing if
+    /// no probe is pending.
     pub(in crate::kraft) fn probed(
         &mut self,
         outcome: ProbeOutcome,
         leader: &mut Leader,
         log: LogVoters<'_>,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) -> Connection {
-        let Some(probed) = self.awaited(leader, now, carrier) else { return Connection::Free };
+        let Some(probed) = self.awaited(leader, now, sink) else { return Connection::Free };
         let id = probed.voter_id();
-        let (gone_on, connection) = match outcome {
+        let (resumed, connection) = match outcome {
             ProbeOutcome::Supports(supported) => {
-                let gone_on = self.go_on(probed, supported, leader, log, now, carrier);
-                (gone_on, Connection::Free)
+                let resumed = self.resume(probed, supported, leader, log, now, sink);
+                (resumed, Connection::Free)
             }
             ProbeOutcome::NotSent => (Err(ChangeError::Unreachable { id }), Connection::Free),
             ProbeOutcome::Failed(error) => {
                 (Err(ChangeError::ProbeFailed { id, error }), Connection::BackOff)
             }
         };
-        if let Err(error) = gone_on {
-            self.finish(Err(error), leader, carrier);
+        if let Err(error) = resumed {
+            self.finish(Err(error), leader, sink);
         }
         connection
     }
 
-    /// The node that was asked as a voter is a broker.
+    /// The probed node is a broker.
     pub(in crate::kraft) fn probed_broker(
         &mut self,
         leader: &Leader,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
-        if let Some(probed) = self.awaited(leader, now, carrier) {
-            self.finish(Err(ChangeError::IsBroker { id: probed.voter_id() }), leader, carrier);
+        if let Some(probed) = self.awaited(leader, now, sink) {
+            self.finish(Err(ChangeError::IsBroker { id: probed.voter_id() }), leader, sink);
         }
     }
 
-    /// The change that waits for a voter's answer, if there is one.
+    /// The change that waits for a voter's response, if there is one.
     fn awaited(
         &mut self,
         leader: &Leader,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) -> Option<Probed> {
-        self.expire(leader, now, carrier);
+        self.expire(leader, now, sink);
         match &self.pending.as_ref()?.stage {
             Stage::Probing(probed) => Some(probed.clone()),
             Stage::Writing(_) => None,
         }
     }
 
-    /// A change is written or, for an update at level 0 of `kraft.version`, done.
-    fn go_on(
+    /// Writes the change or, for an update at level 0 of `kraft.version`, completes it.
+    fn resume(
         &mut self,
         probed: Probed,
         supported: Option<SupportedVersions>,
         leader: &mut Leader,
         log: LogVoters<'_>,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) -> Result<(), ChangeError> {
         let voter = match probed {
             Probed::Add { voter, endpoints, acknowledge } => {
                 let progress = self.progress(&voter, leader, now);
                 let voters = decide_add(log, voter, endpoints, supported, progress)?;
-                self.write(voters, acknowledge, leader, carrier);
+                self.write(voters, acknowledge, leader, sink);
                 return Ok(());
             }
             Probed::Update(voter) => voter,
@@ -288,13 +296,13 @@ impl Changes {
         let key = voter.key;
         let situation = self.situation(self.pending(), View { leader, log, now });
         match decide_update(&situation, leader.volatile_voters(), voter, supported)? {
-            // While it waits for its answer the voter does not fetch, and the commit may need it.
+            // While it waits for its response the voter does not fetch, and the commit may need it.
             UpdatedVoters::Write(voters) => {
-                self.write(voters, Acknowledge::Appended, leader, carrier);
+                self.write(voters, Acknowledge::Appended, leader, sink);
             }
             UpdatedVoters::Keep { expected, voters } => {
                 leader.replace_volatile_voters(&expected, voters);
-                self.finish(Ok(()), leader, carrier);
+                self.finish(Ok(()), leader, sink);
             }
         }
         // It cannot fail: the leader's own id is refused when the request comes.
@@ -317,7 +325,8 @@ impl Changes {
         }
     }
 
-    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there is something to upgrade.
+    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there
+    /// is something to upgrade.
     pub(in crate::kraft) fn upgrade(
         &mut self,
         epoch: i32,
@@ -325,7 +334,7 @@ impl Changes {
         mode: UpgradeMode,
         leader: &mut Leader,
         log: LogVoters<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) -> Result<bool, UpgradeError> {
         let (received, epoch) = (epoch, leader.epoch());
         if received < epoch {
@@ -340,7 +349,7 @@ impl Changes {
         };
         if mode == UpgradeMode::Apply {
             leader.request_version(level);
-            self.append(Some(level), voters, leader, carrier);
+            self.append(Some(level), voters, leader, sink);
         }
         Ok(true)
     }
@@ -350,31 +359,31 @@ impl Changes {
         &mut self,
         offset: i64,
         leader: &Leader,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         self.written = Written::At(offset);
         let stage = self.pending.as_ref().map(|pending| &pending.stage);
         if stage == Some(&Stage::Writing(Acknowledge::Appended)) {
-            self.answer_pending(Ok(()), leader, carrier);
+            self.respond_pending(Ok(()), leader, sink);
         }
     }
 
     /// The high watermark has moved. A leader that is not among the committed voters is to resign.
     ///
-    /// `Deviation:` in Kafka that happens only when a removal that has not timed out is committed, and
-    /// the leader of a late one goes on for ever.
+    /// `Deviation:` in Kafka that happens only when a removal that has not timed out is committed,
+    /// and the leader of a late one continues forever.
     pub(in crate::kraft) fn high_watermark_moved(
         &mut self,
         leader: &mut Leader,
         log: LogVoters<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         let Some(high_watermark) = leader.high_watermark() else { return };
         if matches!(self.written, Written::At(offset) if offset < high_watermark) {
             self.written = Written::Nothing;
             let is_writing = |pending: &Pending| matches!(pending.stage, Stage::Writing(_));
             if self.pending.as_ref().is_some_and(is_writing) {
-                self.finish(Ok(()), leader, carrier);
+                self.finish(Ok(()), leader, sink);
             }
         }
         let is_committed = log.offset.is_some_and(|offset| offset < high_watermark);
@@ -383,16 +392,16 @@ impl Changes {
         }
     }
 
-    /// The leader steps down: the change under way is given up.
-    pub(in crate::kraft) fn close(&mut self, leader: &Leader, carrier: &mut impl Carrier) {
-        self.finish(Err(ChangeError::LeadershipLost), leader, carrier);
+    /// The leader resigns, so the change in progress fails.
+    pub(in crate::kraft) fn close(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
+        self.finish(Err(ChangeError::LeadershipLost), leader, sink);
     }
 
-    /// Whether a change is under way that keeps out an addition or a removal. One that may give way does so if an addition
-    /// or a removal was refused before, be it because of an earlier change.
-    fn keeps_out(&self, now: Monotonic) -> PendingChange {
-        let gives_way = self.pending.as_ref().is_some_and(Pending::may_give_way);
-        if gives_way && self.kept_out.is_some_and(|before| before < now) {
+    /// Whether a change in progress blocks an addition or a removal. A preemptible one does not if
+    /// an addition or a removal was rejected before, even because of an earlier change.
+    fn blocking_change(&self, now: Monotonic) -> PendingChange {
+        let is_preemptible = self.pending.as_ref().is_some_and(Pending::is_preemptible);
+        if is_preemptible && self.first_blocked.is_some_and(|before| before < now) {
             PendingChange::No
         } else {
             self.pending()
@@ -400,23 +409,23 @@ impl Changes {
     }
 
     /// Refuses an addition or a removal.
-    fn keep_out(
+    fn reject(
         &mut self,
         request: RequestId,
         error: ChangeError,
         now: Monotonic,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         if error == ChangeError::ChangePending {
-            self.kept_out.get_or_insert(now);
+            self.first_blocked.get_or_insert(now);
         }
-        carrier.answer(request, Err(error), None);
+        sink.respond(request, Err(error), None);
     }
 
-    /// An addition or a removal is taken up: a change that is still under way gives way to it.
-    fn let_in(&mut self, leader: &Leader, carrier: &mut impl Carrier) {
-        self.kept_out = None;
-        self.finish(Err(ChangeError::ChangePending), leader, carrier);
+    /// An addition or a removal is accepted, and preempts a change that is still in progress.
+    fn preempt(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
+        self.first_blocked = None;
+        self.finish(Err(ChangeError::ChangePending), leader, sink);
     }
 
     /// The log's voters count as if the last record were in the log.
@@ -431,7 +440,7 @@ impl Changes {
         Situation { pending, high_watermark, log: LogVoters { offset, ..log } }
     }
 
-    /// Takes up a change whose voter is asked first.
+    /// Starts a change whose voter is probed first.
     fn probe(
         &mut self,
         request: RequestId,
@@ -439,12 +448,12 @@ impl Changes {
         probed: Probed,
         endpoint: Endpoint,
         view: View<'_>,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         let id = probed.voter_id();
         self.begin(request, listener, Stage::Probing(probed), view.now);
-        if !carrier.probe(id, endpoint) {
-            self.finish(Err(ChangeError::Unreachable { id }), view.leader, carrier);
+        if !sink.probe(id, endpoint) {
+            self.finish(Err(ChangeError::Unreachable { id }), view.leader, sink);
         }
     }
 
@@ -459,18 +468,18 @@ impl Changes {
         self.pending = Some(Pending { request: Some(request), listener, timer, stage });
     }
 
-    /// Writes the voters of the change under way.
+    /// Writes the voters of the change in progress.
     fn write(
         &mut self,
         voters: VoterSet,
         acknowledge: Acknowledge,
         leader: &Leader,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         if let Some(pending) = &mut self.pending {
             pending.stage = Stage::Writing(acknowledge);
         }
-        self.append(None, Some(voters), leader, carrier);
+        self.append(None, Some(voters), leader, sink);
     }
 
     fn append(
@@ -478,7 +487,7 @@ impl Changes {
         level: Option<KRaftVersion>,
         voters: Option<VoterSet>,
         leader: &Leader,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         let has_voters = voters.is_some();
         if has_voters {
@@ -486,32 +495,32 @@ impl Changes {
         }
         let level = level.map(ControlRecord::KRaftVersion);
         let records = level.into_iter().chain(voters.map(ControlRecord::Voters)).collect();
-        if let Some(offset) = carrier.append(records).filter(|_| has_voters) {
-            self.appended(offset, leader, carrier);
+        if let Some(offset) = sink.append(records).filter(|_| has_voters) {
+            self.appended(offset, leader, sink);
         }
     }
 
-    /// The change under way is over.
+    /// The change in progress is over.
     fn finish(
         &mut self,
         result: Result<(), ChangeError>,
         leader: &Leader,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
-        self.answer_pending(result, leader, carrier);
+        self.respond_pending(result, leader, sink);
         self.pending = None;
     }
 
-    /// Answers the change under way, if it was not.
-    fn answer_pending(
+    /// Responds to the request of the change in progress, unless that has happened.
+    fn respond_pending(
         &mut self,
         result: Result<(), ChangeError>,
         leader: &Leader,
-        carrier: &mut impl Carrier,
+        sink: &mut impl EffectSink,
     ) {
         let Some(pending) = &mut self.pending else { return };
         let Some(request) = pending.request.take() else { return };
         let listener = pending.listener.as_ref();
-        carrier.answer(request, result, listener.map(|it| CurrentLeader::of(leader, it)));
+        sink.respond(request, result, listener.map(|it| CurrentLeader::of(leader, it)));
     }
 }

@@ -5,7 +5,7 @@ use super::decision::{
     PendingChange, Receiver, ReceiverRole, UpgradeMode, admit_add, admit_remove, admit_update,
 };
 use super::error::{ChangeError, UpgradeError};
-use super::pending::{Carrier, Changes, View};
+use super::pending::{Changes, EffectSink, View};
 use crate::error_code::ErrorCode;
 use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
@@ -17,7 +17,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// The settings of [`VoterChanges`].
+/// The config of [`VoterChanges`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChangeConfig {
     cluster_id: Box<str>,
@@ -27,8 +27,8 @@ pub struct ChangeConfig {
 }
 
 impl ChangeConfig {
-    /// Kafka's defaults, for the cluster with this id whose replicas reach each other by this listener: the first of
-    /// `controller.listener.names`.
+    /// Kafka's defaults, for the cluster with this id whose replicas reach each other by this
+    /// listener: the first of `controller.listener.names`.
     pub fn new(cluster_id: impl Into<Box<str>>, default_listener: ListenerName) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -38,8 +38,8 @@ impl ChangeConfig {
         }
     }
 
-    /// `controller.quorum.request.timeout.ms`: how long a change may take from the request to its commit. 2,000 by default.
-    /// As in Kafka, the time-out of the request itself plays no part.
+    /// `controller.quorum.request.timeout.ms`: how long a change may take from the request to its
+    /// commit. 2,000 by default. As in Kafka, the timeout of the request itself plays no part.
     #[must_use]
     pub fn with_request_timeout_ms(mut self, ms: u32) -> Self {
         self.request_timeout_ms = ms;
@@ -47,7 +47,7 @@ impl ChangeConfig {
     }
 
     /// How many records a new voter may be behind the leader. Any number by default, as in Kafka
-    /// (KAFKA-19933); but a voter that lags far holds up commits until it has caught up.
+    /// (KAFKA-19933); but a voter that lags far delays commits until it has caught up.
     #[must_use]
     pub fn with_lag_max(mut self, records: u64) -> Self {
         self.lag_max = records;
@@ -55,11 +55,11 @@ impl ChangeConfig {
     }
 }
 
-/// The name of a question to a voter, for its outcome.
+/// Identifies a probe, an `ApiVersions` request to a voter, when its outcome is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ProbeId(u64);
 
-/// The name of an append, for its outcome.
+/// Identifies an append when its outcome is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AppendId(u64);
 
@@ -69,30 +69,31 @@ pub struct AppendId(u64);
 #[non_exhaustive]
 pub enum ChangeEffect {
     /// Send `ApiVersions`. The outcome goes to [`VoterChanges::probed`], or to
-    /// [`VoterChanges::probed_broker`] if a broker answers.
+    /// [`VoterChanges::probed_broker`] if a broker responds.
     Probe {
-        /// The name of the question.
+        /// The probe's id.
         id: ProbeId,
-        /// The node to ask.
+        /// The node to probe.
         voter_id: i32,
         /// Its address.
         endpoint: Endpoint,
     },
-    /// Queue one control batch of these records for the log, behind what is queued. The offset of the last record goes to
-    /// [`VoterChanges::appended`]. A leader that cannot append it steps down.
+    /// Queue one control batch of these records for the log, behind what is queued. The offset of
+    /// the last record goes to [`VoterChanges::appended`]. A leader that cannot append it resigns.
     Append {
-        /// The name of the append.
+        /// The append's id.
         id: AppendId,
-        /// The new voters. For an upgrade of `kraft.version`: the level, and then the voters if they change.
+        /// The new voters. For an upgrade of `kraft.version`: the level, and then the voters if
+        /// they change.
         records: Vec<ControlRecord>,
     },
-    /// Answer a request.
+    /// Respond to a request.
     Answer {
-        /// The id under which the host has handed it in.
+        /// The id under which the host passed it in.
         request: RequestId,
         /// Whether the voters have changed.
         result: Result<(), ChangeError>,
-        /// The leader, for `UpdateRaftVoter` alone.
+        /// The leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
     },
 }
@@ -100,17 +101,19 @@ pub enum ChangeEffect {
 /// The outcome of a [`ChangeEffect::Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProbeOutcome {
-    /// The request could not be sent now: the connection backs off, or has another request in flight.
+    /// The request could not be sent now: the connection backs off, or has another request in
+    /// flight.
     NotSent,
-    /// The answer has this error. `BROKER_NOT_AVAILABLE` stands for a connection that broke, and `UNSUPPORTED_VERSION` for no
-    /// version in common.
+    /// The response has this error. `BROKER_NOT_AVAILABLE` stands for a connection that broke, and
+    /// `UNSUPPORTED_VERSION` for no version in common.
     Failed(ErrorCode),
-    /// The levels of `kraft.version` in the answer; `None` if it has none, or no valid range. `ApiVersions` has features from
-    /// version 3 on, and those whose minimum is 0 from version 4 on.
+    /// The levels of `kraft.version` in the response; `None` if it has none, or no valid range.
+    /// `ApiVersions` has features from version 3 on, and those whose minimum is 0 from version 4
+    /// on.
     Supports(Option<SupportedVersions>),
 }
 
-/// How a connection goes on after a response.
+/// The state of a connection after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[must_use]
 pub enum Connection {
@@ -120,7 +123,7 @@ pub enum Connection {
     BackOff,
 }
 
-/// The effects that wait for the host, and the names of those whose outcome counts.
+/// The effects that wait for the host, and the ids of those whose outcome is expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Queue {
     effects: VecDeque<ChangeEffect>,
@@ -141,8 +144,8 @@ impl Queue {
     }
 }
 
-impl Carrier for Queue {
-    fn answer(
+impl EffectSink for Queue {
+    fn respond(
         &mut self,
         request: RequestId,
         result: Result<(), ChangeError>,
@@ -171,20 +174,22 @@ impl Carrier for Queue {
 /// The changes of voters in one leader's epoch. Kafka: `AddVoterHandler`, `RemoveVoterHandler`,
 /// `UpdateVoterHandler`, `ChangeVoterHandlerState`.
 ///
-/// A [`Replica`](crate::kraft::Replica) changes its voters itself. This is for a host that has a log and elections of its
-/// own. Inputs are requests, outcomes of effects, the high watermark and time. After each, the host carries out the effects
-/// that [`poll_effect`](Self::poll_effect) returns, in their order. The [`Leader`] and the last voters of its log are
-/// arguments. They have to be up to date: the leader hears of every append before the next call.
+/// A [`Replica`](crate::kraft::Replica) changes its voters itself. This is for a host that has a
+/// log and elections of its own. Inputs are requests, outcomes of effects, the high watermark and
+/// time. After each, the host executes the effects that [`poll_effect`](Self::poll_effect) returns,
+/// in their order. The [`Leader`] and the last voters of its log are arguments. They have to be up
+/// to date: report every append to the leader before the next call.
 ///
-/// | state | a request comes | the voter answers | the voter does not answer | committed | timed out | the leader steps down |
+/// | state | a request arrives | the voter responds | the probe fails | committed | timed out | the leader resigns |
 /// | --- | --- | --- | --- | --- | --- | --- |
 /// | no change | is checked | | | | | |
-/// | adding or updating, the voter is asked | 7, or [the change gives way](#which-change-gives-way) | written, or 7, 42, 127 | 7 | | 7 | 6 |
+/// | adding or updating, the voter is probed | 7, or [the change is preempted](#preemption) | written, or 7, 42, 127 | 7 | | 7 | 6 |
 /// | added or removed, written | 7 | | | success | 7 | 6 |
-/// | updated, written and answered | 7 | | | over | over | over |
+/// | updated, written and acknowledged | 7 | | | over | over | over |
 ///
-/// Numbers are codes of [`ErrorCode`]. In the first column they answer the new request; in the others they answer the request
-/// of the change, unless it was answered before, and end the change. A record that was written stays in the log.
+/// Numbers are codes of [`ErrorCode`]. In the first column they are the response to the new
+/// request. In the others they end the change, and are the response to its request unless that was
+/// sent before. A record that was written stays in the log.
 ///
 /// ```
 /// use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
@@ -244,7 +249,7 @@ impl Carrier for Queue {
 /// leader.flushed(5)?;
 /// assert_eq!(changes.poll_effect(), None);
 ///
-/// // Both have the record: it is committed, and the request is answered.
+/// // Both have the record: it is committed, and the request gets its response.
 /// assert_eq!(leader.fetched(voter(2).key, 5, now)?, Some(5));
 /// let log = LogVoters { voters: two, offset: Some(4), kraft_version: KRaftVersion::V1 };
 /// changes.high_watermark_moved(&mut leader, log);
@@ -253,14 +258,15 @@ impl Carrier for Queue {
 /// # Ok::<(), LeaderError>(())
 /// ```
 ///
-/// # Which change gives way
+/// # Preemption
 ///
-/// `UpdateRaftVoter` is that of the release after 4.4 (KAFKA-20661): the leader first asks the voter at its new endpoint
-/// what it supports, and that is a change under way. A voter of 4.4 that cannot be reached there repeats its update as soon
-/// as the last one is given up.
+/// `UpdateRaftVoter` is that of the release after 4.4 (KAFKA-20661): the leader first probes the
+/// voter at its new endpoint, and that counts as a change in progress. A voter of 4.4 that cannot
+/// be reached there repeats its update as soon as the last one fails.
 ///
-/// Therefore an update whose voter is still being asked refuses an addition or a removal only once. When the next one comes,
-/// the update is given up with code 7, and its voter asks again. The same holds for a replica that adds itself
+/// Therefore an update whose voter is still being probed blocks an addition or a removal only once.
+/// The next one preempts the update, which fails with code 7, and its voter retries. The same holds
+/// for a replica that adds itself
 /// ([`Acknowledge::Appended`](crate::kraft::message::Acknowledge::Appended)).
 ///
 /// `Deviation:` Kafka refuses the next one too.
@@ -279,7 +285,7 @@ impl VoterChanges {
         Self { config, is_shutting_down: false, changes, queue: Queue::new() }
     }
 
-    /// The next effect to carry out.
+    /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ChangeEffect> {
         self.queue.effects.pop_front()
     }
@@ -288,10 +294,12 @@ impl VoterChanges {
     ///
     /// It is refused with the first of these that applies: [`ChangeError::InconsistentClusterId`],
     /// [`ShuttingDown`](ChangeError::ShuttingDown), [`InvalidVoter`](ChangeError::InvalidVoter),
-    /// [`NoDefaultListener`](ChangeError::NoDefaultListener), [`ChangePending`](ChangeError::ChangePending),
-    /// [`HighWatermarkUnknown`](ChangeError::HighWatermarkUnknown), [`UnsupportedVersion`](ChangeError::UnsupportedVersion),
-    /// [`VotersNotInLog`](ChangeError::VotersNotInLog), [`UncommittedVoters`](ChangeError::UncommittedVoters),
-    /// [`Voters`](ChangeError::Voters).
+    /// [`NoDefaultListener`](ChangeError::NoDefaultListener),
+    /// [`ChangePending`](ChangeError::ChangePending),
+    /// [`HighWatermarkUnknown`](ChangeError::HighWatermarkUnknown),
+    /// [`UnsupportedVersion`](ChangeError::UnsupportedVersion),
+    /// [`VotersNotInLog`](ChangeError::VotersNotInLog),
+    /// [`UncommittedVoters`](ChangeError::UncommittedVoters), [`Voters`](ChangeError::Voters).
     pub fn add_voter(
         &mut self,
         request: RequestId,
@@ -306,11 +314,12 @@ impl VoterChanges {
             Ok(endpoint) => {
                 changes.add(request, add, endpoint.clone(), View { leader, log, now }, queue);
             }
-            Err(error) => queue.answer(request, Err(error), None),
+            Err(error) => queue.respond(request, Err(error), None),
         }
     }
 
-    /// Handles a request to remove a voter, which may be the leader. Unless it is refused, the other voters are written.
+    /// Handles a request to remove a voter, which may be the leader. Unless it is refused, the
+    /// other voters are written.
     ///
     /// It is refused as an addition is, except that no listener is needed.
     pub fn remove_voter(
@@ -325,14 +334,14 @@ impl VoterChanges {
         changes.expire(leader, now, queue);
         match admit_remove(remove, &config.receiver(leader, *is_shutting_down)) {
             Ok(()) => changes.remove(request, &remove.voter, View { leader, log, now }, queue),
-            Err(error) => queue.answer(request, Err(error), None),
+            Err(error) => queue.respond(request, Err(error), None),
         }
     }
 
-    /// Handles a voter's update of its own entry. Unless it is refused, the voter is asked at its new endpoint what it
-    /// supports, as in the release after 4.4 (KAFKA-20661).
+    /// Handles a voter's update of its own entry. Unless it is refused, the voter is asked at its
+    /// new endpoint what it supports, as in the release after 4.4 (KAFKA-20661).
     ///
-    /// `Deviation:` the leader's own id is refused as an invalid request. It ends Kafka's process.
+    /// `Deviation:` the leader's own id is refused as an invalid request. It terminates Kafka.
     pub fn update_voter(
         &mut self,
         request: RequestId,
@@ -350,14 +359,14 @@ impl VoterChanges {
             }
             Err(error) => {
                 let current = CurrentLeader::of(leader, &update.listener);
-                queue.answer(request, Err(error), Some(current));
+                queue.respond(request, Err(error), Some(current));
             }
         }
     }
 
-    /// Takes the outcome of a question to a voter. Returns how the connection by which it went goes on.
+    /// Handles the outcome of a probe. Returns the next state of the probe's connection.
     ///
-    /// An outcome that is not waited for is ignored: the change is over, or goes on already.
+    /// An outcome that is not waited for is ignored: the change is over, or continues already.
     pub fn probed(
         &mut self,
         id: ProbeId,
@@ -373,10 +382,11 @@ impl VoterChanges {
         self.changes.probed(outcome, leader, log, now, &mut self.queue)
     }
 
-    /// A broker has answered a question to a voter: the change is refused. An answer that is not waited for is ignored.
+    /// A broker has responded to a probe, so the change is rejected. An unexpected response is
+    /// ignored.
     ///
-    /// `Deviation:` Kafka takes any node that has `kraft.version` for a voter. A broker never votes, and the quorum waits
-    /// for it (KAFKA-19021, KAFKA-21771).
+    /// `Deviation:` Kafka accepts any node that has `kraft.version` as a voter. A broker never
+    /// votes, and the quorum waits for it (KAFKA-19021, KAFKA-21771).
     pub fn probed_broker(&mut self, id: ProbeId, leader: &Leader, now: Monotonic) {
         if self.queue.probe != Some(id) {
             return self.handle_timeout(leader, now);
@@ -384,22 +394,25 @@ impl VoterChanges {
         self.changes.probed_broker(leader, now, &mut self.queue);
     }
 
-    /// The voters record of this append is queued, and its last offset is known. Any other append is ignored.
+    /// The voters record of this append is queued, and its last offset is known. Any other append
+    /// is ignored.
     pub fn appended(&mut self, id: AppendId, offset: i64, leader: &Leader) {
         if self.queue.append.take_if(|awaited| *awaited == id).is_some() {
             self.changes.appended(offset, leader, &mut self.queue);
         }
     }
 
-    /// The high watermark has moved. Call this before fetches that wait for it are answered.
+    /// The high watermark has moved. Call this before completing the delayed fetches that wait for
+    /// it.
     ///
-    /// `Deviation:` a leader that is not among the committed voters is to resign. In Kafka that happens only when a removal
-    /// that has not timed out is committed, and the leader of a late one goes on for ever.
+    /// `Deviation:` a leader that is not among the committed voters is to resign. In Kafka that
+    /// happens only when a removal that has not timed out is committed, and the leader of a late
+    /// one continues forever.
     pub fn high_watermark_moved(&mut self, leader: &mut Leader, log: LogVoters<'_>) {
         self.changes.high_watermark_moved(leader, log, &mut self.queue);
     }
 
-    /// Whether a change is under way: Kafka's metric `uncommitted-voter-change`.
+    /// Whether a change is in progress: Kafka's metric `uncommitted-voter-change`.
     pub const fn pending(&self) -> PendingChange {
         self.changes.pending()
     }
@@ -409,20 +422,24 @@ impl VoterChanges {
         self.changes.deadline()
     }
 
-    /// Gives up the change whose time is over; harmless at any time. Its record, if it was written,
+    /// Expires a change that has timed out; harmless at any time. Its record, if it was written,
     /// stays in the log.
     pub fn handle_timeout(&mut self, leader: &Leader, now: Monotonic) {
         self.changes.expire(leader, now, &mut self.queue);
     }
 
-    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there is
-    /// something to upgrade. An effect writes it, and it counts when it is in the log. The high watermark need not be known.
+    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there
+    /// is something to upgrade. An effect writes it, and it counts when it is in the log. The high
+    /// watermark need not be known.
     ///
     /// # Errors
     /// In this order: [`UpgradeError::StaleEpoch`], [`FutureEpoch`](UpgradeError::FutureEpoch),
-    /// [`OtherLevelRequested`](UpgradeError::OtherLevelRequested), [`Downgrade`](UpgradeError::Downgrade),
-    /// [`NothingCollected`](UpgradeError::NothingCollected), [`OtherVoters`](UpgradeError::OtherVoters),
-    /// [`LevelUnsupported`](UpgradeError::LevelUnsupported), [`NoDirectoryId`](UpgradeError::NoDirectoryId).
+    /// [`OtherLevelRequested`](UpgradeError::OtherLevelRequested),
+    /// [`Downgrade`](UpgradeError::Downgrade),
+    /// [`NothingCollected`](UpgradeError::NothingCollected),
+    /// [`OtherVoters`](UpgradeError::OtherVoters),
+    /// [`LevelUnsupported`](UpgradeError::LevelUnsupported),
+    /// [`NoDirectoryId`](UpgradeError::NoDirectoryId).
     pub fn upgrade_version(
         &mut self,
         epoch: i32,
@@ -434,12 +451,12 @@ impl VoterChanges {
         self.changes.upgrade(epoch, level, mode, leader, log, &mut self.queue)
     }
 
-    /// The leader is about to shut down and takes no more requests.
+    /// The leader is about to shut down and accepts no more requests.
     pub fn shut_down(&mut self) {
         self.is_shutting_down = true;
     }
 
-    /// The leader steps down: the change under way is given up. Drop a record that was queued and not
+    /// The leader resigns, so the change in progress fails. Drop a record that was queued and not
     /// appended.
     pub fn close(&mut self, leader: &Leader) {
         self.changes.close(leader, &mut self.queue);

@@ -42,7 +42,7 @@ impl fmt::Display for Endpoint {
 /// The endpoints of a replica, each under its listener's name; cloning shares them, in O(1). Kafka:
 /// `Endpoints`.
 ///
-/// An empty set says that they are unknown.
+/// An empty set means that they are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Endpoints {
     /// By ascending name, each once.
@@ -62,10 +62,11 @@ impl Endpoints {
         endpoints.into_iter().collect()
     }
 
-    /// The endpoints of a request or a `VotersRecord`, given as name, host and port. Names are upper-cased, and of
-    /// several with one name the last stays.
+    /// The endpoints of a request or a `VotersRecord`, given as name, host and port. Names are
+    /// upper-cased, and of several with one name the last stays.
     ///
-    /// These requests are `BeginQuorumEpoch`, `EndQuorumEpoch`, `AddRaftVoter` and `UpdateRaftVoter`.
+    /// These requests are `BeginQuorumEpoch`, `EndQuorumEpoch`, `AddRaftVoter` and
+    /// `UpdateRaftVoter`.
     ///
     /// # Errors
     /// [`BlankListenerName`].
@@ -84,14 +85,14 @@ impl Endpoints {
         mut endpoint: impl FnMut(usize) -> Result<Endpoint, E>,
     ) -> Result<Self, E> {
         if count == 1 {
-            // By far the most: one allocation.
+            // The most common case: one allocation.
             return Ok(Self { entries: Arc::from([endpoint(0)?]) });
         }
         (0..count).map(endpoint).collect()
     }
 
-    /// The leader's address in a response, whose nodes are given as id, host and port. It is that of the listener by
-    /// which the response came. Empty if the leader is not among them.
+    /// The leader's address in a response, whose nodes are given as id, host and port. It is that
+    /// of the listener by which the response came. Empty if the leader is not among them.
     ///
     /// These responses are those of `Vote`, `Fetch`, `FetchSnapshot`, `BeginQuorumEpoch` and
     /// `EndQuorumEpoch`.
@@ -107,8 +108,8 @@ impl Endpoints {
             .collect()
     }
 
-    /// The leader's address in a response to `UpdateRaftVoter`, whose port has 32 bits. Empty if the leader is unknown
-    /// (-1), the host is empty or the port is invalid.
+    /// The leader's address in a response to `UpdateRaftVoter`, whose port has 32 bits. Empty if
+    /// the leader is unknown (-1), the host is empty or the port is invalid.
     pub fn from_update_response(
         listener: &ListenerName,
         leader_id: i32,
@@ -125,8 +126,8 @@ impl Endpoints {
 
     /// The endpoint of the listener with this name. O(log n).
     pub fn get(&self, listener: &ListenerName) -> Option<&Endpoint> {
-        let place = self.entries.binary_search_by(|entry| entry.listener.cmp(listener)).ok()?;
-        self.entries.get(place)
+        let index = self.entries.binary_search_by(|entry| entry.listener.cmp(listener)).ok()?;
+        self.entries.get(index)
     }
 
     /// All endpoints, by ascending name.
@@ -153,7 +154,7 @@ impl FromIterator<Endpoint> for Endpoints {
             return Self::empty();
         };
         let Some(second) = second else {
-            // By far the most: one allocation.
+            // The most common case: one allocation.
             return Self { entries: Arc::from([first]) };
         };
         let mut entries = Vec::from([first, second]);
@@ -179,8 +180,8 @@ impl<'a> IntoIterator for &'a Endpoints {
 
 /// The name of a listener, such as `CONTROLLER`; cloning shares it, in O(1).
 ///
-/// Names are compared as they are. Those that come in requests and records are upper-cased first, by
-/// [`normalised`](Self::normalised). Kafka: `ListenerName`.
+/// Names are compared as they are. Those that come in requests and records are upper-cased first,
+/// by [`normalised`](Self::normalised). Kafka: `ListenerName`.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ListenerName(Arc<str>);
 
@@ -206,7 +207,7 @@ impl ListenerName {
         Ok(Self(name.to_uppercase().into()))
     }
 
-    /// The name as text.
+    /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -243,23 +244,23 @@ impl From<&str> for ListenerName {
 
 /// A host as it was configured: a name or an address, never resolved; cloning shares it, in O(1).
 ///
-/// Hosts that differ only in the case of letters are equal, as in Kafka (`InetSocketAddress`). A name and its address,
-/// or two texts of one address, are not.
+/// Hosts that differ only in the case of letters are equal, as in Kafka (`InetSocketAddress`). A
+/// name and its address, or two strings of one address, are not.
 #[derive(Clone)]
 pub struct Host(Arc<str>);
 
 impl Host {
-    /// The host with this text.
+    /// The host with this string.
     pub fn new(text: impl Into<Arc<str>>) -> Self {
         Self(text.into())
     }
 
-    /// The text.
+    /// The string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The letters without their case.
+    /// The characters, case-folded.
     fn folded(&self) -> impl Iterator<Item = char> {
         self.0.chars().map(|letter| {
             if letter.is_ascii() {
@@ -287,7 +288,7 @@ impl Eq for Host {}
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.folded().for_each(|letter| letter.hash(state));
-        // What ends a text among others.
+        // The terminator that `str` hashes too.
         state.write_u8(0xff);
     }
 }

@@ -1,4 +1,5 @@
-//! Who votes: replicas by key, where they listen, which levels of `kraft.version` they support, and the sets that they form.
+//! Voters: replica keys, their endpoints, the levels of `kraft.version` that they support, and
+//! voter sets.
 //!
 //! Start at [`VoterSet`].
 

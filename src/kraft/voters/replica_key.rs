@@ -12,8 +12,8 @@ use uuid::Uuid;
 /// A replica's id and, if it is known, the id of its metadata log directory (KIP-853; Kafka:
 /// `ReplicaKey`).
 ///
-/// Equality and order take both ids. [`matches`](Self::matches) checks whether a replica *is* the one that a voter set
-/// or a vote names; it is not symmetric.
+/// Equality and order take both ids. [`matches`](Self::matches) checks whether a replica *is* the
+/// one that a voter set or a vote names; it is not symmetric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaKey {
     /// The node id, from 0. -1 is no replica, and lower ids stand for bootstrap servers.
@@ -33,8 +33,8 @@ impl ReplicaKey {
         Self { id, directory_id: None }
     }
 
-    /// The replica with this id and these 128 bits of a directory id, as in messages and files. Zero stands for no
-    /// directory id.
+    /// The replica with this id and these 128 bits of a directory id, as in messages and files.
+    /// Zero stands for no directory id.
     pub const fn from_wire(id: i32, directory_id: u128) -> Self {
         Self { id, directory_id: DirectoryId::from_u128(directory_id) }
     }
@@ -87,11 +87,11 @@ impl fmt::Display for ReplicaKey {
     }
 }
 
-/// The id of a metadata log directory (KIP-853): a replica that comes back with an empty disk has another one, and so
-/// is another voter.
+/// The id of a metadata log directory (KIP-853): a replica that restarts with an empty disk has
+/// another one, and so is another voter.
 ///
-/// Kafka: the `directory.id` of `meta.properties`. The all-zero id stands for "none" everywhere, so it
-/// cannot be one of these.
+/// Kafka: the `directory.id` of `meta.properties`. The all-zero id stands for "none" everywhere, so
+/// it cannot be one of these.
 ///
 /// Ordered as Kafka orders UUIDs: by the two halves, each a *signed* number.
 ///
@@ -115,8 +115,8 @@ impl DirectoryId {
         }
     }
 
-    /// The id with these bytes, in the order in which they travel on the wire; `None` if they are all
-    /// zero.
+    /// The id with these bytes, in the order in which they travel on the wire; `None` if they are
+    /// all zero.
     pub const fn from_bytes(bytes: [u8; 16]) -> Option<Self> {
         Self::from_u128(u128::from_be_bytes(bytes))
     }
@@ -126,14 +126,15 @@ impl DirectoryId {
         Self::from_u128(uuid.as_u128())
     }
 
-    /// A new id, as Kafka makes them: a random UUID (version 4) whose text does not start with `-`,
-    /// which a command line would take for an option.
+    /// A new id, as Kafka makes them: a random UUID (version 4) whose string does not start with
+    /// `-`, which a command line would take for an option.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
         /// Version 4 and the variant, and nothing drawn.
         const FIXED: NonZeroU128 = NonZeroU128::new(0x4 << 76 | 0b10 << 62).unwrap();
         const DRAWN: u128 = !(0xf << 76 | 0b11 << 62);
         const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
-        // One id of 64 starts with `-`: a sound generator is as good as never asked so often.
+        // One id in 64 starts with `-`, so a sound generator practically never needs this many
+        // draws.
         const MAX_DRAWS: usize = 16;
         let draw = || {
             let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
@@ -193,11 +194,11 @@ impl fmt::Debug for DirectoryId {
     }
 }
 
-/// A text is not a directory id.
+/// A string is not a directory id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseDirectoryIdError {
-    /// The text has neither 22 characters nor those and two of padding.
+    /// The string has neither 22 characters nor those and two of padding.
     #[error("a directory id has {} characters, not {length}", id_text::LEN)]
     Length {
         /// How many bytes it has.
@@ -208,19 +209,19 @@ pub enum ParseDirectoryIdError {
     Character {
         /// The byte.
         byte: u8,
-        /// Its index in the text.
+        /// Its index in the string.
         position: usize,
     },
     /// The id is all zero, which stands for "none".
     ///
-    /// `Deviation:` where it reads voters from a command line, Kafka takes it for a voter without
+    /// `Deviation:` where it reads voters from a command line, Kafka treats it as a voter without
     /// directory id.
     #[error("the directory id is all zero")]
     Zero,
 }
 
-/// Reads what Kafka reads: base64 with or without padding; bits of the last character that are beyond
-/// the id are passed over.
+/// Reads what Kafka reads: base64 with or without padding; bits of the last character that are
+/// beyond the id are skipped.
 impl FromStr for DirectoryId {
     type Err = ParseDirectoryIdError;
 

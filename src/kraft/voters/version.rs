@@ -123,7 +123,7 @@ impl fmt::Display for SupportedVersions {
     }
 }
 
-/// These are no levels from a lowest to a highest.
+/// The levels are not a valid range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("from {min} to {max} is no range of versions")]
 pub struct InvalidVersionRange {

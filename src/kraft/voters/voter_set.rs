@@ -1,4 +1,4 @@
-//! The voters of a quorum, and what each addition and removal makes of them.
+//! The voters of a quorum, with additions, removals and updates.
 
 use super::endpoints::{Endpoint, Endpoints, Host, ListenerName};
 use super::replica_key::ReplicaKey;
@@ -28,11 +28,12 @@ impl VoterNode {
     }
 }
 
-/// The replicas that vote and that count for commits; cloning shares them, in O(1). Kafka: `VoterSet`.
+/// The replicas that vote and that count for commits; cloning shares them, in O(1). Kafka:
+/// `VoterSet`.
 ///
-/// An empty set says that the voters are unknown. Ids are unique: a replica that comes back with another directory must
-/// be removed and added. A set never changes. The operations return another one, in O(n), which shares the endpoints
-/// with the old one.
+/// An empty set means that the voters are unknown. Ids are unique: a replica that restarts with
+/// another directory must be removed and added. A set never changes. The operations return another
+/// one, in O(n), which shares the endpoints with the old one.
 ///
 /// ```
 /// use kafka_coordination::kraft::voters::{
@@ -74,8 +75,8 @@ impl VoterSet {
         voters.into_iter().collect()
     }
 
-    /// The static voters of a configuration, as id, host and port: without directory ids, each at one
-    /// listener, and with level 0 alone.
+    /// The static voters of a configuration, as id, host and port: without directory ids, each at
+    /// one listener, and with level 0 alone.
     pub fn from_addresses<H: Into<Host>>(
         listener: &ListenerName,
         addresses: impl IntoIterator<Item = (i32, H, u16)>,
@@ -120,7 +121,7 @@ impl VoterSet {
 
     /// The voter with this id, whatever its directory. O(log n).
     pub fn get(&self, id: i32) -> Option<&VoterNode> {
-        self.voters.get(self.place(id)?)
+        self.voters.get(self.index(id)?)
     }
 
     /// The endpoints of the voter with this id; none if there is no such voter.
@@ -148,7 +149,8 @@ impl VoterSet {
         self.iter().all(|voter| voter.supported_versions.contains(version))
     }
 
-    /// Whether the voter is in the set with other endpoints or versions, or without its directory id.
+    /// Whether the voter is in the set with other endpoints or versions, or without its directory
+    /// id.
     pub fn voter_needs_update(&self, voter: &VoterNode) -> bool {
         self.get(voter.key.id).is_some_and(|own| own.is_voter(&voter.key) && own != voter)
     }
@@ -157,29 +159,29 @@ impl VoterSet {
     ///
     /// # Errors
     /// [`VoterChangeError::Duplicate`] if its id is in the set, whatever the directory.
-    #[allow(clippy::needless_pass_by_value, reason = "who hands in an entry is done with it")]
+    #[allow(clippy::needless_pass_by_value, reason = "the caller has no further use for the entry")]
     pub fn add_voter(&self, voter: VoterNode) -> Result<Self, VoterChangeError> {
-        let place = match self.search(voter.key.id) {
-            Ok(place) => return Err(self.duplicate(place, voter.key)),
-            Err(place) => place,
+        let index = match self.search(voter.key.id) {
+            Ok(index) => return Err(self.duplicate(index, voter.key)),
+            Err(index) => index,
         };
-        Ok(self.replaced(place..place, Some(&voter)))
+        Ok(self.replaced(index..index, Some(&voter)))
     }
 
-    /// The set without a voter. The key must be exactly that of the set: with the same directory id, or without one as
-    /// well.
+    /// The set without a voter. The key must be exactly that of the set: with the same directory
+    /// id, or without one as well.
     ///
     /// # Errors
     /// [`VoterChangeError::NotFound`]; [`VoterChangeError::OnlyVoter`]: the last voter stays.
     pub fn remove_voter(&self, key: &ReplicaKey) -> Result<Self, VoterChangeError> {
-        let Some(place) = self.place(key.id) else { return Err(self.not_found(key)) };
-        if self.voters.get(place).is_none_or(|voter| voter.key != *key) {
+        let Some(index) = self.index(key.id) else { return Err(self.not_found(key)) };
+        if self.voters.get(index).is_none_or(|voter| voter.key != *key) {
             return Err(self.not_found(key));
         }
         if self.len() == 1 {
             return Err(VoterChangeError::OnlyVoter { key: *key });
         }
-        Ok(self.replaced(place..place + 1, None))
+        Ok(self.replaced(index..index + 1, None))
     }
 
     /// The set with this entry in place of the voter's old one. It may add the directory id.
@@ -193,28 +195,29 @@ impl VoterSet {
         self.update_voter_ignoring_directory_id(voter)
     }
 
-    /// As [`update_voter`](Self::update_voter), whatever directory id the old entry has. At `kraft.version` 0 no voters
-    /// record has directory ids.
+    /// As [`update_voter`](Self::update_voter), whatever directory id the old entry has. At
+    /// `kraft.version` 0 no voters record has directory ids.
     ///
     /// # Errors
     /// [`VoterChangeError::NotFound`] if the id is not in the set.
-    #[allow(clippy::needless_pass_by_value, reason = "who hands in an entry is done with it")]
+    #[allow(clippy::needless_pass_by_value, reason = "the caller has no further use for the entry")]
     pub fn update_voter_ignoring_directory_id(
         &self,
         voter: VoterNode,
     ) -> Result<Self, VoterChangeError> {
-        let Some(place) = self.place(voter.key.id) else { return Err(self.not_found(&voter.key)) };
-        Ok(self.replaced(place..place + 1, Some(&voter)))
+        let Some(index) = self.index(voter.key.id) else { return Err(self.not_found(&voter.key)) };
+        Ok(self.replaced(index..index + 1, Some(&voter)))
     }
 
-    /// Whether every majority of this set has a voter in common with every majority of the other one. Only then may one
-    /// set follow the other: otherwise an epoch could have two leaders, or a committed record be lost. Keys are
-    /// compared whole. An empty set has no majority, so it overlaps every other set.
+    /// Whether every majority of this set has a voter in common with every majority of the other
+    /// one. Only then may one set follow the other: otherwise an epoch could have two leaders, or a
+    /// committed record be lost. Keys are compared whole. An empty set has no majority, so it
+    /// overlaps every other set.
     ///
     /// Adding one voter or removing one always keeps it. O(n).
     ///
-    /// `Deviation:` Kafka, which uses this only for a log message, takes a voter that is replaced in one step for an
-    /// overlap, and two that are added to two for none.
+    /// `Deviation:` Kafka, which uses this only for a log message, reports an overlap when a voter
+    /// is replaced in one step, and none when two voters are added to two.
     pub fn has_overlapping_majority(&self, other: &Self) -> bool {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();
@@ -223,28 +226,28 @@ impl VoterSet {
         least(self) + least(other) > common
     }
 
-    /// The set with another voter, or none, in these places.
-    fn replaced(&self, places: Range<usize>, by: Option<&VoterNode>) -> Self {
-        let before = self.voters.get(..places.start).unwrap_or_default();
-        let after = self.voters.get(places.end..).unwrap_or_default();
+    /// The set with this range replaced by another voter, or by none.
+    fn replaced(&self, range: Range<usize>, by: Option<&VoterNode>) -> Self {
+        let before = self.voters.get(..range.start).unwrap_or_default();
+        let after = self.voters.get(range.end..).unwrap_or_default();
         Self { voters: before.iter().chain(by).chain(after).cloned().collect() }
     }
 
     fn search(&self, id: i32) -> Result<usize, usize> {
         // Sets are small: a scan beats a binary search.
-        let place = self.iter().position(|voter| voter.key.id >= id).unwrap_or(self.len());
-        match self.voters.get(place) {
-            Some(voter) if voter.key.id == id => Ok(place),
-            _ => Err(place),
+        let index = self.iter().position(|voter| voter.key.id >= id).unwrap_or(self.len());
+        match self.voters.get(index) {
+            Some(voter) if voter.key.id == id => Ok(index),
+            _ => Err(index),
         }
     }
 
-    fn place(&self, id: i32) -> Option<usize> {
+    fn index(&self, id: i32) -> Option<usize> {
         self.search(id).ok()
     }
 
-    fn duplicate(&self, place: usize, key: ReplicaKey) -> VoterChangeError {
-        let voter = self.voters.get(place).map_or(key, |voter| voter.key);
+    fn duplicate(&self, index: usize, key: ReplicaKey) -> VoterChangeError {
+        let voter = self.voters.get(index).map_or(key, |voter| voter.key);
         VoterChangeError::Duplicate { key, voter }
     }
 
@@ -280,14 +283,14 @@ impl<'a> IntoIterator for &'a VoterSet {
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
-        for (place, key) in self.keys().enumerate() {
-            write!(f, "{}{key}", if place == 0 { "" } else { ", " })?;
+        for (index, key) in self.keys().enumerate() {
+            write!(f, "{}{key}", if index == 0 { "" } else { ", " })?;
         }
         f.write_str("]")
     }
 }
 
-/// Why a voter set cannot change so.
+/// Why a voter set does not allow a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum VoterChangeError {
@@ -300,7 +303,7 @@ pub enum VoterChangeError {
         voter: ReplicaKey,
     },
     /// The voter is not in the set.
-    #[error("{key} is not a voter{}", Beside(*.voter))]
+    #[error("{key} is not a voter{}", SameId(*.voter))]
     NotFound {
         /// The key.
         key: ReplicaKey,
@@ -316,7 +319,7 @@ pub enum VoterChangeError {
 }
 
 impl VoterChangeError {
-    /// What Kafka answers: `DUPLICATE_VOTER` or `VOTER_NOT_FOUND`.
+    /// Kafka's error code: `DUPLICATE_VOTER` or `VOTER_NOT_FOUND`.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Duplicate { .. } => ErrorCode::DuplicateVoter,
@@ -326,9 +329,9 @@ impl VoterChangeError {
 }
 
 /// Writes the voter with the same id.
-struct Beside(Option<ReplicaKey>);
+struct SameId(Option<ReplicaKey>);
 
-impl fmt::Display for Beside {
+impl fmt::Display for SameId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |voter| write!(f, ", but {voter} is"))
     }

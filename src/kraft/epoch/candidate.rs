@@ -1,4 +1,4 @@
-//! Replicas that seek votes, first without consequences and then for real, and the votes that they collect.
+//! The `Prospective` and `Candidate` states, and the votes that they collect.
 
 use crate::kraft::timer::Timer;
 use crate::kraft::voters::{Endpoints, ReplicaKey, VoterSet};
@@ -6,10 +6,10 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// What a voter has answered to a request for its vote.
+/// A voter's response to a `Vote` request. Kafka: `EpochElection.VoterState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterAnswer {
-    /// Nothing yet.
+    /// No response yet.
     Unrecorded,
     /// It has granted its vote.
     Granted,
@@ -17,8 +17,10 @@ pub enum VoterAnswer {
     Rejected,
 }
 
-/// The votes of one nominee, over the voters in force when it was nominated. A later voter set does not change them.
+/// The votes of one election, over the voter set at its start. A later voter set does not change
+/// them. Kafka: `EpochElection`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "EpochElection")]
 pub struct VoteTally {
     /// In ascending order of id.
     votes: Vec<(ReplicaKey, VoterAnswer)>,
@@ -35,36 +37,36 @@ pub struct UnknownVoter {
 }
 
 impl VoteTally {
-    /// The nominee's own vote, and no others yet.
-    pub(in crate::kraft) fn of_nominee(voters: &VoterSet, nominee: i32) -> Self {
-        let answer = |id| {
-            if id == nominee { VoterAnswer::Granted } else { VoterAnswer::Unrecorded }
+    /// The local replica's own vote, and no others yet.
+    pub(in crate::kraft) fn with_own_vote(voters: &VoterSet, local_id: i32) -> Self {
+        let vote = |id| {
+            if id == local_id { VoterAnswer::Granted } else { VoterAnswer::Unrecorded }
         };
-        let answers: Vec<_> = voters.keys().map(|key| (key, answer(key.id))).collect();
-        let granted = answers.iter().filter(|(key, _)| key.id == nominee).count();
-        Self { votes: answers, granted, rejected: 0 }
+        let votes: Vec<_> = voters.keys().map(|key| (key, vote(key.id))).collect();
+        let granted = votes.iter().filter(|(key, _)| key.id == local_id).count();
+        Self { votes: votes, granted, rejected: 0 }
     }
 
-    fn place(&self, id: i32) -> Result<usize, UnknownVoter> {
+    fn index(&self, id: i32) -> Result<usize, UnknownVoter> {
         self.votes.binary_search_by_key(&id, |(key, _)| key.id).map_err(|_| UnknownVoter { id })
     }
 
-    /// The answer of a voter.
+    /// The response of a voter.
     ///
     /// # Errors
     ///
     /// The id is no voter's.
     pub fn verdict(&self, id: i32) -> Result<VoterAnswer, UnknownVoter> {
-        let place = self.place(id)?;
-        self.votes.get(place).map(|(_, answer)| *answer).ok_or(UnknownVoter { id })
+        let index = self.index(id)?;
+        self.votes.get(index).map(|(_, vote)| *vote).ok_or(UnknownVoter { id })
     }
 
-    /// Records an answer, in place of an earlier one. Returns whether it is the voter's first.
+    /// Records a response, in place of an earlier one. Returns whether it is the voter's first.
     fn record(&mut self, id: i32, granted: bool) -> Result<bool, UnknownVoter> {
-        let place = self.place(id)?;
-        let (_, answer) = self.votes.get_mut(place).ok_or(UnknownVoter { id })?;
+        let index = self.index(id)?;
+        let (_, vote) = self.votes.get_mut(index).ok_or(UnknownVoter { id })?;
         let new = if granted { VoterAnswer::Granted } else { VoterAnswer::Rejected };
-        let old = core::mem::replace(answer, new);
+        let old = core::mem::replace(vote, new);
         self.granted -= usize::from(old == VoterAnswer::Granted);
         self.rejected -= usize::from(old == VoterAnswer::Rejected);
         self.granted += usize::from(granted);
@@ -82,14 +84,14 @@ impl VoteTally {
         self.votes.len() - self.rejected <= self.votes.len() / 2
     }
 
-    /// The voters with their answers, by ascending id.
+    /// The voters with their responses, by ascending id.
     pub fn votes(&self) -> impl ExactSizeIterator<Item = (ReplicaKey, VoterAnswer)> {
         self.votes.iter().copied()
     }
 
-    /// The voters with this answer, by ascending id.
-    pub fn voters(&self, answer: VoterAnswer) -> impl Iterator<Item = ReplicaKey> {
-        self.votes.iter().filter(move |(_, given)| *given == answer).map(|(key, _)| *key)
+    /// The voters with this response, by ascending id.
+    pub fn voters(&self, vote: VoterAnswer) -> impl Iterator<Item = ReplicaKey> {
+        self.votes.iter().filter(move |(_, recorded)| *recorded == vote).map(|(key, _)| *key)
     }
 }
 
@@ -97,24 +99,25 @@ impl VoteTally {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordVoteError {
-    /// The replica seeks no votes.
+    /// The replica is neither prospective nor a candidate.
     #[error("the replica seeks no votes")]
     NotNominee,
     /// The id is no voter's.
     #[error(transparent)]
     UnknownVoter(#[from] UnknownVoter),
-    /// The voter has given a candidate the opposite answer before.
-    #[error("voter {id} has answered otherwise before")]
+    /// The voter has given a candidate the opposite response before.
+    #[error("voter {id} has voted differently before")]
     Contradiction {
         /// The voter's id.
         id: i32,
     },
-    /// The replica would refuse its own vote.
-    #[error("a nominee does not refuse its own vote")]
+    /// The replica would reject its own vote.
+    #[error("a replica does not reject its own vote")]
     OwnVote,
 }
 
-/// A voter that asks whether it would be elected (KIP-996). Nothing of this is persisted, and the epoch stays.
+/// A voter that asks whether it would be elected (KIP-996). Nothing of this is persisted, and the
+/// epoch stays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prospective {
     pub(in crate::kraft) epoch: i32,
@@ -133,12 +136,12 @@ impl Prospective {
         &self.tally
     }
 
-    /// Milliseconds until the election is given up.
+    /// Milliseconds until the election times out.
     pub fn remaining_election_ms(&self, now: Monotonic) -> i64 {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter may change its mind: a pre-vote is no promise.
+    /// A voter may change its response: a pre-vote is not binding.
     pub(super) fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         if id == self.local_id && !granted {
             return Err(RecordVoteError::OwnVote);
@@ -163,12 +166,12 @@ impl Candidate {
         &self.tally
     }
 
-    /// Milliseconds until the candidacy is given up.
+    /// Milliseconds until the election times out.
     pub fn remaining_election_ms(&self, now: Monotonic) -> i64 {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter has one vote an epoch, so a second answer that differs is an error.
+    /// A voter has one vote per epoch, so a second response that differs is an error.
     pub(super) fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         let opposite = if granted { VoterAnswer::Rejected } else { VoterAnswer::Granted };
         if self.tally.verdict(id)? == opposite {

@@ -1,4 +1,5 @@
-//! Replicas that neither lead nor seek votes.
+//! The `Unattached`, `Follower` and `Resigned` states, in which a replica neither leads nor
+//! requests votes.
 
 use crate::kraft::timer::Timer;
 use crate::kraft::voters::{Endpoints, ReplicaKey};
@@ -6,9 +7,11 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// A replica without a leader to fetch from. It may know the leader's id but not its address, and may have voted.
+/// A replica without a leader to fetch from. It may know the leader's id but not its address, and
+/// may have voted.
 ///
-/// When the election time-out expires, a voter becomes [`Prospective`](crate::kraft::inside::Prospective); an observer goes on as before.
+/// When the election timeout expires, a voter becomes
+/// [`Prospective`](crate::kraft::inside::Prospective); an observer continues as before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unattached {
     pub(in crate::kraft) epoch: i32,
@@ -21,18 +24,19 @@ pub struct Unattached {
 }
 
 impl Unattached {
-    /// The time-out that was set when this state was entered, in milliseconds; [`i64::MAX`] is never.
+    /// The timeout that was set when this state was entered, in milliseconds; [`i64::MAX`] is
+    /// never.
     pub const fn election_timeout_ms(&self) -> i64 {
         self.election_timeout_ms
     }
 
-    /// Milliseconds until the election time-out expires.
+    /// Milliseconds until the election timeout expires.
     pub fn remaining_election_ms(&self, now: Monotonic) -> i64 {
         self.election_timer.remaining_ms(now)
     }
 }
 
-/// A follower was told of a lower high watermark than it knows. Committed records stay committed.
+/// A follower received a lower high watermark than it knows. Committed records stay committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("high watermark {new:?} does not follow on the known {known}")]
 pub struct HighWatermarkRegression {
@@ -44,7 +48,8 @@ pub struct HighWatermarkRegression {
 
 /// A replica that fetches from its epoch's leader.
 ///
-/// When the fetch time-out expires, a voter becomes [`Prospective`](crate::kraft::inside::Prospective).
+/// When the fetch timeout expires, a voter becomes
+/// [`Prospective`](crate::kraft::inside::Prospective).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follower {
     pub(in crate::kraft) epoch: i32,
@@ -62,7 +67,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// A follower considers an update of its entry among the voters once in so many fetch time-outs.
+    /// A follower considers an `UpdateRaftVoter` once in this many fetch timeouts.
     pub(in crate::kraft) const UPDATE_VOTER_PERIOD: i64 = 2;
 
     /// The leader's id.
@@ -75,28 +80,30 @@ impl Follower {
         &self.leader_endpoints
     }
 
-    /// Milliseconds until a voter gives its leader up.
+    /// Milliseconds until the fetch timeout expires.
     pub fn remaining_fetch_ms(&self, now: Monotonic) -> i64 {
         self.fetch_timer.remaining_ms(now)
     }
 
-    /// Whether the leader has answered a fetch since this state was entered.
+    /// Whether the leader has responded to a fetch since this state was entered.
     pub const fn has_fetched_from_leader(&self) -> bool {
         self.has_fetched_from_leader
     }
 
-    /// The leader has answered a fetch: the fetch time-out starts anew, and the follower refuses pre-votes from now on.
+    /// A fetch from the leader succeeded: the fetch timeout restarts, and the follower rejects
+    /// pre-votes from now on.
     pub fn fetch_succeeded(&mut self, now: Monotonic) {
         self.fetch_timer.reset(self.fetch_timeout_ms, now);
         self.has_fetched_from_leader = true;
     }
 
-    /// Sets the time until the leader is given up.
+    /// Overrides the remaining fetch timeout.
     pub fn override_fetch_timeout(&mut self, timeout_ms: u32, now: Monotonic) {
         self.fetch_timer.reset(i64::from(timeout_ms), now);
     }
 
-    /// The leader has resigned, and is given up after this time. The follower grants pre-votes from now on (KAFKA-20895).
+    /// The leader has resigned, so the fetch timeout expires after this backoff. The follower
+    /// grants pre-votes from now on (KAFKA-20895).
     pub(in crate::kraft) fn leader_resigned(&mut self, backoff_ms: i64, now: Monotonic) {
         self.fetch_timer.reset(backoff_ms, now);
         self.has_leader_resigned = true;
@@ -107,18 +114,18 @@ impl Follower {
         self.update_voter_timer.remaining_ms(now) == 0
     }
 
-    /// Starts the time to the next such consideration anew.
+    /// Restarts the timer of [`update_voter_due`](Self::update_voter_due).
     pub fn restart_update_voter(&mut self, now: Monotonic) {
         let period = self.fetch_timeout_ms.saturating_mul(Self::UPDATE_VOTER_PERIOD);
         self.update_voter_timer.reset(period, now);
     }
 
-    /// Whether this leader has taken an update of this voter's entry.
+    /// Whether this leader has accepted an update of this voter's entry.
     pub const fn has_updated_leader(&self) -> bool {
         self.has_updated_leader
     }
 
-    /// The leader has taken an update of this voter's entry.
+    /// The leader has accepted an update of this voter's entry.
     pub const fn set_updated_leader(&mut self) {
         self.has_updated_leader = true;
     }
@@ -128,7 +135,8 @@ impl Follower {
         self.high_watermark
     }
 
-    /// Takes over the leader's high watermark; `None` is "not known". Returns whether it differs from the known one.
+    /// Applies the leader's high watermark; `None` is unknown. Returns whether it differs from the
+    /// known one.
     ///
     /// # Errors
     ///
@@ -151,8 +159,8 @@ impl Follower {
 
 /// A replica that led this epoch and will neither lead nor vote in it again.
 ///
-/// The persisted state still names it as leader. When the election time-out expires, it moves on to the next epoch, so that
-/// no peer can tell it to follow itself.
+/// The persisted state still names it as leader. When the election timeout expires, it moves on to
+/// the next epoch, so that no peer can name it as its own leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resigned {
     pub(in crate::kraft) epoch: i32,
@@ -165,7 +173,7 @@ pub struct Resigned {
 }
 
 impl Resigned {
-    /// The ids of the voters that have not answered `EndQuorumEpoch` yet, ascending.
+    /// The ids of the voters that have not responded to `EndQuorumEpoch` yet, ascending.
     pub fn unacknowledged(&self) -> &[i32] {
         &self.unacknowledged
     }
@@ -180,10 +188,10 @@ impl Resigned {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter has answered `EndQuorumEpoch`.
+    /// A voter has responded to `EndQuorumEpoch`.
     ///
-    /// `Deviation:` an id that is no voter's is ignored. In Kafka the answer of a voter that was removed meanwhile ends
-    /// the process.
+    /// `Deviation:` an id that is not a voter's is ignored. In Kafka the response of a voter that
+    /// was removed meanwhile ends the process.
     pub fn acknowledge(&mut self, id: i32) {
         self.unacknowledged.retain(|voter| *voter != id);
     }

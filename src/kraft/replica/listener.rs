@@ -1,0 +1,107 @@
+//! Delivery of committed records and leader changes to the host's state machine.
+
+use super::{Fatal, Replica};
+use crate::kraft::effect::ReplicaEffect;
+use crate::kraft::epoch::EpochState;
+use crate::random::Random;
+use crate::time::Monotonic;
+
+/// What has been delivered to the state machine. Kafka: `ListenerContext`.
+#[derive(Clone, Debug)]
+pub(super) struct ListenerContext {
+    /// The next offset that it needs; `None` if it has nothing, not even the bootstrap checkpoint.
+    next_offset: Option<i64>,
+    /// The last delivery, until the state machine has applied it.
+    delivered: Option<ReplicaEffect>,
+    /// The last leader that it was notified of, and its epoch.
+    leader: (Option<i32>, i32),
+    /// Whether it receives notifications: from the first call after the start on.
+    is_listening: bool,
+}
+
+impl ListenerContext {
+    pub(super) const fn new() -> Self {
+        Self { next_offset: None, delivered: None, leader: (None, 0), is_listening: false }
+    }
+
+    /// The delivery that it has not applied yet.
+    pub(super) const fn delivered(&self) -> Option<&ReplicaEffect> {
+        self.delivered.as_ref()
+    }
+}
+
+impl Replica {
+    /// Reports that the state machine has applied the last delivery, and needs `next_offset` next.
+    pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
+        self.run(now, random, |replica, _| {
+            let listener = &mut replica.listener;
+            listener.next_offset = listener.next_offset.max(Some(next_offset));
+            listener.delivered = None;
+            replica.update_listener()
+        });
+    }
+
+    /// Delivers committed records to the state machine, and notifies it of leader changes.
+    pub(super) fn update_listener(&mut self) -> Result<(), Fatal> {
+        self.listener.is_listening = true;
+        // A leader that was just elected or has resigned reports no high watermark to others, but
+        // what was committed before stays so. `Deviation:` Kafka's state machine waits in that
+        // case, although the records could be delivered.
+        let committed = self.log.high_watermark();
+        let committed = (committed > self.log.start_offset()).then_some(committed);
+        if let Some(high_watermark) = self.quorum.state().high_watermark().max(committed) {
+            self.deliver(high_watermark)?;
+        }
+        self.notify_leader_change();
+        Ok(())
+    }
+
+    fn deliver(&mut self, high_watermark: i64) -> Result<(), Fatal> {
+        if self.listener.delivered.is_some() {
+            return Ok(());
+        }
+        let start = self.log.start_offset();
+        let next = self.listener.next_offset;
+        if next.is_none_or(|next| next < start)
+            && let Some(snapshot) = self.log.latest_snapshot()
+        {
+            self.queue_delivery(ReplicaEffect::LoadSnapshot(snapshot));
+            return Ok(());
+        }
+        let from = next.unwrap_or(0);
+        self.listener.next_offset = Some(from);
+        if from < start {
+            return Err(Fatal::SnapshotMissing { offset: from });
+        }
+        if from < high_watermark {
+            self.queue_delivery(ReplicaEffect::Deliver { from, to: high_watermark });
+        }
+        Ok(())
+    }
+
+    fn queue_delivery(&mut self, effect: ReplicaEffect) {
+        self.listener.delivered = Some(effect.clone());
+        self.effect(effect);
+    }
+
+    /// Notifies the state machine of a new leader. It is notified of this replica's own leadership
+    /// only when it has applied all that was committed before, and never of a leadership that has
+    /// ended.
+    pub(super) fn notify_leader_change(&mut self) {
+        let state = self.quorum.state();
+        let (leader_id, epoch) = (state.leader_id(), state.epoch());
+        let (last_leader_id, last_epoch) = self.listener.leader;
+        let is_new = epoch > last_epoch || leader_id.is_some() && last_leader_id.is_none();
+        let may_notify = match state {
+            EpochState::Resigned(_) => false,
+            EpochState::Leader(leader) => {
+                self.listener.next_offset.is_some_and(|next| next > leader.epoch_start_offset())
+            }
+            _ => true,
+        };
+        if is_new && may_notify && self.listener.is_listening {
+            self.listener.leader = (leader_id, epoch);
+            self.effect(ReplicaEffect::LeaderChanged { leader_id, epoch });
+        }
+    }
+}
