@@ -9,8 +9,9 @@ macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// An error code of the Kafka protocol, as Kafka 4.4 defines them.
         ///
-        /// The number travels as an `i16`, see [`code`](Self::code) and [`from_code`](Self::from_code). Brokers newer
-        /// than this crate may send numbers that are not here; Kafka's clients treat those as
+        /// The number travels as an `i16`, see [`code`](Self::code) and
+        /// [`from_code`](Self::from_code). Brokers newer than this crate may send numbers that are
+        /// not here; Kafka's clients treat those as
         /// [`UnknownServerError`](Self::UnknownServerError).
         ///
         /// ```
@@ -47,8 +48,8 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether a client may send the same request again and hope for another answer: in Kafka's Java client,
-            /// whether the code's exception is a `RetriableException`.
+            /// Whether a client may retry the same request: in Kafka's Java client, whether the
+            /// code's exception is a `RetriableException`.
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$variant => $retriable,)*
@@ -66,7 +67,8 @@ macro_rules! error_codes {
     };
 }
 
-// Number, name, and whether a request may be retried: Kafka, `org.apache.kafka.common.protocol.Errors`.
+// Number, name, and whether a request may be retried: Kafka,
+// `org.apache.kafka.common.protocol.Errors`.
 error_codes! {
     /// The server failed in a way that no other code describes.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", false;
@@ -84,7 +86,7 @@ error_codes! {
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", true;
     /// This broker is not the leader, or for a read not a replica, of the partition.
     NotLeaderOrFollower = 6, "NOT_LEADER_OR_FOLLOWER", true;
-    /// The request was not done within its time-out.
+    /// The request was not done within its timeout.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", true;
     /// The broker is not available.
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", false;
@@ -94,9 +96,9 @@ error_codes! {
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", false;
     /// The request carries the epoch of a controller that was replaced.
     StaleControllerEpoch = 11, "STALE_CONTROLLER_EPOCH", false;
-    /// The metadata text of a committed offset is too long.
+    /// The metadata string of a committed offset is too long.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", false;
-    /// The connection broke before the answer came.
+    /// The connection broke before the response arrived.
     NetworkException = 13, "NETWORK_EXCEPTION", true;
     /// The coordinator is still loading its state.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", true;
@@ -122,7 +124,7 @@ error_codes! {
     InvalidGroupId = 24, "INVALID_GROUP_ID", false;
     /// The group has no member with this id.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", false;
-    /// The session time-out lies outside of the broker's limits.
+    /// The session timeout lies outside of the broker's limits.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", false;
     /// The group is rebalancing; the member must rejoin.
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", false;
@@ -162,7 +164,7 @@ error_codes! {
     PolicyViolation = 44, "POLICY_VIOLATION", false;
     /// A batch's first sequence does not follow the producer's last one.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", false;
-    /// The batch's sequences were appended before, and are no longer remembered.
+    /// The batch's sequences were appended before, and are no longer cached.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", false;
     /// The producer's epoch is older than the one known.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", false;
@@ -170,7 +172,7 @@ error_codes! {
     InvalidTxnState = 48, "INVALID_TXN_STATE", false;
     /// The producer id is not the one that the transactional id has.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", false;
-    /// The transaction time-out is larger than the broker allows.
+    /// The transaction timeout is larger than the broker allows.
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false;
     /// The producer's earlier transaction is still being completed.
     ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", true;
@@ -188,9 +190,9 @@ error_codes! {
     LogDirNotFound = 57, "LOG_DIR_NOT_FOUND", false;
     /// SASL authentication failed.
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED", false;
-    /// The broker remembers nothing of this producer id.
+    /// The broker has no state for this producer id.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", false;
-    /// A reassignment of the partition is under way.
+    /// A reassignment of the partition is in progress.
     ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", false;
     /// Delegation tokens are switched off.
     DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED", false;
@@ -240,7 +242,7 @@ error_codes! {
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", true;
     /// The partition needs no election.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", true;
-    /// No reassignment of the partition is under way.
+    /// No reassignment of the partition is in progress.
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", false;
     /// The group is subscribed to the topic, so its offsets cannot be deleted.
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", false;
@@ -328,7 +330,7 @@ error_codes! {
     VoterNotFound = 127, "VOTER_NOT_FOUND", false;
     /// The regular expression is not legal.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
-    /// The client must forget its metadata and bootstrap anew.
+    /// The client must discard its metadata and bootstrap again.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", false;
     /// The streams group's topology is not legal.
     StreamsInvalidTopology = 130, "STREAMS_INVALID_TOPOLOGY", false;
@@ -376,7 +378,7 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// A text is not the name of an error code.
+/// A string is not the name of an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("not the name of a Kafka error code")]
 #[non_exhaustive]

@@ -6,11 +6,11 @@ const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz
 /// How many characters an id has.
 pub(crate) const LEN: usize = 22;
 
-/// A text of the right length, read.
+/// A string of the right length, read.
 pub(crate) struct Read {
     /// The id, most significant half first.
     pub(crate) bits: u128,
-    /// What the last character carries beyond the id: 0 in the text that Kafka writes.
+    /// What the last character carries beyond the id: 0 in the string that Kafka writes.
     pub(crate) beyond: u8,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
     text
 }
 
-/// The id that stands in these characters.
+/// The id that these characters encode.
 pub(crate) fn read(text: &[u8; LEN]) -> Result<Read, WrongCharacter> {
     let mut bits = 0_u128;
     let mut beyond = 0;

@@ -6,9 +6,10 @@ use rand_core::{Rng, TryRng, utils};
 
 /// A source of random numbers that the host injects.
 ///
-/// Every [`rand_core`] 0.10 generator is one, and so is a `&mut` to it: a broker passes `&mut rand::rng()` of the crate
-/// `rand` 0.10. Numbers that peers must not guess, such as fetch session ids, need such a cryptographically secure
-/// generator. Tests and examples pass [`SeededRandom`], or implement the trait and play a script:
+/// Every [`rand_core`] 0.10 generator is one, and so is a `&mut` to it: a broker passes
+/// `&mut rand::rng()` of the crate `rand` 0.10. Numbers that peers must not guess, such as fetch
+/// session ids, need such a cryptographically secure generator. Tests and examples pass
+/// [`SeededRandom`], or implement the trait and play a script:
 ///
 /// ```
 /// use core::num::NonZeroU32;
@@ -29,19 +30,21 @@ pub trait Random {
     fn below(&mut self, bound: NonZeroU32) -> u32;
 }
 
-/// Draws that one number may take. A draw is rejected with a chance below one half, so a sound generator needs more
-/// with a chance below 2^-64; a broken one (always zero, say) is kept from looping forever.
+/// Draws that one number may take. A draw is rejected with a chance below one half, so a sound
+/// generator needs more with a chance below 2^-64; a broken one (always zero, for example) is kept
+/// from looping forever.
 const MAX_DRAWS: u32 = 64;
 
-/// Free of bias: the 2^32 equally likely draws are cut into `bound` equal shares, and a draw from the rest, which is
-/// smaller than a share, is repeated. Cost: O(1), at most two draws on average.
+/// Free of bias: the 2^32 equally likely draws are cut into `bound` equal shares, and a draw from
+/// the rest, which is smaller than a share, is repeated. Cost: O(1), at most two draws on average.
 impl<R: Rng + ?Sized> Random for R {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         let bound = bound.get();
         let rest = bound.wrapping_neg() % bound;
         let mut number = 0;
         for _ in 0..MAX_DRAWS {
-            // The high half of draw * bound is the share that the draw falls into, the low half its place there.
+            // The high half of draw * bound is the share that the draw falls into, the low half its
+            // position there.
             let product = u64::from(self.next_u32()) * u64::from(bound);
             number = u32::try_from(product >> 32).unwrap_or_default();
             if product & u64::from(u32::MAX) >= u64::from(rest) {
@@ -60,8 +63,9 @@ impl Random for &mut (dyn Random + '_) {
 
 /// A generator whose numbers follow from its seed; for tests, simulations and examples.
 ///
-/// A seed gives the same numbers in every version of this crate and on every machine. They are easy to predict: a
-/// broker must not draw fetch session ids from it, because clients could guess those of others.
+/// A seed gives the same numbers in every version of this crate and on every machine. They are easy
+/// to predict: a broker must not draw fetch session ids from it, because clients could guess those
+/// of others.
 ///
 /// ```
 /// use core::num::NonZeroU32;
@@ -148,8 +152,8 @@ mod tests {
         Random::below(rng, NonZeroU32::new(bound).unwrap())
     }
 
-    /// How many of the 2^32 draws are accepted and give `number`, without trying them all: those that give a number
-    /// are consecutive.
+    /// How many of the 2^32 draws are accepted and give `number`, without trying them all: those
+    /// that give a number are consecutive.
     fn accepted(bound: u64, number: u64) -> u64 {
         let rest = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);

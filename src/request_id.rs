@@ -1,6 +1,6 @@
-//! How a host names what waits for an answer.
+//! The id of a pending request.
 
-/// The host's name for a request that waits for its answer.
+/// The host's id for a request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_structs, reason = "a name")]
 pub struct RequestId(pub u64);

@@ -1,16 +1,17 @@
 //! Points in time, injected by the host.
 //!
-//! Two clocks are never mixed: [`Monotonic`] is for time-outs, evictions and deadlines, [`Timestamp`] for times that
-//! are stored and outlive a restart. No state machine of this crate reads a clock; [`Clock`] and its two
-//! implementations are a convenience for hosts and tests, which pass on what they read.
+//! Two clocks are never mixed: [`Monotonic`] is for timeouts, evictions and deadlines,
+//! [`Timestamp`] for times that are stored and outlive a restart. No state machine of this crate
+//! reads a clock; [`Clock`] and its two implementations are a convenience for hosts and tests,
+//! which pass on what they read.
 
 #[cfg(feature = "std")]
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// A point on the host's monotonic clock, in milliseconds from any fixed origin.
 ///
-/// It means nothing outside of the process that took it. A clock that goes back is harmless: differences are clamped
-/// to zero.
+/// It means nothing outside of the process that took it. A clock that goes back is harmless:
+/// differences are clamped to zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Monotonic(i64);
@@ -31,7 +32,8 @@ impl Monotonic {
         millis_between(earlier.0, self.0)
     }
 
-    /// The point `ms` milliseconds after this one (before it, if negative), kept within the type's range.
+    /// The point `ms` milliseconds after this one (before it, if negative), kept within the type's
+    /// range.
     #[must_use]
     pub const fn saturating_add(self, ms: i64) -> Self {
         Self(self.0.saturating_add(ms))
@@ -59,7 +61,8 @@ impl Timestamp {
         millis_between(earlier.0, self.0)
     }
 
-    /// The time `ms` milliseconds after this one (before it, if negative), kept within the type's range.
+    /// The time `ms` milliseconds after this one (before it, if negative), kept within the type's
+    /// range.
     #[must_use]
     pub const fn saturating_add(self, ms: i64) -> Self {
         Self(self.0.saturating_add(ms))
@@ -89,7 +92,8 @@ impl<C: Clock + ?Sized> Clock for &C {
     }
 }
 
-/// The operating system's clocks. The monotonic one starts at zero when this value is made; copies agree.
+/// The operating system's clocks. The monotonic one starts at zero when this value is made; copies
+/// agree.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, Debug)]
@@ -160,7 +164,8 @@ impl ManualClock {
         self.timestamp = self.timestamp.saturating_add(ms);
     }
 
-    /// Sets the wall clock, as an operator or a time server may; the monotonic clock does not notice.
+    /// Sets the wall clock, as an operator or a time server may; the monotonic clock does not
+    /// notice.
     pub const fn set_timestamp(&mut self, timestamp: Timestamp) {
         self.timestamp = timestamp;
     }

@@ -13,10 +13,10 @@ use uuid::Uuid;
 
 use crate::id_text;
 
-/// A topic's unique id (KIP-516): two topics of one cluster never share it, even if one was deleted before the other
-/// was created under the same name.
+/// A topic's unique id (KIP-516): two topics of one cluster never share it, even if one was deleted
+/// before the other was created under the same name.
 ///
-/// As text it is Kafka's form, the 16 bytes in URL-safe base64 without padding:
+/// As a string it is Kafka's form, the 16 bytes in URL-safe base64 without padding:
 ///
 /// ```
 /// use kafka_coordination::TopicId;
@@ -33,7 +33,7 @@ impl TopicId {
     /// The all-zero id, which stands for "no id".
     pub const ZERO: Self = Self(Uuid::nil());
 
-    /// How many characters the id has as text.
+    /// How many characters the id has as a string.
     pub const TEXT_LEN: usize = id_text::LEN;
 
     /// The id with these 128 bits, most significant half first.
@@ -61,8 +61,9 @@ impl TopicId {
         self.0.is_nil()
     }
 
-    /// Hashes the halves one after the other, each with the seed. Hashed at once one of them meets a constant of
-    /// `foldhash` instead: equal to that, it would give all ids with it the same hash, whatever the seed.
+    /// Hashes the two halves separately, each with the seed. If both were hashed at once, a half
+    /// that equals one of `foldhash`'s constants would give all ids with that half the same hash,
+    /// whatever the seed.
     pub(crate) fn seeded_hash(self, hasher: &FixedState) -> u64 {
         let (high, low) = self.0.as_u64_pair();
         hasher.hash_one(hasher.hash_one(high) ^ low)
@@ -95,11 +96,11 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// A text is not a topic id.
+/// A string is not a topic id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseTopicIdError {
-    /// The text does not have [`TopicId::TEXT_LEN`] bytes.
+    /// The string does not have [`TopicId::TEXT_LEN`] bytes.
     #[error("a topic id has {} characters, not {length}", TopicId::TEXT_LEN)]
     Length {
         /// How many bytes it has.
@@ -110,7 +111,7 @@ pub enum ParseTopicIdError {
     Character {
         /// The byte.
         byte: u8,
-        /// Its index in the text.
+        /// Its index in the string.
         position: usize,
     },
     /// The last character carries more bits than an id has, so it is not the only text of an id.
@@ -137,7 +138,7 @@ impl FromStr for TopicId {
     }
 }
 
-/// Stored as text, in Kafka's form.
+/// Stored as a string, in Kafka's form.
 #[cfg(feature = "serde")]
 impl serde::Serialize for TopicId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -154,13 +155,13 @@ impl<'de> serde::Deserialize<'de> for TopicId {
 
 /// A topic's name; cloning shares it, in O(1).
 ///
-/// Any text is accepted: which names are legal for a new topic is for the host to say.
+/// Any string is accepted. The host decides which names are legal for a new topic.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// The name as text.
+    /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -192,7 +193,7 @@ impl AsRef<str> for TopicName {
     }
 }
 
-/// Maps keyed by names are asked by `&str`.
+/// Maps keyed by names can be queried with `&str`.
 impl Borrow<str> for TopicName {
     fn borrow(&self) -> &str {
         &self.0
@@ -211,7 +212,7 @@ impl From<String> for TopicName {
     }
 }
 
-/// Shares the text instead of copying it.
+/// Shares the string instead of copying it.
 impl From<Arc<str>> for TopicName {
     fn from(name: Arc<str>) -> Self {
         Self(name)
@@ -224,7 +225,7 @@ impl From<Arc<str>> for TopicName {
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: TopicName,
-    /// The partition's number within the topic, from 0.
+    /// The partition's index within the topic, from 0.
     pub partition: i32,
 }
 
@@ -247,7 +248,7 @@ impl fmt::Display for TopicPartition {
 pub struct TopicIdPartition {
     /// The topic's id.
     pub topic_id: TopicId,
-    /// The partition's number within the topic, from 0.
+    /// The partition's index within the topic, from 0.
     pub partition: i32,
 }
 

@@ -91,8 +91,8 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The header of a batch at offset 0 without records, producer and transaction, whose records will
-    /// have this time.
+    /// The header of a batch at offset 0 without records, producer and transaction, whose records
+    /// will have this time.
     pub const fn new(timestamp: Timestamp) -> Self {
         Self {
             base_offset: 0,
@@ -113,7 +113,8 @@ impl BatchHeader {
 
     /// The offset of the last record.
     pub const fn last_offset(&self) -> i64 {
-        // No header is read whose offsets end elsewhere. `i64::from` is not const.
+        // Headers whose last offset overflows are rejected when they are read. `i64::from` is not
+        // const.
         self.base_offset.saturating_add(self.last_offset_delta as i64)
     }
 
@@ -185,7 +186,7 @@ impl BatchHeader {
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })
     }
 
-    /// The bytes of the header. [`seal`] makes them whole when the records stand behind them.
+    /// The bytes of the header. [`seal`] completes them once the records follow.
     #[cfg(feature = "std")]
     pub(crate) fn to_bytes(self) -> [u8; HEADER] {
         let compression = match self.compression {

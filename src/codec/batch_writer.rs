@@ -9,14 +9,14 @@ use super::writer::put_varint;
 /// The length of what is null.
 const NULL: i32 = -1;
 
-/// How many bytes a signed number takes in groups of seven bits.
+/// The size of a zigzag varint.
 const fn varint_size(value: i32) -> i32 {
     let bits = ((value << 1) ^ (value >> (i32::BITS - 1))).cast_unsigned() | 1;
     (bits.ilog2() / 7 + 1).cast_signed()
 }
 
-/// Writes a record that has the timestamp of its batch, and no headers. Returns `None` if it is longer than a record can be;
-/// nothing was written then.
+/// Writes a record that has the timestamp of its batch, and no headers. Returns `None` if it is
+/// longer than a record can be; nothing was written then.
 pub(crate) fn put_record(
     offset_delta: i32,
     key: Option<&[u8]>,
@@ -42,11 +42,11 @@ pub(crate) fn put_record(
     Some(())
 }
 
-/// Returns the batch of these records, each a key and a value, as a coordinator appends it to its log. A tombstone has no
-/// value. O(bytes).
+/// Returns the batch of these records, each a key and a value, as a coordinator appends it to its
+/// log. A tombstone has no value. O(bytes).
 ///
-/// The records have the base timestamp of the header. Their number, the last offset, the highest timestamp and the
-/// compression follow from them.
+/// The records have the base timestamp of the header. Their number, the last offset, the highest
+/// timestamp and the compression follow from them.
 ///
 /// ```
 /// use kafka_coordination::Timestamp;
@@ -80,7 +80,7 @@ pub fn encode_records<'a>(
                 .saturating_add(value.map_or(0, <[u8]>::len)),
         };
         put_record(count, Some(key), value, &mut batch).ok_or(too_large)?;
-        // Each record takes several bytes, so that the length ends first.
+        // Each record takes several bytes, so the length overflows before the count.
         i32::try_from(batch.len()).map_err(|_| too_large)?;
         count += 1;
     }

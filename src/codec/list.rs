@@ -1,4 +1,4 @@
-//! Lists that are read where they are.
+//! Arrays that are read in place.
 
 use core::fmt;
 
@@ -10,11 +10,12 @@ use super::reader::{Malformed, Reader};
 pub struct Encoding {
     /// The version of the record or message that the list is in.
     pub(crate) version: i16,
-    /// Whether lengths are of variable size, and structures end with tagged fields.
+    /// Whether the version is flexible (KIP-482): lengths are varints, and structures end with
+    /// tagged fields.
     pub(crate) is_flexible: bool,
 }
 
-/// What lists in records and messages hold. Nothing beyond the crate can implement it.
+/// An element of an array in a record or message. The trait is sealed.
 pub trait Element<'a>: Copy {
     /// Reads one element.
     #[doc(hidden)]
@@ -27,7 +28,8 @@ impl<'a> Element<'a> for i32 {
     }
 }
 
-/// A list within a record or a message: values in memory that are to be written, or bytes that are read element by element.
+/// A list within a record or a message: values in memory that are to be written, or bytes that are
+/// read element by element.
 ///
 /// The bytes were checked when the list was made. Nothing is allocated for it.
 ///

@@ -1,10 +1,10 @@
-//! Kafka's way of writing numbers, texts, lists and records: one checked reader and one writer for
-//! every format of the crate.
+//! Kafka's serialisation of integers, strings, arrays and records: one checked reader and one
+//! writer forevery format of the crate.
 //!
-//! Two encodings are in use. In the *plain* one a text has a length of 16 bits and a list one of
-//! 32, -1 for null. In the *flexible* one (KIP-482) lengths are numbers of variable size, one
-//! higher than they are, 0 for null, and structures end with tagged fields. Records have an
-//! encoding of their own, with signed numbers of variable size.
+//! Two encodings are in use. In non-flexible versions a string has a length of 16 bits and an array
+//! one of 32, -1 for null. In flexible versions (KIP-482) both are *compact*: the length plus one
+//! is an unsigned varint, 0 for null, and structures end with tagged fields. Records have an
+//! encoding of their own, with zigzag varints.
 
 mod batch_header;
 #[cfg(feature = "std")]

@@ -1,4 +1,4 @@
-//! Reading bytes that nobody vouches for.
+//! Reading untrusted bytes.
 
 use core::str;
 
@@ -8,16 +8,16 @@ use core::str;
 pub enum Malformed {
     /// The bytes end within a field, which needs more of them than remain.
     Truncated { field: &'static str, needed: usize, remaining: usize },
-    /// A number of variable size has more bytes than its type can have.
+    /// A varint has more bytes than its type allows.
     Overlong { field: &'static str },
     /// A length is negative or null, where there must be one.
     Length { field: &'static str, length: i64 },
-    /// A text is not UTF-8.
+    /// A string is not UTF-8.
     NotUtf8 { field: &'static str },
 }
 
-/// The bytes that are not read yet. Nothing is allocated, and no length is believed that the bytes
-/// do not bear out.
+/// The bytes that are not read yet. Nothing is allocated, and every length is checked against the
+/// remaining bytes.
 #[derive(Clone, Copy, Debug)]
 #[allow(unnameable_types, reason = "a part of what seals `Element`")]
 pub struct Reader<'a>(&'a [u8]);
@@ -83,8 +83,7 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    /// A number in groups of seven bits, the lowest first. What the fifth group has beyond 32 bits
-    /// is dropped, as Kafka does.
+    /// An unsigned varint. Bits of the fifth byte beyond 32 are dropped, as Kafka does.
     #[inline]
     pub(crate) fn uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
         // Nearly always it is one byte.
@@ -107,14 +106,14 @@ impl<'a> Reader<'a> {
         Err(Malformed::Overlong { field })
     }
 
-    /// A signed number in groups of seven bits, its sign in the lowest bit.
+    /// A zigzag varint.
     #[inline]
     pub(crate) fn varint(&mut self, field: &'static str) -> Result<i32, Malformed> {
         let value = self.uvarint(field)?;
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
-    /// The same of 64 bits.
+    /// A zigzag varlong.
     #[inline]
     pub(crate) fn varlong(&mut self, field: &'static str) -> Result<i64, Malformed> {
         let mut value = 0;
@@ -128,12 +127,12 @@ impl<'a> Reader<'a> {
         Err(Malformed::Overlong { field })
     }
 
-    /// A plain length; `None` for any negative one.
+    /// A non-flexible length; `None` for any negative one.
     fn length(length: i64) -> Option<usize> {
         usize::try_from(length).ok()
     }
 
-    /// Bytes behind a plain length of 16 bits, or null.
+    /// Bytes with a length of 16 bits, or null.
     pub(crate) fn short_bytes(
         &mut self,
         field: &'static str,
@@ -142,7 +141,7 @@ impl<'a> Reader<'a> {
         Self::length(length.into()).map(|length| self.take(length, field)).transpose()
     }
 
-    /// Bytes behind a flexible length, or null.
+    /// `COMPACT_NULLABLE_BYTES`.
     pub(crate) fn compact_bytes(
         &mut self,
         field: &'static str,
@@ -151,7 +150,7 @@ impl<'a> Reader<'a> {
         length.map(|length| self.take(length as usize, field)).transpose()
     }
 
-    /// Bytes behind a plain length of 32 bits, or null.
+    /// `NULLABLE_BYTES`.
     pub(crate) fn long_bytes(
         &mut self,
         field: &'static str,
@@ -159,7 +158,7 @@ impl<'a> Reader<'a> {
         self.count(1, field)?.map(|length| self.take(length, field)).transpose()
     }
 
-    /// A plain text, or null.
+    /// `NULLABLE_STRING`.
     pub(crate) fn nullable_text(
         &mut self,
         field: &'static str,
@@ -167,12 +166,12 @@ impl<'a> Reader<'a> {
         self.short_bytes(field)?.map(|bytes| text(bytes, field)).transpose()
     }
 
-    /// A plain text.
+    /// `STRING`.
     pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
         self.nullable_text(field)?.ok_or(Malformed::Length { field, length: -1 })
     }
 
-    /// A flexible text, or null.
+    /// `COMPACT_NULLABLE_STRING`.
     pub(crate) fn nullable_compact_text(
         &mut self,
         field: &'static str,
@@ -180,12 +179,12 @@ impl<'a> Reader<'a> {
         self.compact_bytes(field)?.map(|bytes| text(bytes, field)).transpose()
     }
 
-    /// A flexible text.
+    /// `COMPACT_STRING`.
     pub(crate) fn compact_text(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
         self.nullable_compact_text(field)?.ok_or(Malformed::Length { field, length: -1 })
     }
 
-    /// The number of elements of a plain list, or null. Each element takes at least `least` bytes.
+    /// The number of elements of an `ARRAY`, or null. Each element takes at least `least` bytes.
     pub(crate) fn count(
         &mut self,
         least: usize,
@@ -195,7 +194,7 @@ impl<'a> Reader<'a> {
         Self::length(count.into()).map(|count| self.check_count(count, least, field)).transpose()
     }
 
-    /// The number of elements of a flexible list, or null. Each element takes at least `least`
+    /// The number of elements of a `COMPACT_ARRAY`, or null. Each element takes at least `least`
     /// bytes.
     pub(crate) fn compact_count(
         &mut self,
@@ -216,7 +215,7 @@ impl<'a> Reader<'a> {
         if fits { Ok(count) } else { Err(self.truncated(count.saturating_mul(least), field)) }
     }
 
-    /// Hands each tagged field to `read`, which leaves alone what it does not know.
+    /// Passes each tagged field to `read`, which ignores unknown tags.
     pub(crate) fn tagged_fields<E: From<Malformed>>(
         &mut self,
         mut read: impl FnMut(u32, &mut Self) -> Result<(), E>,
@@ -230,7 +229,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes over tagged fields.
+    /// Skips tagged fields.
     #[inline]
     pub(crate) fn skip_tagged_fields(&mut self) -> Result<(), Malformed> {
         // Nearly always there is none.

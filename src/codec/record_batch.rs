@@ -12,10 +12,10 @@ use super::reader::{Malformed, Reader};
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 
-/// Where the format stands, in older formats too.
+/// The position of the magic byte, in older formats too.
 const MAGIC_AT: usize = 16;
 
-/// The least length of a batch of any format, and of this one.
+/// The minimum length of a batch of any format, and of this one.
 const LEAST_LENGTHS: (i32, i32) = (14, 49);
 
 /// Why bytes are not a record batch, or not one that can be of a producer.
@@ -88,8 +88,8 @@ pub enum RecordBatchError {
 }
 
 impl RecordBatchError {
-    /// Kafka's code for it: 2 for a batch that is not whole, 87 for one that is not legal, 10 for one
-    /// that is too large, -1 for a control record that no producer can have.
+    /// Kafka's code for it: 2 for a batch that is not whole, 87 for one that is not legal, 10 for
+    /// one that is too large, -1 for a control record that no producer can have.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Incomplete { .. } | Self::BatchLength { .. } | Self::Checksum { .. } => {
@@ -109,7 +109,7 @@ impl From<Malformed> for RecordBatchError {
                 Self::Truncated { field, needed, remaining }
             }
             Malformed::Overlong { field } => Self::VarintTooLong { field },
-            // Batches have neither texts nor lengths of the other encodings.
+            // Batches have neither strings nor lengths of the other encodings.
             Malformed::Length { field, .. } | Malformed::NotUtf8 { field } => {
                 Self::Missing { field }
             }
@@ -145,8 +145,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
 
 /// The bytes of a record batch of format 2 whose header fits them.
 ///
-/// Reading neither decompresses nor allocates. What the bytes claim is checked before it is
-/// believed.
+/// Reading neither decompresses nor allocates. Every length and count is checked against the bytes.
 ///
 /// ```
 /// use kafka_coordination::producer::{Content, MarkerKind, RecordBatch, RecordBatchError};
@@ -269,7 +268,8 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     /// The number of headers.
     pub header_count: i32,
-    /// The whole record, behind its length: for a host that writes records anew, as compaction does.
+    /// The whole record, behind its length: for a host that writes records again, as compaction
+    /// does.
     pub bytes: &'a [u8],
 }
 

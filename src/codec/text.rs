@@ -1,4 +1,4 @@
-//! Text whose encoding nobody has checked.
+//! A string whose encoding has not been checked.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -7,10 +7,10 @@ use core::fmt::{self, Write as _};
 use super::list::{Element, Encoding};
 use super::reader::{Malformed, Reader};
 
-/// Text from a log or a client: UTF-8, unless whoever wrote it made a mistake.
+/// A string from a log or a client: UTF-8, unless its writer made a mistake.
 ///
-/// It is equal to another if the bytes are, so that a record is found again whatever its key holds. To be shown, or sent to a
-/// client, each part that is not UTF-8 becomes `U+FFFD`, as in Kafka.
+/// It is equal to another if the bytes are, so that a record is found again whatever its key holds.
+/// To be shown, or sent to a client, each part that is not UTF-8 becomes `U+FFFD`, as in Kafka.
 ///
 /// ```
 /// use kafka_coordination::group_record::Text;
@@ -24,7 +24,7 @@ use super::reader::{Malformed, Reader};
 pub struct Text<'a>(&'a [u8]);
 
 impl<'a> Text<'a> {
-    /// Reads a text that may be null.
+    /// Reads a string that may be null.
     pub(crate) fn read_nullable(
         reader: &mut Reader<'a>,
         is_flexible: bool,
@@ -35,7 +35,7 @@ impl<'a> Text<'a> {
         Ok(bytes?.map(Self))
     }
 
-    /// Reads a text.
+    /// Reads a string.
     pub(crate) fn read(
         reader: &mut Reader<'a>,
         is_flexible: bool,
@@ -50,7 +50,7 @@ impl<'a> Text<'a> {
         self.0
     }
 
-    /// The text, if it is UTF-8. O(length).
+    /// The string, if it is UTF-8. O(length).
     pub const fn as_str(self) -> Option<&'a str> {
         match core::str::from_utf8(self.0) {
             Ok(text) => Some(text),
@@ -58,12 +58,12 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The text as clients see it. Allocates only if it is not UTF-8. O(length).
+    /// The string as clients see it. Allocates only if it is not UTF-8. O(length).
     pub fn to_str_lossy(self) -> Cow<'a, str> {
         String::from_utf8_lossy(self.0)
     }
 
-    /// Whether there is no text.
+    /// Whether there is no string.
     pub const fn is_empty(self) -> bool {
         self.0.is_empty()
     }

@@ -1,7 +1,7 @@
-//! Writing numbers, texts and lists.
+//! Writing integers, strings and arrays.
 //!
-//! What is too long for its length is cut, where texts and lists come from requests that are no longer; the others are refused
-//! ([`TextTooLong`]).
+//! Truncates to the maximum that the length prefix allows. Values from requests are never longer.
+//! Values from other sources are rejected first ([`TextTooLong`]).
 
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -10,12 +10,12 @@ fn cut(bytes: &[u8], longest: usize) -> &[u8] {
     bytes.get(..longest).unwrap_or(bytes)
 }
 
-/// As a number of 31 bits.
+/// A length, saturated to 31 bits.
 fn number(length: usize) -> u32 {
     i32::try_from(length).unwrap_or(i32::MAX).cast_unsigned()
 }
 
-/// A number in groups of seven bits, the lowest first.
+/// An unsigned varint.
 #[inline]
 pub(crate) fn put_uvarint(value: u32, out: &mut Vec<u8>) {
     // Nearly always it is one byte.
@@ -35,14 +35,14 @@ fn put_long_uvarint(mut value: u32, out: &mut Vec<u8>) {
     }
 }
 
-/// A signed number in groups of seven bits, its sign in the lowest bit.
+/// A zigzag varint.
 #[cfg(feature = "std")]
 #[inline]
 pub(crate) fn put_varint(value: i32, out: &mut Vec<u8>) {
     put_uvarint(((value << 1) ^ (value >> (i32::BITS - 1))).cast_unsigned(), out);
 }
 
-/// The same of 64 bits.
+/// A zigzag varlong.
 pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
     let mut value = ((value << 1) ^ (value >> (i64::BITS - 1))).cast_unsigned();
     while value >= 0x80 {
@@ -54,7 +54,7 @@ pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
     out.push(low);
 }
 
-/// A plain text, or null: at most 32767 bytes.
+/// `NULLABLE_STRING`: at most 32767 bytes.
 #[inline]
 pub(crate) fn put_text(text: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(text) = text else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
@@ -63,18 +63,18 @@ pub(crate) fn put_text(text: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(text);
 }
 
-/// A text has more bytes than the length before it can say. Nothing was written.
+/// A string has more bytes than its length prefix allows. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{field} has {bytes} bytes, more than {}", i16::MAX)]
 #[non_exhaustive]
 pub struct TextTooLong {
-    /// Which text.
+    /// The name of the field.
     pub field: &'static str,
     /// How many bytes it has.
     pub bytes: usize,
 }
 
-/// A plain text, or null, that may be too long.
+/// `NULLABLE_STRING`, with a check of its length.
 #[inline]
 pub(crate) fn put_short_text(
     text: Option<&[u8]>,
@@ -86,10 +86,10 @@ pub(crate) fn put_short_text(
     Ok(())
 }
 
-/// The most bytes that fit behind a plain length of 16 bits.
+/// The maximum length of a `STRING`.
 pub(crate) const SHORT_TEXT_MAX: usize = i16::MAX as usize;
 
-/// Whether a text fits behind a plain length of 16 bits.
+/// Checks that a string fits into a `STRING`.
 ///
 /// # Errors
 /// [`TextTooLong`].
@@ -99,7 +99,7 @@ pub(crate) const fn check_short_text(text: &[u8], field: &'static str) -> Result
     if bytes > SHORT_TEXT_MAX { Err(TextTooLong { field, bytes }) } else { Ok(()) }
 }
 
-/// Bytes behind a plain length of 32 bits, or null.
+/// `NULLABLE_BYTES`.
 #[inline]
 pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(bytes) = bytes else { return out.extend_from_slice(&(-1_i32).to_be_bytes()) };
@@ -108,19 +108,19 @@ pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// The number of elements of a plain list.
+/// The number of elements of an `ARRAY`.
 #[inline]
 pub(crate) fn put_count(count: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&number(count).to_be_bytes());
 }
 
-/// The number of elements of a flexible list, or null.
+/// The number of elements of a `COMPACT_ARRAY`, or null.
 #[inline]
 pub(crate) fn put_compact_count(count: Option<usize>, out: &mut Vec<u8>) {
     put_uvarint(count.map_or(0, |count| number(count) + 1), out);
 }
 
-/// Bytes behind a flexible length, or null.
+/// `COMPACT_NULLABLE_BYTES`.
 #[inline]
 pub(crate) fn put_compact_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     let bytes = bytes.map(|bytes| cut(bytes, i32::MAX as usize));
@@ -128,7 +128,7 @@ pub(crate) fn put_compact_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(bytes.unwrap_or_default());
 }
 
-/// A flexible text, or null.
+/// `COMPACT_NULLABLE_STRING`.
 #[inline]
 pub(crate) fn put_compact_text(text: Option<&str>, out: &mut Vec<u8>) {
     put_compact_bytes(text.map(str::as_bytes), out);
@@ -146,7 +146,7 @@ pub(crate) fn put_tag(tag: u32, field: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(field);
 }
 
-/// A tagged field whose size is known when it is written.
+/// A tagged field whose size is known only after it is written.
 pub(crate) fn put_long_tag(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
     put_uvarint(tag, out);
     let start = out.len();

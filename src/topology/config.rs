@@ -1,4 +1,4 @@
-//! How a manager works, and how long its windows are.
+//! The config of a manager, and of its backoff windows.
 
 use core::num::NonZeroU32;
 
@@ -18,7 +18,7 @@ pub enum Fencing {
     /// stopped coordinating the shard.
     ///
     /// After a shard is loaded, no call is made for that time. Members are not asked for
-    /// descriptions, pushes and classic joins are told to try again, and groups whose description
+    /// descriptions, pushes and classic joins get a retriable error, and groups whose description
     /// may be stored are not deleted.
     Lifetime {
         /// Milliseconds.
@@ -29,19 +29,19 @@ pub enum Fencing {
 /// Whether descriptions can be stored at all. Kafka:
 /// `group.streams.topology.description.plugin.class`.
 ///
-/// All brokers need the same setting. One without a plugin removes groups whose description is
+/// All brokers need the same config. One without a plugin removes groups whose description is
 /// stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "there is one or none")]
 pub enum Plugin {
-    /// There is none. No member is asked for a description, and no group is held back.
+    /// There is none. No member is asked for a description, and no group's removal is delayed.
     #[default]
     Absent,
     /// There is one.
     Present(Fencing),
 }
 
-/// Settings of a [`TopologyManager`](super::TopologyManager). The defaults are Kafka's, without a
+/// The config of a [`TopologyManager`](super::TopologyManager). The defaults are Kafka's, without a
 /// plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopologyConfig {
@@ -90,13 +90,12 @@ impl TopologyConfig {
     /// How long a plugin call may take, in milliseconds. A call that takes longer counts as failed,
     /// and its result is ignored. By default 600000.
     ///
-    /// The least value is 1. With [`Fencing::Lifetime`] the least value, and the default, is that
-    /// lifetime.
+    /// The minimum is 1. With [`Fencing::Lifetime`] the minimum, and the default, is that lifetime.
     ///
     /// Until a call has ended or timed out, its group has no other operation, and the cleanup or
     /// `DeleteGroups` that it belongs to does not end.
     ///
-    /// Deviation: Kafka has no such limit. One call without an answer stops all cleanups of its
+    /// Deviation: Kafka has no such limit. One call without a response stops all cleanups of its
     /// broker.
     #[must_use]
     pub const fn with_call_timeout_ms(mut self, timeout_ms: u32) -> Self {
@@ -120,7 +119,7 @@ impl TopologyConfig {
             }
             _ => self.call_timeout_ms.unwrap_or(600_000),
         };
-        // A call that is given up as it is made is made again for ever.
+        // A call that times out at once would be retried in a busy loop.
         timeout_ms.max(1)
     }
 
@@ -146,18 +145,18 @@ pub struct BackoffConfig {
     jitter_percent: u32,
 }
 
-/// A setting of [`BackoffConfig`] was out of range.
+/// A value of [`BackoffConfig`] was out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{name} is {value}, not in {min}..={max}")]
 #[non_exhaustive]
 pub struct BackoffConfigError {
-    /// The setting.
+    /// The config's name.
     pub name: &'static str,
-    /// What was given.
+    /// The rejected value.
     pub value: u32,
-    /// The least legal value.
+    /// The minimum.
     pub min: u32,
-    /// The greatest legal value.
+    /// The maximum.
     pub max: u32,
 }
 
@@ -182,8 +181,7 @@ impl BackoffConfig {
         self
     }
 
-    /// How much longer each window is than the one before. The least value is 1, by default it is
-    /// 2.
+    /// How much longer each window is than the one before. The minimum is 1, by default it is 2.
     ///
     /// Deviation: Kafka computes with floating-point numbers. Where no power of the multiplier
     /// leads from the first window to the longest, its longest window may be one millisecond short.
@@ -199,8 +197,8 @@ impl BackoffConfig {
         Ok(self)
     }
 
-    /// The largest random difference of a window from its length, in percent: 0 to 100, by default
-    /// 20. No window is longer than the longest.
+    /// The maximum jitter of a window, in percent of its length: 0 to 100, and 20 by default. No
+    /// window is longer than the longest.
     ///
     /// # Errors
     /// [`BackoffConfigError`] above 100.
@@ -266,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn no_setting_overflows_or_loops() {
+    fn no_config_overflows_or_loops() {
         let widest = BackoffConfig::default().with_initial_ms(u32::MAX).with_max_ms(u32::MAX);
         let widest = widest.with_jitter_percent(100).unwrap();
         assert_eq!(widest.delay_ms(3, &mut Share(u32::MAX)), u32::MAX);

@@ -1,4 +1,4 @@
-//! Descriptions are deleted: by the cleanup, for `DeleteGroups`, and for classic members that join.
+//! Deleting descriptions: for the cleanup, for `DeleteGroups`, and for classic members that join.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -7,13 +7,15 @@ use core::mem;
 
 use tracing::debug;
 
-use super::belief::{Caller, Groups, Life, Mark, StoredEpoch, StreamsGroup, after_delete, mark};
 use super::manager::TopologyManager;
 use super::operation::{
     Atomicity, BeliefWrite, Deleting, Deletion, DeletionStep, Kind, OperationId, Progress,
     TopologyEffect, Trigger, answered,
 };
 use super::plugin::Barrier;
+use super::stored_epoch::{
+    Caller, Groups, Life, Mark, StoredEpoch, StreamsGroup, after_delete, mark,
+};
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
@@ -22,7 +24,7 @@ use crate::time::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "it starts, has nothing to do, or must not start")]
 pub enum Cleanup {
-    /// It is under way until [`TopologyEffect::CleanupEnded`].
+    /// It is in progress until [`TopologyEffect::CleanupEnded`].
     Started(OperationId),
     /// No group needs one now.
     Idle,
@@ -30,7 +32,7 @@ pub enum Cleanup {
     Skipped,
 }
 
-/// How a classic join goes on.
+/// How a classic join continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "it goes on, is sent away, or waits")]
 pub enum ClassicJoin {
@@ -50,9 +52,9 @@ struct Marked {
 }
 
 impl TopologyManager {
-    /// Takes those groups of a `DeleteGroups` request that belong to this shard. The request goes
-    /// on with [`TopologyEffect::DeleteGroups`] or [`TopologyEffect::RefuseDeleteGroups`], at once
-    /// if the plugin has nothing to delete. O(groups).
+    /// Handles those groups of a `DeleteGroups` request that belong to this shard. The request
+    /// continues with [`TopologyEffect::DeleteGroups`] or [`TopologyEffect::RefuseDeleteGroups`],
+    /// at once if the plugin has nothing to delete. O(groups).
     pub fn delete_groups(
         &mut self,
         group_ids: impl IntoIterator<Item = impl Into<Arc<str>>>,
@@ -80,7 +82,7 @@ impl TopologyManager {
         operation
     }
 
-    /// Takes the request of a classic member to join a group. An empty streams group is converted
+    /// Handles the request of a classic member to join a group. An empty streams group is converted
     /// then, after the plugin has deleted its description. Call it only if the join will succeed
     /// otherwise. O(1), and no effect for other groups.
     ///
@@ -123,8 +125,8 @@ impl TopologyManager {
     /// It is `true` from the moment when the plugin has deleted the description and the record of
     /// that is written. The record need not be committed.
     ///
-    /// Deviation: Kafka checks this only when groups expire, and ignores plugin calls under way. A
-    /// description may then stay in the plugin for ever.
+    /// Deviation: Kafka checks this only when groups expire, and ignores plugin calls in progress.
+    /// A description may then stay in the plugin forever.
     pub fn may_remove(&self, group_id: &str, latest: Option<&StreamsGroup>) -> bool {
         !self.config.has_plugin()
             || (latest.is_none_or(|group| !group.belief.stored.blocks_expiry())
@@ -141,7 +143,7 @@ impl TopologyManager {
             return Cleanup::Idle;
         }
         if self.cycle.is_some() {
-            debug!("topology description cleanup skipped: the cycle before is not through");
+            debug!("topology description cleanup skipped: the previous cycle is still running");
             return Cleanup::Skipped;
         }
         self.counters.cleanup_began();
@@ -161,7 +163,7 @@ impl TopologyManager {
             return Cleanup::Idle;
         }
         self.counters.cleanup_found(eligible.len());
-        // It may be that none of them wants it any more, by records that are still to be committed.
+        // Uncommitted records may have made all of them ineligible.
         let marked = self.mark_batch(eligible.iter(), groups);
         let operation = self.new_operation();
         self.begin_deletion(operation, Trigger::Cleanup, Atomicity::Split, marked);
@@ -238,9 +240,9 @@ impl TopologyManager {
             (step @ DeletionStep::Calling { .. }, _) => return Some(Deletion { trigger, step }),
             (DeletionStep::Finalizing(called), result) => {
                 if let Err(error) = result {
-                    // What is uncertain still is deleted again by the next who comes.
+                    // The groups stay uncertain, so the next operation deletes them again.
                     debug!(operation = id.0, %error, "topology descriptions not finalized");
-                    self.hold_conversion(&trigger, groups, random, now);
+                    self.back_off_conversion(&trigger, groups, random, now);
                 }
                 self.end_deletion(id, trigger, &called);
             }
@@ -248,15 +250,15 @@ impl TopologyManager {
         None
     }
 
-    /// Sends classic members away for a while that would have the plugin called again at once.
-    fn hold_conversion(
+    /// Starts a backoff for classic joins, which would otherwise call the plugin again at once.
+    fn back_off_conversion(
         &mut self,
         trigger: &Trigger,
         groups: &impl Groups,
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        // Nothing is kept of groups that are not there.
+        // No state is kept for groups that do not exist.
         if let Trigger::Conversion(group_id) = trigger
             && groups.latest(group_id).is_some()
         {
@@ -266,7 +268,7 @@ impl TopologyManager {
     }
 
     /// A delete of the plugin ended, or will not be made.
-    pub(super) fn delete_answered(
+    pub(super) fn on_delete_result(
         &mut self,
         id: OperationId,
         deletion: Deletion,
@@ -279,7 +281,7 @@ impl TopologyManager {
         {
             group.progress = progress;
             *awaited = awaited.saturating_sub(1);
-            // Nobody waits for the slowest of them.
+            // Release the group now, so that it does not wait for the slowest call.
             let group_id = group.group_id.clone();
             if self.busy.get(&group_id) == Some(&id) {
                 self.busy.remove(&group_id);
@@ -293,8 +295,8 @@ impl TopologyManager {
         Deletion { trigger, step }
     }
 
-    /// All deletes of the plugin ended. The deletion goes on if it has something to write.
-    pub(super) fn deletes_answered(
+    /// All deletes of the plugin ended. The deletion continues if it has something to write.
+    pub(super) fn on_all_deletes_ended(
         &mut self,
         id: OperationId,
         mut trigger: Trigger,
@@ -315,7 +317,7 @@ impl TopologyManager {
             }
         }
         if called.iter().all(|it| it.progress == Progress::Failed) {
-            self.hold_conversion(&trigger, groups, random, now);
+            self.back_off_conversion(&trigger, groups, random, now);
             self.end_deletion(id, trigger, &called);
             return None;
         }
@@ -326,7 +328,8 @@ impl TopologyManager {
         if let Trigger::Conversion(group_id) = &trigger
             && groups.latest(group_id).is_some_and(|group| group.life == Life::Live)
         {
-            // Nothing is converted that would have to wait for the record.
+            // The group has a member again and is not converted, so the join need not wait for the
+            // record.
             let converted = mem::replace(&mut trigger, Trigger::Answered);
             self.end_deletion(id, converted, &called);
         }
@@ -349,7 +352,7 @@ impl TopologyManager {
         });
     }
 
-    /// All that was to be deleted is, or failed.
+    /// Every delete has succeeded or failed.
     pub(super) fn end_deletion(
         &mut self,
         operation: OperationId,

@@ -1,4 +1,4 @@
-//! The manager of one shard: what it knows, and how an operation begins and ends.
+//! The manager of one shard: its state, and how an operation begins and ends.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -9,22 +9,23 @@ use hashbrown::{HashMap, HashSet};
 use thiserror::Error;
 use tracing::trace;
 
-use super::belief::StreamsGroup;
+use super::backoff::Backoff;
 use super::config::TopologyConfig;
 use super::operation::{
     Atomicity, BeliefWrite, DeletionStep, Kind, Operation, OperationId, Progress, TopologyEffect,
 };
 use super::plugin::{Calls, PendingCall, Token};
 use super::state::TopologyCounters;
-use super::windows::Backoff;
+use super::stored_epoch::StreamsGroup;
 use crate::time::Monotonic;
 
 /// Keeps the records of one shard's streams groups in step with the plugin. Kafka:
 /// `StreamsGroupTopologyDescriptionManager` and parts of `GroupCoordinatorService`.
 ///
-/// The [module page](super) shows how a host drives it. It remembers operations under way, open
+/// The [module page](super) shows how a host drives it. It keeps operations in progress, open
 /// windows, and the ids of groups that may need a cleanup. Other groups take no memory.
 #[derive(Clone, Debug)]
+#[doc(alias = "StreamsGroupTopologyDescriptionManager")]
 pub struct TopologyManager {
     pub(super) config: TopologyConfig,
     /// Present while the shard is loaded.
@@ -35,16 +36,16 @@ pub struct TopologyManager {
     /// By group, keyed by the current epoch.
     pub(super) pushes: Backoff,
     /// By group, keyed by the number of [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain).
-    /// Kafka has one window a group for both, and each replaces the other.
+    /// Kafka has one window per group for both, and each replaces the other.
     pub(super) conversions: Backoff,
     pub(super) operations: BTreeMap<OperationId, Operation>,
-    /// The operation that has a group to itself.
+    /// The operation that has locked each group.
     pub(super) busy: HashMap<Arc<str>, OperationId, FixedState>,
-    /// Groups that the plugin deleted for an operation which still waits for others: who comes now need
-    /// not wait for those. With the operation, and their place in it.
+    /// Groups that the plugin has deleted for an operation which still waits for other groups. A
+    /// new operation may lock them. Each has the operation, and its index there.
     pub(super) yielded: HashMap<Arc<str>, (OperationId, usize), FixedState>,
     pub(super) calls: Calls,
-    /// Groups at which a cleanup looks: all that want it, and some that do no more.
+    /// The candidates of the next cleanup: all eligible groups, and some that no longer are.
     pub(super) uncleaned: HashSet<Arc<str>, FixedState>,
     pub(super) cycle: Option<OperationId>,
     pub(super) counters: TopologyCounters,
@@ -68,7 +69,7 @@ pub enum TopologyLoadError {
     },
 }
 
-/// What holds while the shard is loaded.
+/// The state of a loaded shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Shard {
     /// From when on the plugin may be called.
@@ -126,12 +127,12 @@ impl TopologyManager {
         Ok(())
     }
 
-    /// Takes the latest state of a group. `None` means that there is no streams group with this id
-    /// any more. O(1).
+    /// Reports the latest state of a group. `None` means that there is no streams group with this
+    /// id any more. O(1).
     ///
     /// Call it whenever a streams group appears or disappears, gets its first member or loses its
-    /// last one, or when its belief changes: after every write, and when records are replayed or
-    /// taken back.
+    /// last one, or when its [`Belief`] changes: after every write, and when records are replayed
+    /// or rolled back.
     pub fn observe(&mut self, group_id: &str, latest: Option<&StreamsGroup>) {
         if !self.is_active() {
             return;
@@ -142,7 +143,8 @@ impl TopologyManager {
             self.conversions.clear_group(group_id);
             return;
         };
-        // A group that wants it no more is left to the next cleanup, which asks what is committed.
+        // A group that is no longer eligible is left to the next cleanup, which checks the
+        // committed state.
         if latest.wants_cleanup() && !self.uncleaned.contains(group_id) {
             self.uncleaned.insert(group_id.into());
         }
@@ -164,7 +166,7 @@ impl TopologyManager {
         operation
     }
 
-    /// Begins an operation, which has its groups to itself from now on.
+    /// Begins an operation, which locks its groups.
     pub(super) fn begin(&mut self, id: OperationId, kind: Kind) {
         let operation = Operation { kind, is_lost: false };
         for group_id in operation.held() {
@@ -175,7 +177,7 @@ impl TopologyManager {
         self.operations.insert(id, operation);
     }
 
-    /// Takes a group from an operation that gave it free before it was through.
+    /// Takes over a group from an operation that released it before it ended.
     fn overtake(&mut self, group_id: &str) {
         if let Some((id, index)) = self.yielded.remove(group_id)
             && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =
@@ -187,14 +189,14 @@ impl TopologyManager {
         }
     }
 
-    /// Gives a group free; if its shard left, it may be another operation's by now.
+    /// Unlocks a group. If its shard was unloaded, another operation may have locked it by now.
     fn free(&mut self, group_id: &str, id: OperationId) {
         if self.busy.get(group_id) == Some(&id) {
             self.busy.remove(group_id);
         }
     }
 
-    /// Ends an operation, and gives the groups free that it had.
+    /// Ends an operation, and unlocks its groups.
     pub(super) fn finish(&mut self, id: OperationId, held: &[Arc<str>]) {
         for group_id in held {
             self.free(group_id, id);
@@ -208,7 +210,7 @@ impl TopologyManager {
         self.effects.push_back(effect);
     }
 
-    /// Asks for a write, which may turn out to be a mere wait.
+    /// Emits a write, or only a wait if there are no records.
     pub(super) fn write(
         &mut self,
         operation: OperationId,

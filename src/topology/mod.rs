@@ -1,48 +1,51 @@
-//! Descriptions of topologies, which the clients of a streams group push and a plugin stores (KIP-1331,
-//! KAFKA-20748).
+//! Descriptions of topologies, which the clients of a streams group push and a plugin stores
+//! (KIP-1331, KAFKA-20748).
 //!
-//! The group's metadata record says what the plugin holds, and no write can change both at once. So before
-//! each call that may change the plugin, the record is set to [`StoredEpoch::Uncertain`]. This is the
-//! *barrier*. If a crash or an error interrupts what follows, a member is asked for the description again,
-//! or the plugin deletes it before the group goes.
+//! The group's metadata record tracks what the plugin holds, and no write can change both at once.
+//! So before each call that may change the plugin, the record is set to [`StoredEpoch::Uncertain`].
+//! This is the *barrier*. If a crash or an error interrupts what follows, a member is asked for the
+//! description again, or the plugin deletes it before the group is removed.
 //!
 #![doc = include_str!("../../docs/pictures/stored_epoch.svg")]
 //!
-//! [`TopologyManager`] does this for the groups of one shard: for pushes, the cleanup of empty groups,
-//! `DeleteGroups`, classic members that join an empty streams group, heartbeats and descriptions.
+//! [`TopologyManager`] does this for the groups of one shard: for pushes, the cleanup of empty
+//! groups, `DeleteGroups`, classic members that join an empty streams group, heartbeats and
+//! descriptions.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
 //! | topology epoch | the version of a group's topology, which its clients choose |
-//! | stored epoch | what the record says of the plugin: it holds nothing, the description of an epoch, or this is uncertain |
-//! | failed epoch | the highest epoch whose description the plugin refused for good |
-//! | belief | the stored epoch and the failed epoch, as they stand in the group's record |
+//! | stored epoch | what the plugin holds according to the record: nothing, the description of an epoch, or uncertain |
+//! | failed epoch | the highest epoch whose description the plugin refused permanently |
+//! | [`Belief`] | the stored epoch and the failed epoch in the group's record |
 //! | barrier | the write of "uncertain" before a plugin call |
-//! | window | a time in which members of a group are not asked for the description, or the group is not converted |
+//! | window | a backoff period in which members of a group are not asked for the description, or the group is not converted |
 //! | latest, committed | the groups with everything that was written; with everything up to the last committed offset |
 //! | token | a number that orders the plugin calls of a group, across its coordinators |
 //!
 //! # How a host drives it
 //!
 //! 1. When a shard is loaded, call [`loaded`](TopologyManager::loaded), and
-//!    [`observe`](TopologyManager::observe) for each of its streams groups. Call `observe` again in the one
-//!    place where records are applied to groups.
-//! 2. Hand in requests: [`push`](TopologyManager::push),
+//!    [`observe`](TopologyManager::observe) for each of its streams groups. Call `observe` again in
+//!    the one place where records are applied to groups.
+//! 2. Pass in requests: [`push`](TopologyManager::push),
 //!    [`delete_groups`](TopologyManager::delete_groups) and
-//!    [`classic_join`](TopologyManager::classic_join). [`heartbeat`](TopologyManager::heartbeat) and
-//!    [`describe`](TopologyManager::describe) return their result at once. The manager reads the host's
-//!    groups through [`Groups`].
-//! 3. After each call, carry out the effects of [`poll_effect`](TopologyManager::poll_effect) in their
-//!    order, before anything else changes a group. Report their outcomes to
+//!    [`classic_join`](TopologyManager::classic_join). [`heartbeat`](TopologyManager::heartbeat)
+//!    and [`describe`](TopologyManager::describe) return their result at once. The manager reads
+//!    the host's groups through [`Groups`].
+//! 3. After each call, execute the effects of [`poll_effect`](TopologyManager::poll_effect) in
+//!    their order, before anything else changes a group. Report their outcomes to
 //!    [`written`](TopologyManager::written), [`set_ended`](TopologyManager::set_ended) and
 //!    [`delete_ended`](TopologyManager::delete_ended).
-//! 4. Put the group's [`Belief`] into each metadata record of the group, whatever the record is for.
-//! 5. Check [`may_remove`](TopologyManager::may_remove) in each write that removes or converts a group.
+//! 4. Put the group's [`Belief`] into each metadata record of the group, whatever the record is
+//!    for.
+//! 5. Check [`may_remove`](TopologyManager::may_remove) in each write that removes or converts a
+//!    group.
 //! 6. Call [`handle_timeout`](TopologyManager::handle_timeout) at
-//!    [`next_deadline`](TopologyManager::next_deadline), and [`unloaded`](TopologyManager::unloaded) when
-//!    another broker takes the shard over.
+//!    [`next_deadline`](TopologyManager::next_deadline), and
+//!    [`unloaded`](TopologyManager::unloaded) when another broker takes the shard over.
 //!
 //! ```
 //! use kafka_coordination::topology::{
@@ -95,7 +98,8 @@
 //!         let Self { manager, log, plugin, random, now } = self;
 //!         while let Some(effect) = manager.poll_effect() {
 //!             match effect {
-//!                 // Append a record of each group with this belief. Report when it is committed.
+//!                 // Append a record with these epochs for each group. Report when it is
+//!                 // committed.
 //!                 TopologyEffect::Write { operation, beliefs, .. } => {
 //!                     for write in beliefs {
 //!                         if let Some(group) = log.0.get_mut(&*write.group_id) {
@@ -109,7 +113,7 @@
 //!                 TopologyEffect::AwaitCommit { operation } => {
 //!                     manager.written(operation, Ok(()), log, random, *now);
 //!                 }
-//!                 // Call the plugin. Report when it has answered.
+//!                 // Call the plugin. Report when it has returned.
 //!                 TopologyEffect::Set { call, .. } => {
 //!                     let is_done = plugin.set(&call, "source -> count -> sink");
 //!                     let ending = if is_done { Ending::Done } else { Ending::Failed(None) };
@@ -120,7 +124,7 @@
 //!                     let ending = if is_done { Ending::Done } else { Ending::Failed(None) };
 //!                     manager.delete_ended(&call, ending, log, random, *now);
 //!                 }
-//!                 // Write tombstones for the groups that may go, then send the response.
+//!                 // Write tombstones for the groups that may be removed, then send the response.
 //!                 TopologyEffect::DeleteGroups { remaining, .. } => {
 //!                     for group_id in remaining {
 //!                         if manager.may_remove(&group_id, log.0.get(&*group_id)) {
@@ -129,7 +133,7 @@
 //!                         }
 //!                     }
 //!                 }
-//!                 // Go on with the classic member's join.
+//!                 // Continue the classic member's join.
 //!                 TopologyEffect::Join { group_id, .. } => {
 //!                     println!("a classic member joins {group_id}");
 //!                 }
@@ -137,7 +141,7 @@
 //!                 TopologyEffect::AnswerPush { result, .. } => println!("push: {result:?}"),
 //!                 TopologyEffect::RefuseDeleteGroups { code, .. }
 //!                 | TopologyEffect::RefuseJoin { code, .. } => println!("refused: {code}"),
-//!                 // The cleanup of empty groups is through. Nothing to do.
+//!                 // The cleanup of empty groups is complete. Nothing to do.
 //!                 TopologyEffect::CleanupEnded { .. } => {}
 //!                 // An effect of a later version of this crate.
 //!                 other => eprintln!("not carried out: {other:?}"),
@@ -179,15 +183,15 @@
 //!
 //! # One operation at a time
 //!
-//! A group has one operation at a time, from its barrier to its last write. Another one is refused with an
-//! error on which clients try again. A group stays until the plugin holds nothing of it. Plugin calls carry
-//! [tokens](Token), or are kept apart in time ([`Fencing`]). Kafka does none of this, and can lose
-//! descriptions, or leave them in the plugin for ever.
+//! A group has one operation at a time, from its barrier to its last write. Another one is refused
+//! with an error on which clients try again. A group stays until the plugin holds nothing of it.
+//! Plugin calls carry [tokens](Token), or are kept apart in time ([`Fencing`]). Kafka does none of
+//! this, and can lose descriptions, or leave them in the plugin forever.
 //!
-//! Hosts that run the operations themselves use Kafka's decisions as functions: [`mark`], [`after_set`],
-//! [`after_refusal`], [`after_delete`], [`Heartbeat::wanted`], [`Described::decide`],
-//! [`PushRequest::validate`], [`Ending::of_set`], [`settle`] and [`answered`]. [`Backoff`] keeps windows as
-//! Kafka does.
+//! Hosts that run the operations themselves use Kafka's decisions as functions: [`mark`],
+//! [`after_set`], [`after_refusal`], [`after_delete`], [`Heartbeat::wanted`],
+//! [`Described::decide`], [`PushRequest::validate`], [`Ending::of_set`], [`settle`] and
+//! [`answered`]. [`Backoff`] keeps windows as Kafka does.
 
 // The docs show the methods of the manager in the order of these lines.
 mod manager;
@@ -200,30 +204,32 @@ mod deletion;
 
 mod operation;
 
-mod upkeep;
+mod lifecycle;
 
 mod state;
 
-mod belief;
+mod backoff;
 mod config;
 mod plugin;
-mod windows;
+mod stored_epoch;
 
 pub use config::{BackoffConfig, BackoffConfigError, Fencing, Plugin, TopologyConfig};
 pub use manager::{TopologyLoadError, TopologyManager};
 
-pub use belief::{Belief, EpochError, Groups, Life, StoredEpoch, StreamsGroup, TopologyEpoch};
 pub use deletion::{ClassicJoin, Cleanup};
 pub use operation::{Atomicity, BeliefWrite, Operation, OperationId, TopologyEffect};
 pub use plugin::{DELETE_FAILED, DeleteCall, Ending, InMemoryPlugin, SetCall, Token};
 pub use push::{Description, PushError, PushRequest};
 pub use requests::{Describe, Described, DescriptionStatus, GetEnding, Heartbeat};
+pub use stored_epoch::{
+    Belief, EpochError, Groups, Life, StoredEpoch, StreamsGroup, TopologyEpoch,
+};
 
-pub use belief::{Caller, Mark, after_delete, after_refusal, after_set, mark};
+pub use backoff::{Backoff, BackoffWindow};
 pub use operation::answered;
 pub use plugin::SetOutcome;
 pub use push::settle;
-pub use windows::{Backoff, BackoffWindow};
+pub use stored_epoch::{Caller, Mark, after_delete, after_refusal, after_set, mark};
 
 pub use state::{CallState, ShardState, TopologyCounters, TopologyState, TopologyStateError};
 
@@ -237,4 +243,4 @@ pub use manager::TopologyLoadError as LoadError;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `BackoffWindow`")]
-pub use windows::BackoffWindow as Window;
+pub use backoff::BackoffWindow as Window;

@@ -1,25 +1,25 @@
-//! Operations under way: their steps, what they ask of the host, and what the host reports.
+//! Operations in progress: their steps, their effects, and what the host reports.
 //!
 //! Each step is a value that only the step before can make. A group has one operation at a time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::belief::{Belief, Groups, TopologyEpoch};
 use super::manager::TopologyManager;
 use super::plugin::{Barrier, DeleteCall, Ending, SetCall, SetOutcome, Token};
 use super::push::PushError;
+use super::stored_epoch::{Belief, Groups, TopologyEpoch};
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A metadata record to append: that of the group as it is, with this belief.
+/// A metadata record to append: the group's current one, with these topology epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "what a record needs beside what the host has")]
 pub struct BeliefWrite {
     /// The group.
     pub group_id: Arc<str>,
-    /// What its record says from now on.
+    /// The new stored and failed topology epochs.
     pub belief: Belief,
 }
 
@@ -30,11 +30,11 @@ pub enum Atomicity {
     /// They must.
     Atomic,
     /// They may be spread over several batches, some of which are written though others fail: each
-    /// record stands for itself, and one batch of all would be too large for a shard of many groups.
+    /// record is independent, and one batch of all would be too large for a shard of many groups.
     Split,
 }
 
-/// What the host does next. Effects have to be carried out in their order.
+/// What the host does next. Effects have to be executed in their order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[must_use = "an effect that is not carried out leaves its operation waiting"]
@@ -42,7 +42,7 @@ pub enum TopologyEffect {
     /// Append these records, and report to [`written`](super::TopologyManager::written) when
     /// they are committed, or failed.
     Write {
-        /// Under which to report.
+        /// The id to report with.
         operation: OperationId,
         /// The records, not empty.
         beliefs: Vec<BeliefWrite>,
@@ -53,7 +53,7 @@ pub enum TopologyEffect {
     /// [`written`](super::TopologyManager::written) when all that was appended before is
     /// committed, or failed.
     AwaitCommit {
-        /// Under which to report.
+        /// The id to report with.
         operation: OperationId,
     },
     /// Call the plugin, and report to [`set_ended`](super::TopologyManager::set_ended).
@@ -70,10 +70,10 @@ pub enum TopologyEffect {
     AnswerPush {
         /// The push.
         operation: OperationId,
-        /// What to answer.
+        /// The response.
         result: Result<(), PushError>,
     },
-    /// Go on with `DeleteGroups`: write tombstones for the groups that [may be
+    /// Continue `DeleteGroups`: write tombstones for the groups that [may be
     /// removed](super::TopologyManager::may_remove), and respond.
     DeleteGroups {
         /// The request.
@@ -93,7 +93,7 @@ pub enum TopologyEffect {
         /// The error.
         code: ErrorCode,
     },
-    /// Go on with the classic join. Convert the group if it is empty and [may be
+    /// Continue the classic join. Convert the group if it is empty and [may be
     /// removed](super::TopologyManager::may_remove). If it is empty and may not be removed, respond
     /// [`ErrorCode::RebalanceInProgress`], and the client joins again.
     Join {
@@ -127,7 +127,7 @@ impl TopologyEffect {
     }
 
     /// Whether it ends an operation: it is neither a write, nor a wait, nor a call.
-    pub(super) const fn is_answer(&self) -> bool {
+    pub(super) const fn is_response(&self) -> bool {
         !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. }) && self.call().is_none()
     }
 }
@@ -144,12 +144,13 @@ impl OperationId {
     }
 }
 
-/// An operation under way. It is opaque: an export contains it, and an import takes it back.
+/// An operation in progress. It is opaque: an export contains it, and an import restores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Operation {
     pub(super) kind: Kind,
-    /// Whether its shard left: then it writes no more, and ends when the plugin answers.
+    /// Whether its shard was unloaded. It then writes nothing more, and ends when the plugin
+    /// returns.
     pub(super) is_lost: bool,
 }
 
@@ -158,8 +159,9 @@ pub struct Operation {
 pub(super) enum Kind {
     Push(Push),
     Deletion(Deletion),
-    /// The plugin has not what it should: the belief becomes uncertain.
-    Doubt(Arc<str>),
+    /// The plugin has lost a description, so the stored epoch is set to uncertain.
+    #[cfg_attr(feature = "serde", serde(rename = "Doubt"))]
+    MarkUncertain(Arc<str>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -173,7 +175,7 @@ pub(super) struct Push {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum PushStep {
-    /// The plugin has the description already, if what says so is committed.
+    /// The plugin has the description already, provided that the record of this is committed.
     Confirming,
     Marking(Barrier),
     Calling,
@@ -194,7 +196,7 @@ pub(super) enum Trigger {
     /// With all groups that are to be deleted.
     DeleteGroups(Vec<Arc<str>>),
     Conversion(Arc<str>),
-    /// A conversion whose join was answered already: its group has a member again.
+    /// A conversion whose join already has its response: its group has a member again.
     Answered,
 }
 
@@ -221,23 +223,26 @@ pub(super) struct Deleting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Progress {
-    /// The plugin owes an answer.
+    /// The call is in flight.
     Called,
     /// The plugin deleted it, which is still to be written.
     Deleted,
     /// The plugin failed.
     Failed,
-    /// The plugin deleted it, and then another operation began on it, which has the last word.
+    /// The plugin deleted it, and then another operation began on it, whose record takes
+    /// precedence.
     Overtaken,
-    /// The plugin was not called: the shard left before.
+    /// The plugin was not called: the shard was unloaded first.
     Uncalled,
 }
 
 impl Operation {
-    /// The groups that it has to itself, once its effects are polled.
+    /// The groups that it has locked, once its effects are polled.
     pub(super) fn held(&self) -> Vec<Arc<str>> {
         match &self.kind {
-            Kind::Push(Push { step: PushStep::Recording(_), .. }) | Kind::Doubt(_) => Vec::new(),
+            Kind::Push(Push { step: PushStep::Recording(_), .. }) | Kind::MarkUncertain(_) => {
+                Vec::new()
+            }
             Kind::Push(Push { group_id, .. }) => [group_id.clone()].into(),
             Kind::Deletion(deletion) => match &deletion.step {
                 DeletionStep::Marking(barriers) => {
@@ -265,7 +270,7 @@ impl Operation {
         pushed.into_iter().chain(deleted.into_iter().flatten())
     }
 
-    /// How many answers of the plugin it waits for.
+    /// How many plugin calls it waits for.
     pub(super) fn awaited_calls(&self) -> usize {
         match &self.kind {
             Kind::Push(push) => usize::from(push.step == PushStep::Calling),
@@ -276,7 +281,7 @@ impl Operation {
         }
     }
 
-    /// Whether it waits for the plugin's answer about the group in this place.
+    /// Whether it waits for the plugin call for the group at this index.
     pub(super) fn awaits(&self, index: usize) -> bool {
         match &self.kind {
             Kind::Push(push) => index == 0 && push.step == PushStep::Calling,
@@ -293,13 +298,13 @@ impl Operation {
             if group_id == of && *epoch == set)
     }
 
-    /// Whether it waits for the plugin to delete this group, which has this place.
+    /// Whether it waits for the plugin to delete this group, which has this index.
     pub(super) fn awaits_delete(&self, of: &Arc<str>, index: usize) -> bool {
         matches!(&self.kind, Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
             if groups.get(index).is_some_and(|it| it.group_id == *of))
     }
 
-    /// The groups that it gave free before it was through with them, each with its place.
+    /// The groups that it released before it ended, each with its index.
     pub(super) fn yielded(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. }) => {
@@ -311,8 +316,8 @@ impl Operation {
         yielded.map(|(index, it)| (index, &it.group_id))
     }
 
-    /// Whether its parts fit together. Those of one that was read from storage may not.
-    pub(super) fn is_coherent(&self) -> bool {
+    /// Whether it is consistent. One that was read from storage may not be.
+    pub(super) fn is_consistent(&self) -> bool {
         match &self.kind {
             Kind::Push(Push { group_id, step: PushStep::Marking(barrier), .. }) => {
                 barrier.group_id() == group_id
@@ -336,7 +341,7 @@ fn with(groups: &[Deleting], progress: Progress) -> impl Iterator<Item = &Arc<st
 }
 
 impl TopologyManager {
-    /// The next effect. Carry out all effects after each call, in their order, before anything else
+    /// The next effect. Execute all effects after each call, in their order, before anything else
     /// changes a group of the shard.
     pub fn poll_effect(&mut self) -> Option<TopologyEffect> {
         let effect = self.effects.pop_front()?;
@@ -348,8 +353,8 @@ impl TopologyManager {
         Some(effect)
     }
 
-    /// Gives the groups free whose last record an operation hands to the log. Whoever comes next sees what it says, and
-    /// the log keeps the order: nothing has to wait for its commit.
+    /// Unlocks the groups whose last record an operation passes to the log. The next operation sees
+    /// that record, and the log keeps the order, so nothing has to wait for its commit.
     fn release(&mut self, id: OperationId) {
         let Self { operations, busy, .. } = self;
         for group_id in operations.get(&id).into_iter().flat_map(Operation::recorded) {
@@ -363,7 +368,7 @@ impl TopologyManager {
     /// before it, or else the error of the log. O(groups of the operation).
     ///
     /// A write that failed may still be in the log, as a whole or in part; both are safe. If the
-    /// host takes changes of its groups back, it does so before this call. Reports on operations
+    /// host rolls back changes of its groups, it does so before this call. Reports on operations
     /// that have ended are ignored.
     pub fn written(
         &mut self,
@@ -378,7 +383,7 @@ impl TopologyManager {
         };
         let (held, is_lost) = (whole.held(), whole.is_lost);
         let next = match whole.kind {
-            Kind::Doubt(_) => None,
+            Kind::MarkUncertain(_) => None,
             Kind::Push(push) => {
                 self.push_written(operation, push, result, groups, random, now).map(Kind::Push)
             }
@@ -387,11 +392,11 @@ impl TopologyManager {
                 .map(Kind::Deletion),
         };
         let next = next.map(|kind| Operation { kind, is_lost });
-        self.go_on(operation, next, &held);
+        self.advance(operation, next, &held);
     }
 
     /// Reports the end of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
-    /// another manager. O(log n), where n is the number of operations and calls under way.
+    /// another manager. O(log n), where n is the number of operations and calls in progress.
     pub fn set_ended(
         &mut self,
         call: &SetCall,
@@ -407,8 +412,8 @@ impl TopologyManager {
     }
 
     /// Reports the end of a [`DeleteCall`]. It is ignored if the call has timed out, or belongs to
-    /// another manager. O(log n), where n is the number of operations and calls under way; for the
-    /// last call of an operation also O(groups log groups).
+    /// another manager. O(log n), where n is the number of operations and calls in progress; for
+    /// the last call of an operation also O(groups log groups).
     pub fn delete_ended(
         &mut self,
         call: &DeleteCall,
@@ -423,8 +428,8 @@ impl TopologyManager {
         }
     }
 
-    /// The operation that waits for a call, and the call's place in it. The managers of other shards
-    /// give out the same tokens.
+    /// The operation that waits for a call, and the call's index in it. The managers of other
+    /// shards issue the same tokens.
     fn waits_for(&self, token: Token) -> Option<(&Operation, usize)> {
         let call = self.calls.get(token)?;
         Some((self.operations.get(&call.operation)?, call.index))
@@ -450,18 +455,18 @@ impl TopologyManager {
                 let outcome = ending.of_set();
                 self.counters.set_ended(&outcome);
                 if is_lost {
-                    self.answer_lost_push(id, outcome);
+                    self.respond_to_unloaded_push(id, outcome);
                 } else {
                     let held = push.group_id.clone();
-                    let next = self.set_answered(id, push, outcome, groups, random, now);
+                    let next = self.on_set_result(id, push, outcome, groups, random, now);
                     let next = next.map(|push| Operation { kind: Kind::Push(push), is_lost });
-                    self.go_on(id, next, &[held]);
+                    self.advance(id, next, &[held]);
                 }
             }
             Kind::Deletion(deletion) => {
                 self.counters.delete_ended(ending.is_done());
                 let progress = if ending.is_done() { Progress::Deleted } else { Progress::Failed };
-                match self.delete_answered(id, deletion, call.index, progress) {
+                match self.on_delete_result(id, deletion, call.index, progress) {
                     Deletion {
                         trigger,
                         step: DeletionStep::Calling { groups: called, awaited: 0 },
@@ -470,10 +475,10 @@ impl TopologyManager {
                             self.end_deletion(id, trigger, &called);
                         } else {
                             let next =
-                                self.deletes_answered(id, trigger, called, groups, random, now);
+                                self.on_all_deletes_ended(id, trigger, called, groups, random, now);
                             let next =
                                 next.map(|it| Operation { kind: Kind::Deletion(it), is_lost });
-                            self.go_on(id, next, &[]);
+                            self.advance(id, next, &[]);
                         }
                     }
                     more => {
@@ -483,12 +488,12 @@ impl TopologyManager {
                 }
             }
             // It waits for no call.
-            Kind::Doubt(_) => {}
+            Kind::MarkUncertain(_) => {}
         }
     }
 
-    /// Keeps an operation that goes on; of one that does not, the groups are free.
-    fn go_on(&mut self, id: OperationId, next: Option<Operation>, held: &[Arc<str>]) {
+    /// Keeps an operation that continues, or unlocks the groups of one that has ended.
+    fn advance(&mut self, id: OperationId, next: Option<Operation>, held: &[Arc<str>]) {
         match next {
             Some(operation) => {
                 self.operations.insert(id, operation);
@@ -498,8 +503,9 @@ impl TopologyManager {
     }
 }
 
-/// The error that clients get when a write or read of the shard fails. Kafka:
+/// Maps an error to the code that clients get when a write or read of the shard fails. Kafka:
 /// `GroupCoordinatorService.handleOperationException`.
+#[doc(alias = "handleOperationException")]
 pub const fn answered(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition

@@ -7,8 +7,8 @@ use alloc::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::belief::TopologyEpoch;
 use super::operation::OperationId;
+use super::stored_epoch::TopologyEpoch;
 use crate::time::Monotonic;
 
 /// Orders the plugin calls of a group across all of its coordinators.
@@ -39,14 +39,14 @@ impl Token {
     }
 }
 
-/// A barrier that was handed out to be written, and may not be durable yet.
+/// A barrier that was passed to the host to be written, and may not be durable yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Barrier {
     group_id: Arc<str>,
 }
 
-/// A barrier that is durable: what it takes to call the plugin.
+/// A durable barrier, which is required to call the plugin.
 #[derive(Debug)]
 pub(super) struct Committed {
     group_id: Arc<str>,
@@ -61,7 +61,7 @@ impl Barrier {
         &self.group_id
     }
 
-    /// The log says that it is committed.
+    /// The host has reported it as committed.
     pub(super) fn committed(self) -> Committed {
         Committed { group_id: self.group_id }
     }
@@ -138,7 +138,7 @@ impl DeleteCall {
 pub enum Ending {
     /// It took effect.
     Done,
-    /// The plugin refuses this description for good, and says why.
+    /// The plugin rejects this description permanently, with this message.
     Refused(Option<Box<str>>),
     /// It failed in any other way, with or without a message.
     Failed(Option<Box<str>>),
@@ -188,16 +188,16 @@ impl Ending {
     }
 }
 
-/// A plugin call that was not answered yet.
+/// A plugin call in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingCall {
     pub(super) operation: OperationId,
-    /// Its place among the groups of a deletion.
+    /// Its index among the groups of a deletion.
     pub(super) index: usize,
     pub(super) ends: Monotonic,
 }
 
-/// Calls by token, and by the time at which they are given up. All is O(log n).
+/// Calls by token, and by deadline. Every operation is O(log n).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calls {
     calls: BTreeMap<Token, PendingCall>,
@@ -220,12 +220,12 @@ impl Calls {
         self.calls.get(&token)
     }
 
-    /// When the first of them is given up.
+    /// The earliest deadline.
     pub(super) fn next_end(&self) -> Option<Monotonic> {
         self.ends.first().map(|(ends, _)| *ends)
     }
 
-    /// The first of those that are to be given up by now.
+    /// The first call that has timed out.
     pub(super) fn overdue(&self, now: Monotonic) -> Option<Token> {
         self.ends.first().filter(|(ends, _)| *ends <= now).map(|(_, token)| *token)
     }

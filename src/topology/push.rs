@@ -1,4 +1,4 @@
-//! A client pushes a description: barrier, call of the plugin, and the write of what came of it.
+//! A client pushes a description: the barrier, the plugin call, and the write of its result.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -7,15 +7,15 @@ use alloc::vec::Vec;
 
 use thiserror::Error;
 
-use super::belief::{
-    Caller, Groups, Mark, StoredEpoch, StreamsGroup, TopologyEpoch, after_refusal, after_set, mark,
-};
+use super::backoff::Backoff;
 use super::manager::TopologyManager;
 use super::operation::{
     Atomicity, BeliefWrite, Kind, OperationId, Push, PushStep, TopologyEffect, answered,
 };
 use super::plugin::{Barrier, SetOutcome};
-use super::windows::Backoff;
+use super::stored_epoch::{
+    Caller, Groups, Mark, StoredEpoch, StreamsGroup, TopologyEpoch, after_refusal, after_set, mark,
+};
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
@@ -26,7 +26,7 @@ use crate::time::Monotonic;
 pub enum Description {
     /// The field is null.
     Missing,
-    /// A node has this type, which is none.
+    /// A node has this unknown type.
     UnknownNodeType(i8),
     /// A global store is not a source and a processor.
     MalformedGlobalStore,
@@ -118,7 +118,7 @@ impl PushRequest<'_> {
     }
 }
 
-/// Whether nothing is left of a text that Java trims: of blanks and control characters.
+/// Whether Java's `trim` leaves nothing of a string: it has only spaces and control characters.
 fn is_blank(text: &str) -> bool {
     text.chars().all(|char| char <= ' ')
 }
@@ -147,7 +147,7 @@ pub enum PushError {
     UnknownMember {
         /// The group.
         group_id: Box<str>,
-        /// Who is none of its members.
+        /// The unknown member.
         member_id: Box<str>,
     },
     /// The description is not of the group's current topology. The code is 42, as in Kafka 4.4.
@@ -162,7 +162,7 @@ pub enum PushError {
         /// The epoch of the group's topology.
         current: Option<TopologyEpoch>,
     },
-    /// A node of the description has a type that is none.
+    /// A node of the description has an unknown type.
     #[error("Unknown topology node type: {0}")]
     UnknownNodeType(i8),
     /// A global store of the description is not a source and a processor.
@@ -171,11 +171,11 @@ pub enum PushError {
     /// The plugin failed, or refused the description. With its message, if it has one.
     #[error("{}", .0.as_deref().unwrap_or_default())]
     Failed(Option<Box<str>>),
-    /// Another operation on the description of the group is under way, or may be. The member is
+    /// Another operation on the description of the group is in progress, or may be. The member is
     /// asked again later.
     ///
     /// Deviation: Kafka lets such operations overlap, and may lose a description, or leave one in
-    /// the plugin for ever.
+    /// the plugin forever.
     #[error("Another operation on the topology description of the group is under way.")]
     Busy,
     /// A write failed, or the shard is not loaded. With the code for the client.
@@ -220,7 +220,7 @@ struct Admitted {
 }
 
 impl TopologyManager {
-    /// Takes a push. Its response comes as a [`TopologyEffect::AnswerPush`], at once or later.
+    /// Handles a push. Its response comes as a [`TopologyEffect::AnswerPush`], at once or later.
     /// O(1).
     ///
     /// Deviation: the latest state of the group counts, and the barrier is written in the same
@@ -241,7 +241,7 @@ impl TopologyManager {
                 self.write(operation, Atomicity::Atomic, beliefs);
             }
             Err(error) => {
-                // Until the plugin may be called nobody is asked anyway.
+                // Until the plugin may be called, no member is asked anyway.
                 if error == PushError::Busy && self.may_call(now) {
                     let epoch = request.topology_epoch;
                     self.pushes.arm_if_not_active(request.group_id, epoch, random, now);
@@ -319,7 +319,7 @@ impl TopologyManager {
                 self.effect(TopologyEffect::AnswerPush { operation: id, result: Ok(()) });
             }
             (PushStep::Recording(outcome), result) => {
-                // Nothing is kept of groups that are not there.
+                // No state is kept for groups that do not exist.
                 if result.is_ok() || groups.latest(&group_id).is_some() {
                     settle(&mut self.pushes, &group_id, epoch, result, random, now);
                 }
@@ -333,8 +333,8 @@ impl TopologyManager {
         None
     }
 
-    /// The plugin's set ended. The push goes on if it has something to write.
-    pub(super) fn set_answered(
+    /// The plugin's set ended. The push continues if it has something to write.
+    pub(super) fn on_set_result(
         &mut self,
         id: OperationId,
         push: Push,
@@ -368,8 +368,8 @@ impl TopologyManager {
         Some(Push { group_id, epoch, step: PushStep::Recording(outcome) })
     }
 
-    /// The plugin's set ended after its shard left: nothing is written.
-    pub(super) fn answer_lost_push(&mut self, operation: OperationId, outcome: SetOutcome) {
+    /// The plugin's set ended after its shard was unloaded: nothing is written.
+    pub(super) fn respond_to_unloaded_push(&mut self, operation: OperationId, outcome: SetOutcome) {
         match outcome {
             SetOutcome::Transient(_) => {
                 let result = failure(outcome).map_or(Ok(()), Err);

@@ -1,15 +1,15 @@
-//! Requests that are answered at once: heartbeats, and descriptions of groups.
+//! Requests that need no write: heartbeats, and descriptions of groups.
 
 use alloc::sync::Arc;
 
-use super::belief::{Belief, Groups, StoredEpoch, TopologyEpoch};
 use super::manager::TopologyManager;
 use super::operation::{Atomicity, BeliefWrite, Kind};
+use super::stored_epoch::{Belief, Groups, StoredEpoch, TopologyEpoch};
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A heartbeat of a streams group, answered and committed.
+/// A heartbeat of a streams group whose response is ready and whose records are committed.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
 pub struct Heartbeat<'a> {
@@ -25,7 +25,7 @@ pub struct Heartbeat<'a> {
     pub statuses: &'a [i8],
     /// The epoch of the group's topology after this heartbeat.
     pub current: Option<TopologyEpoch>,
-    /// What the group's record said of its description when the heartbeat was written.
+    /// The group's stored and failed topology epochs when the heartbeat was written.
     pub belief: Belief,
 }
 
@@ -37,7 +37,7 @@ impl Heartbeat<'_> {
     /// group is open: the last step of Kafka's decision, which is
     /// [`Backoff::arm_if_not_active`](super::Backoff::arm_if_not_active).
     ///
-    /// With an outdated belief, a description may be pushed once more than needed.
+    /// With outdated epochs, a description may be pushed once more than needed.
     #[inline]
     pub fn wanted(&self) -> Option<TopologyEpoch> {
         if self.version < Self::FIRST_VERSION || self.member_epoch < 0 || !self.error.is_none() {
@@ -93,7 +93,7 @@ pub struct Described {
     pub error: ErrorCode,
     /// The epoch of the group's topology.
     pub current: Option<TopologyEpoch>,
-    /// What the record says of the plugin, read at the same offset. `None` if that is unknown.
+    /// The stored epoch, read at the same offset. `None` if that is unknown.
     pub stored: Option<StoredEpoch>,
 }
 
@@ -156,7 +156,7 @@ impl Described {
 }
 
 impl TopologyManager {
-    /// Takes a heartbeat whose records are committed. Returns whether its response sets
+    /// Handles a heartbeat whose records are committed. Returns whether its response sets
     /// `TopologyDescriptionRequired`. If so, a window begins in which no other member of the group
     /// is asked.
     ///
@@ -178,7 +178,7 @@ impl TopologyManager {
         };
         let group_id = heartbeat.group_id;
         let may_call = self.may_call(now);
-        // The group may have gone since, and nothing is kept of groups that are not there.
+        // The group may have been removed since, and no state is kept for groups that do not exist.
         let is_allowed = || may_call && groups.latest(group_id).is_some();
         self.pushes.arm_if(is_allowed, group_id, epoch.get(), random, now)
     }
@@ -192,12 +192,12 @@ impl TopologyManager {
         }
     }
 
-    /// Takes the result of a plugin's `get` of this epoch. Returns the status for the response.
+    /// Handles the result of a plugin's `get` of this epoch. Returns the status for the response.
     /// O(1).
     ///
     /// Deviation: if the plugin has lost a description that it should hold, the group becomes
-    /// uncertain, and a member is asked for the description again. Kafka responds "not stored" for
-    /// ever.
+    /// uncertain, and a member is asked for the description again. Kafka responds "not stored"
+    /// forever.
     pub fn described(
         &mut self,
         group_id: &str,
@@ -216,7 +216,7 @@ impl TopologyManager {
             let group_id: Arc<str> = group_id.into();
             let belief = Belief { stored: StoredEpoch::Uncertain, ..group.belief };
             let operation = self.new_operation();
-            self.begin(operation, Kind::Doubt(group_id.clone()));
+            self.begin(operation, Kind::MarkUncertain(group_id.clone()));
             self.write(operation, Atomicity::Atomic, [BeliefWrite { group_id, belief }].into());
         }
         ending.status()

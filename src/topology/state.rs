@@ -1,4 +1,4 @@
-//! What can be seen of a manager: single answers, counters, and the whole of it, as it leaves and enters.
+//! Queries of a manager, its counters, and the export and import of its state.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -6,22 +6,22 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use thiserror::Error;
 
+use super::backoff::{Backoff, BackoffWindow};
 use super::config::TopologyConfig;
 use super::manager::{Shard, TopologyManager};
 use super::operation::{Operation, OperationId};
 use super::plugin::{PendingCall, SetOutcome, Token};
 use super::requests::GetEnding;
-use super::windows::{Backoff, BackoffWindow};
 use crate::time::Monotonic;
 
 /// The whole state of a [`TopologyManager`], for tests and for moving a shard within a process. Two
 /// managers that behave alike export equal states.
 ///
-/// It need not survive a restart. The log says "uncertain" of every group with an operation under
-/// way, and the next coordinator repairs them.
+/// It need not survive a restart. Every group with an operation in progress is "uncertain" in the
+/// log, and the next coordinator repairs them.
 ///
 /// With the feature `serde` it can be stored. Every later release reads what this one wrote. Its
-/// times are those of the host's monotonic clock, which has to go on from there.
+/// times are those of the host's monotonic clock, which has to continue from there.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredTopology", from = "StoredTopology"))]
@@ -39,13 +39,13 @@ pub struct TopologyState {
     pub conversion_windows: Vec<(Box<str>, BackoffWindow)>,
     /// The groups that may need cleanup, ascending.
     pub uncleaned: Vec<Arc<str>>,
-    /// What is under way, in the order in which it began.
+    /// The operations in progress, in the order in which they began.
     pub operations: Vec<(OperationId, Operation)>,
-    /// The plugin calls that were not answered, in the order in which they were made.
+    /// The plugin calls in flight, in the order in which they were made.
     pub calls: Vec<CallState>,
-    /// The cleanup cycle under way.
+    /// The cleanup cycle in progress.
     pub cycle: Option<OperationId>,
-    /// What was counted.
+    /// The counters.
     pub counters: TopologyCounters,
 }
 
@@ -101,7 +101,7 @@ impl TopologyCounters {
     }
 }
 
-/// Numbers that enter with a state may be as high as they like.
+/// Imported counters may have any value, so this saturates.
 const fn count(counter: &mut u64) {
     *counter = counter.saturating_add(1);
 }
@@ -117,18 +117,18 @@ pub struct ShardState {
     pub cleanup_due: Monotonic,
 }
 
-/// A plugin call that was not answered.
+/// A plugin call in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the whole of it")]
 pub struct CallState {
     /// Its token.
     pub token: Token,
-    /// Whose it is.
+    /// The operation that it belongs to.
     pub operation: OperationId,
-    /// Its place among the groups of that operation.
+    /// Its index among the groups of that operation.
     pub index: usize,
-    /// When it is given up.
+    /// When it times out.
     pub ends: Monotonic,
 }
 
@@ -156,11 +156,11 @@ pub enum TopologyStateError {
         /// The number.
         attempts: i32,
     },
-    /// Two operations have one group to themselves.
+    /// Two operations have locked one group.
     #[error("two operations work on group {0}")]
     TwoOperations(Arc<str>),
-    /// An operation or a call is numbered as one that is to come, or the next ones would have numbers that
-    /// are never reached: those from 2^63 on, and leader epochs below 0 while the shard is loaded.
+    /// An operation or a call has a number that was not issued yet, or the next number is invalid:
+    /// 2^63 and above, or a leader epoch below 0 while the shard is loaded.
     #[error("{list} are not numbered as they can be")]
     Numbers {
         /// The list.
@@ -183,13 +183,13 @@ impl TopologyManager {
         !self.effects.is_empty()
     }
 
-    /// The settings.
+    /// The config.
     pub const fn config(&self) -> &TopologyConfig {
         &self.config
     }
 
-    /// Whether an operation has the group to itself: from its barrier until its last record is
-    /// handed to the log. O(1).
+    /// Whether an operation has locked the group: from its barrier until its last record is passed
+    /// to the log. O(1).
     pub fn is_busy(&self, group_id: &str) -> bool {
         self.busy.contains_key(group_id)
     }
@@ -204,7 +204,7 @@ impl TopologyManager {
         self.conversions.get(group_id)
     }
 
-    /// The number of operations under way, also of a shard that was unloaded.
+    /// The number of operations in progress, also of a shard that was unloaded.
     pub fn operation_count(&self) -> usize {
         self.operations.len()
     }
@@ -248,7 +248,7 @@ impl TopologyManager {
 
     /// Makes a manager with this state. O(n log n).
     ///
-    /// Times stay as they are. Calls under way keep their time-out, whatever the settings say.
+    /// Times stay as they are. Calls in progress keep their timeout, regardless of the config.
     ///
     /// # Errors
     /// [`TopologyStateError`] if no manager can have this state.
@@ -289,7 +289,7 @@ fn enter(backoff: &mut Backoff, windows: &[(Box<str>, BackoffWindow)]) {
     }
 }
 
-/// The highest number of what comes next. As many again are never counted up to.
+/// The highest number that an import accepts. It leaves 2^63 numbers to issue.
 const NUMBERS_MAX: u64 = u64::MAX / 2;
 
 impl TopologyState {
@@ -333,7 +333,7 @@ impl TopologyState {
         if self.next_operation > NUMBERS_MAX || !self.operations.last().is_none_or(is_past) {
             return Err(TopologyStateError::Numbers { list: "operations" });
         }
-        if let Some((id, _)) = self.operations.iter().find(|(_, it)| !it.is_coherent()) {
+        if let Some((id, _)) = self.operations.iter().find(|(_, it)| !it.is_consistent()) {
             return Err(TopologyStateError::Operation(*id));
         }
         let mut taken = BTreeSet::new();
@@ -346,7 +346,7 @@ impl TopologyState {
         }
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
             for (_, group_id) in operation.yielded() {
-                // What is overtaken has given up its last word.
+                // Overtaken groups are not among these, since the operation no longer writes them.
                 if !taken.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));
                 }
@@ -391,8 +391,8 @@ impl TopologyState {
     }
 
     fn operation(&self, id: OperationId) -> Option<&Operation> {
-        let place = self.operations.binary_search_by_key(&id, |it| it.0).ok()?;
-        self.operations.get(place).map(|it| &it.1)
+        let index = self.operations.binary_search_by_key(&id, |it| it.0).ok()?;
+        self.operations.get(index).map(|it| &it.1)
     }
 }
 

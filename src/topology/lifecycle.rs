@@ -1,28 +1,28 @@
-//! Time goes by, and the shard moves away.
+//! Timeouts, and unloading the shard.
 
 use alloc::vec::Vec;
 
 use tracing::debug;
 
-use super::belief::Groups;
 use super::manager::TopologyManager;
 use super::operation::{
     Deletion, DeletionStep, Kind, Operation, OperationId, Progress, PushStep, TopologyEffect,
 };
 use super::plugin::{Ending, Token};
+use super::stored_epoch::Groups;
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// When no clock goes on.
+/// The maximum of the clock.
 const END_OF_TIME: Monotonic = Monotonic::from_millis(i64::MAX);
 
 impl TopologyManager {
     /// When [`handle_timeout`](Self::handle_timeout) is due. `None` if nothing is. O(log n), where
-    /// n is the number of plugin calls under way.
+    /// n is the number of plugin calls in progress.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let cleanup = match self.shard {
-            // One that is due when the clock ends would be due for ever.
+            // One that is due when the clock ends would be due forever.
             Some(shard) if self.config.has_plugin() && shard.cleanup_due < END_OF_TIME => {
                 Some(shard.cleanup_due)
             }
@@ -32,7 +32,7 @@ impl TopologyManager {
     }
 
     /// Does what is due: ends plugin calls that have timed out, and starts a cleanup unless the
-    /// last one is still under way. An early or repeated call has no effect. O(what is due), and
+    /// last one is still in progress. An early or repeated call has no effect. O(what is due), and
     /// for a cleanup as [`start_cleanup`](Self::start_cleanup).
     pub fn handle_timeout(
         &mut self,
@@ -40,14 +40,14 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        let mut gives_up = false;
+        let mut has_timed_out = false;
         while let Some(token) = self.calls.overdue(now) {
-            debug!(token = token.number(), "topology description plugin did not answer");
+            debug!(token = token.number(), "topology description plugin call timed out");
             let ending = Ending::Failed(Some("Topology description plugin did not answer.".into()));
             self.ended(token, ending, groups, random, now);
-            gives_up = true;
+            has_timed_out = true;
         }
-        if gives_up {
+        if has_timed_out {
             // A call must not be made after its end.
             let calls = &self.calls;
             let is_awaited =
@@ -72,15 +72,15 @@ impl TopologyManager {
     /// Poll the remaining effects: they only contain responses. Operations that wait for a write
     /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when it
     /// reports, and write nothing. Their groups are uncertain in the log, and the next coordinator
-    /// repairs them. A `DeleteGroups` or classic join that goes on after this call is for the host
-    /// to refuse.
+    /// repairs them. A `DeleteGroups` or classic join that continues after this call is for the
+    /// host to refuse.
     ///
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {
         self.shard = None;
         let dropped: Vec<_> = self.effects.iter().filter_map(TopologyEffect::call).collect();
-        self.effects.retain(TopologyEffect::is_answer);
-        // Their memory goes, too.
+        self.effects.retain(TopologyEffect::is_response);
+        // Their memory is freed too.
         self.busy.clear();
         self.busy.shrink_to_fit();
         self.yielded.clear();
@@ -101,7 +101,7 @@ impl TopologyManager {
                 && let Some(operation) = self.operations.remove(&id)
             {
                 debug!(operation = id.0, "topology description operation lost its shard");
-                self.lose(id, operation.kind);
+                self.abort(id, operation.kind);
             }
         }
     }
@@ -113,22 +113,22 @@ impl TopologyManager {
         match self.operations.remove(&id).map(|it| it.kind) {
             Some(Kind::Push(_)) => self.refuse_push(id, ErrorCode::NotCoordinator),
             Some(Kind::Deletion(deletion)) => {
-                let deletion = self.delete_answered(id, deletion, call.index, Progress::Uncalled);
+                let deletion = self.on_delete_result(id, deletion, call.index, Progress::Uncalled);
                 let operation = Operation { kind: Kind::Deletion(deletion), is_lost: true };
                 self.operations.insert(id, operation);
             }
             // It waits for no call.
-            Some(Kind::Doubt(_)) | None => {}
+            Some(Kind::MarkUncertain(_)) | None => {}
         }
     }
 
-    /// Ends an operation that waited for a write of a shard that left.
-    fn lose(&mut self, id: OperationId, kind: Kind) {
+    /// Ends an operation that waited for a write of a shard that was unloaded.
+    fn abort(&mut self, id: OperationId, kind: Kind) {
         let code = ErrorCode::NotCoordinator;
         match kind {
-            Kind::Doubt(_) => {}
+            Kind::MarkUncertain(_) => {}
             Kind::Push(push) => {
-                debug_assert!(push.step != PushStep::Calling, "the plugin owes an answer");
+                debug_assert!(push.step != PushStep::Calling, "the call is in flight");
                 self.refuse_push(id, code);
             }
             Kind::Deletion(Deletion { trigger, step: DeletionStep::Marking(_) }) => {

@@ -1,4 +1,4 @@
-//! What a group's record says of the plugin, and the tables by which that changes.
+//! The stored and failed topology epochs in a group's record, and their transitions.
 
 use thiserror::Error;
 
@@ -35,7 +35,7 @@ impl TopologyEpoch {
     }
 }
 
-/// What the plugin holds of a group, as far as the group's metadata record says. Kafka:
+/// What the plugin stores for a group, according to the group's metadata record. Kafka:
 /// `StoredDescriptionTopologyEpoch` (KIP-1331, KAFKA-20748).
 ///
 /// The value is read for four purposes. Each has a method of its own, so that no caller has to
@@ -68,7 +68,7 @@ pub enum StoredEpoch {
     Held(TopologyEpoch),
 }
 
-/// A number in a record is neither an epoch nor one of the numbers that stand for none.
+/// A value in a record is neither an epoch nor one of the sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{field} is {value}, which stands for nothing")]
 #[non_exhaustive]
@@ -85,13 +85,13 @@ impl StoredEpoch {
 
     /// Whether a member is asked for the description of the group's `current` topology.
     ///
-    /// That is the case for every other stored epoch, also for a higher one, because the plugin is
+    /// That is the case forevery other stored epoch, also for a higher one, because the plugin is
     /// only asked for the current epoch.
     pub fn wants_push(self, current: TopologyEpoch) -> bool {
         self != Self::Held(current)
     }
 
-    /// Whether the plugin may hold a description that must be deleted before the group goes.
+    /// Whether the plugin may hold a description that must be deleted before the group is removed.
     pub const fn wants_delete(self) -> bool {
         !matches!(self, Self::None)
     }
@@ -106,7 +106,7 @@ impl StoredEpoch {
     }
 
     /// Whether the group has to stay while a plugin is configured. If it expired, a description
-    /// that the plugin may hold would be forgotten.
+    /// that the plugin may hold would be leaked.
     pub const fn blocks_expiry(self) -> bool {
         !matches!(self, Self::None)
     }
@@ -134,20 +134,21 @@ impl StoredEpoch {
     }
 }
 
-/// The two fields of a streams group's metadata record that are about its description. Every record
-/// of the group has to carry both, or they are lost.
+/// The stored and failed topology epochs: the two fields of a streams group's metadata record that
+/// concern its description. Every record of the group has to carry both, or they are lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the two fields of the record")]
+#[doc(alias("StoredDescriptionTopologyEpoch", "FailedDescriptionTopologyEpoch"))]
 pub struct Belief {
     /// What the plugin holds.
     pub stored: StoredEpoch,
-    /// The highest epoch whose description the plugin refused for good. Kafka:
+    /// The highest epoch whose description the plugin refused permanently. Kafka:
     /// `FailedDescriptionTopologyEpoch`.
     pub failed: Option<TopologyEpoch>,
 }
 
 impl Belief {
-    /// The belief about a new group: nothing stored, nothing refused.
+    /// The epochs of a new group: nothing stored, nothing rejected.
     pub const NEW: Self = Self { stored: StoredEpoch::None, failed: None };
 
     /// Reads the two fields of the group's metadata record.
@@ -169,7 +170,7 @@ impl Belief {
         Ok(Self { stored, failed })
     }
 
-    /// Reads the belief from the value of a group's metadata record.
+    /// Reads the epochs from the value of a group's metadata record.
     ///
     /// # Errors
     /// As [`from_record`](Self::from_record).
@@ -180,7 +181,7 @@ impl Belief {
         )
     }
 
-    /// Writes the belief into the value of a group's metadata record. The other fields stay as they
+    /// Writes the epochs into the value of a group's metadata record. The other fields stay as they
     /// are.
     ///
     /// ```
@@ -216,7 +217,7 @@ impl Belief {
     }
 }
 
-/// Whether a group has members. Static members that have left for a while count.
+/// Whether a group has members. Static members that have left temporarily count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "it has or has not")]
 pub enum Life {
@@ -232,7 +233,7 @@ pub enum Life {
 pub struct StreamsGroup {
     /// The epoch of its topology; `None` if it has none yet.
     pub current: Option<TopologyEpoch>,
-    /// What its metadata record says of its description.
+    /// The stored and failed topology epochs in its metadata record.
     pub belief: Belief,
     /// Whether it has members.
     pub life: Life,
@@ -287,7 +288,8 @@ impl<G: Groups + ?Sized> Groups for &G {
 pub enum Caller {
     /// A push, which will set a description. Its group may be live.
     Push,
-    /// A cleanup, `DeleteGroups` or conversion, which will delete the description of an empty group.
+    /// A cleanup, `DeleteGroups` or conversion, which will delete the description of an empty
+    /// group.
     Delete,
 }
 
@@ -297,7 +299,7 @@ pub enum Caller {
 pub enum Mark {
     /// The plugin must not be called: the group vanished, was revived, or has nothing to delete.
     Refused,
-    /// The record says "uncertain" already, but may not be committed yet. Write nothing, and wait
+    /// The record is "uncertain" already, but may not be committed yet. Write nothing, and wait
     /// until everything that was written before is committed.
     Covered,
     /// Write this, and wait until it is committed.
@@ -317,7 +319,7 @@ pub const fn mark(group: Option<&StreamsGroup>, caller: Caller) -> Mark {
     }
 }
 
-/// The belief that is written after the plugin has stored the description of `pushed`.
+/// The epochs that are written after the plugin has stored the description of `pushed`.
 ///
 /// If a delete was finalized in the meantime, the order of the two calls is unknown, and the result
 /// is uncertain.
@@ -330,13 +332,13 @@ pub fn after_set(belief: Belief, pushed: TopologyEpoch) -> Belief {
     Belief { stored, ..belief }
 }
 
-/// The belief that is written after the plugin has refused the description of `pushed` for good.
-/// The group stays uncertain, because the plugin may hold an older description.
+/// The epochs that are written after the plugin has refused the description of `pushed`
+/// permanently. The group stays uncertain, because the plugin may hold an older description.
 pub fn after_refusal(belief: Belief, pushed: TopologyEpoch) -> Belief {
     Belief { failed: belief.failed.max(Some(pushed)), ..belief }
 }
 
-/// The belief that is written after the plugin has deleted the description. `None` if there is
+/// The epochs that are written after the plugin has deleted the description. `None` if there is
 /// nothing to write.
 ///
 /// If a push was recorded in the meantime, the order of the two calls is unknown, and the result is
@@ -356,7 +358,7 @@ mod tests {
     use Life::{Empty, Live};
 
     #[test]
-    fn numbers_go_into_records_and_come_back() {
+    fn epochs_round_trip_through_records() {
         for value in [-2, -1, 0, 1, i32::MAX] {
             assert_eq!(StoredEpoch::from_record(value).map(StoredEpoch::to_record), Ok(value));
             for failed in [-1, 0, i32::MAX] {
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn other_negative_numbers_stand_for_nothing() {
+    fn other_negative_values_are_rejected() {
         let field = "StoredDescriptionTopologyEpoch";
         for value in [-3, -4, i32::MIN] {
             assert_eq!(StoredEpoch::from_record(value), Err(EpochError { field, value }));

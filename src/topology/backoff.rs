@@ -1,4 +1,4 @@
-//! Windows in which a group is not asked, or converted, again.
+//! Backoff windows, in which a group is not asked for its description, or converted, again.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -12,8 +12,8 @@ use super::config::BackoffConfig;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A time in which members of a group are not asked for its description, or in which the group is
-/// not converted. Kafka: `StreamsGroupTopologyDescriptionBackoff`.
+/// A backoff period in which members of a group are not asked for its description, or in which the
+/// group is not converted. Kafka: `StreamsGroupTopologyDescriptionBackoff`.
 ///
 /// Windows of conversions have the epoch -2, which is "uncertain" in records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -103,8 +103,9 @@ impl Backoff {
         self.arm_if(|| true, group_id, epoch, random, now)
     }
 
-    /// As [`arm_if_not_active`](Self::arm_if_not_active), if it is allowed; that is asked only when no
-    /// window is in effect. Not inlined, so that what decides whether a window is looked up at all can be.
+    /// As [`arm_if_not_active`](Self::arm_if_not_active), if it is allowed; that is asked only when
+    /// no window is in effect. Not inlined, so that what decides whether a window is looked up at
+    /// all can be.
     #[inline(never)]
     pub(super) fn arm_if(
         &mut self,
@@ -146,7 +147,8 @@ impl Backoff {
         }
     }
 
-    /// The first window of a group. It is not inlined, so that heartbeats in a window save no registers.
+    /// The first window of a group. It is not inlined, so that heartbeats in a window save no
+    /// registers.
     #[inline(never)]
     fn open(
         &mut self,
@@ -200,8 +202,8 @@ impl Backoff {
     }
 }
 
-/// Values by group id. Among many groups a look-up costs what memory it reads: that of an id of up to 23 bytes, as most
-/// are, reads no more than the value's place.
+/// Values by group id. Among many groups a look-up costs what memory it reads: that of an id of up
+/// to 23 bytes, as most are, reads no more than the value's place.
 #[derive(Clone, Debug)]
 struct ById<V> {
     short: HashMap<ShortId, V, FixedState>,
@@ -324,7 +326,7 @@ impl ShortId {
 impl Hash for ShortId {
     #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // As numbers: bytes would be hashed as a text of any length is.
+        // As numbers: bytes would be hashed as a string of any length is.
         for word in self.0 {
             state.write_u64(word);
         }
