@@ -1,7 +1,7 @@
 //! `DescribeTransactions` and `ListTransactions`: what the coordinator knows of transactional ids.
 
 use crate::broker::Broker;
-use crate::pattern::{Alphabet, compile};
+use crate::pattern::{Alphabet, Pattern};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::transaction::{ListFilters, transaction_state};
 use kafka_protocol::messages::{
@@ -27,12 +27,12 @@ pub(super) fn describe(
 
 pub(super) fn list(broker: &Broker, request: &ListTransactionsRequest) -> ListTransactionsResponse {
     let filters = ListFilters::new(request);
-    let Ok(pattern) = filters.pattern().map(|text| compile(text, Alphabet::Unicode)).transpose()
-    else {
+    let pattern = filters.pattern().map(|text| Pattern::new(text, Alphabet::Unicode).ok_or(()));
+    let Ok(pattern) = pattern.transpose() else {
         let error = ErrorCode::InvalidRegularExpression.code();
         return ListTransactionsResponse::default().with_error_code(error);
     };
-    let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_bytes()));
+    let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(id));
     let filter = filters.filter(&matches);
     let now = broker.timestamp();
     let listed = broker.transactions.ask(|it| Ok(filters.response(it.list(&filter, now)?)));

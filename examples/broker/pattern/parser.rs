@@ -1,0 +1,325 @@
+//! Parses the syntax of RE2J 1.8 (<https://github.com/google/re2/wiki/Syntax>).
+//!
+//! Only whole matches count, so captures and greediness are read and dropped. Each function
+//! returns `None` if the expression is invalid or exceeds a limit.
+
+use super::Alphabet;
+use super::classes::{perl, posix, range, unicode};
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, Look, Repetition};
+use std::collections::HashSet;
+
+/// RE2J's limit on `{n,m}`.
+const MAX_REPEAT: u32 = 1_000;
+/// How deep groups may nest. The parser and the engine's compiler are recursive.
+const MAX_DEPTH: usize = 100;
+/// The most work on classes, counted in ranges and in characters whose case is folded.
+const MAX_WORK: usize = 2_000_000;
+
+#[derive(Clone, Copy, Default)]
+struct Flags {
+    ignore_case: bool,
+    multi_line: bool,
+    dot_matches_newline: bool,
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+    flags: Flags,
+    /// The characters that matter. Classes are cut down to them, which keeps `\pL{200}` small.
+    alphabet: ClassUnicode,
+    group_names: HashSet<&'a str>,
+    depth: usize,
+    work: usize,
+}
+
+pub(super) fn parse(text: &str, alphabet: Alphabet) -> Option<Hir> {
+    let alphabet = match alphabet {
+        Alphabet::Ascii => {
+            // With the long s and the Kelvin sign, which fold to ASCII letters.
+            let mut ascii = range(0, 0x7f);
+            ascii.case_fold_simple();
+            ascii
+        }
+        Alphabet::Unicode => range(0, char::MAX.into()),
+    };
+    let (flags, group_names) = (Flags::default(), HashSet::new());
+    let mut parser = Parser { rest: text, flags, alphabet, group_names, depth: 0, work: 0 };
+    let parsed = parser.alternation()?;
+    parser.rest.is_empty().then_some(parsed)
+}
+
+impl<'a> Parser<'a> {
+    fn eat(&mut self, prefix: &str) -> bool {
+        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn next(&mut self) -> Option<char> {
+        let mut chars = self.rest.chars();
+        let next = chars.next();
+        self.rest = chars.as_str();
+        next
+    }
+
+    /// What comes before `end`, which is consumed too.
+    fn until(&mut self, end: &str) -> Option<&'a str> {
+        let (before, rest) = self.rest.split_once(end)?;
+        self.rest = rest;
+        Some(before)
+    }
+
+    /// Up to the end of the group.
+    fn alternation(&mut self) -> Option<Hir> {
+        let mut branches = vec![self.concatenation()?];
+        while self.eat("|") {
+            branches.push(self.concatenation()?);
+        }
+        Some(Hir::alternation(branches))
+    }
+
+    fn concatenation(&mut self) -> Option<Hir> {
+        let mut parts = Vec::new();
+        // Whether the last token was a repetition, and how many parts there were after the last one.
+        let (mut follows_repetition, mut repeated) = (false, 0);
+        while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
+            let Some((min, max)) = self.repetition() else {
+                // RE2J refuses to repeat a literal `{` too.
+                follows_repetition = self.rest.starts_with('{');
+                self.atom(&mut parts)?;
+                continue;
+            };
+            if follows_repetition || max.unwrap_or(min) > MAX_REPEAT || max.unwrap_or(min) < min {
+                return None;
+            }
+            if repeated == parts.len() {
+                // As in `a*(?i)*`, which nests without a group.
+                self.descend()?;
+            }
+            self.eat("?");
+            let sub = Box::new(parts.pop()?);
+            parts.push(Hir::repetition(Repetition { min, max, greedy: true, sub }));
+            (follows_repetition, repeated) = (true, parts.len());
+        }
+        Some(Hir::concat(parts))
+    }
+
+    fn descend(&mut self) -> Option<()> {
+        self.depth += 1;
+        (self.depth <= MAX_DEPTH).then_some(())
+    }
+
+    /// The bounds of the repetition that comes next, if one does. Any other `{` is a literal.
+    fn repetition(&mut self) -> Option<(u32, Option<u32>)> {
+        for (operator, bounds) in [("*", (0, None)), ("+", (1, None)), ("?", (0, Some(1)))] {
+            if self.eat(operator) {
+                return Some(bounds);
+            }
+        }
+        let inside = self.rest.strip_prefix('{')?;
+        let len = inside.find(|it: char| !it.is_ascii_digit() && it != ',')?;
+        let (bounds, rest) = inside.split_at(len);
+        let rest = rest.strip_prefix('}')?;
+        let number = |digits: &str| {
+            let is_valid = digits == "0" || digits.starts_with(|it| matches!(it, '1'..='9'));
+            (is_valid && !digits.contains(',')).then(|| digits.parse().unwrap_or(u32::MAX))
+        };
+        let bounds = match bounds.split_once(',') {
+            None => (number(bounds)?, number(bounds)),
+            Some((min, "")) => (number(min)?, None),
+            Some((min, max)) => (number(min)?, Some(number(max)?)),
+        };
+        self.rest = rest;
+        Some(bounds)
+    }
+
+    /// Adds what comes next: one part, none for flags, or one for each quoted character.
+    fn atom(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
+        let (start, end) = if self.flags.multi_line {
+            (Look::StartLF, Look::EndLF)
+        } else {
+            (Look::Start, Look::End)
+        };
+        let looks = [
+            ("^", start),
+            ("$", end),
+            (r"\A", Look::Start),
+            (r"\z", Look::End),
+            (r"\b", Look::WordAscii),
+            (r"\B", Look::WordAsciiNegate),
+        ];
+        if let Some((_, look)) = looks.into_iter().find(|(token, _)| self.eat(token)) {
+            parts.push(Hir::look(look));
+        } else if self.eat("(") {
+            self.group(parts)?;
+        } else if self.eat(r"\Q") {
+            let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
+            for literal in quoted.chars().map(u32::from) {
+                parts
+                    .push(Hir::class(Class::Unicode(self.finish(range(literal, literal), false)?)));
+            }
+        } else {
+            parts.push(Hir::class(Class::Unicode(self.class()?)));
+        }
+        Some(())
+    }
+
+    /// After the `(`.
+    fn group(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
+        let outer = self.flags;
+        if self.eat("?P<") || self.eat("?<") {
+            let name = self.until(">")?;
+            let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+            if name.is_empty() || !is_word || !self.group_names.insert(name) {
+                return None;
+            }
+        } else if self.eat("?") && self.flags()? == ')' {
+            return Some(());
+        }
+        self.descend()?;
+        parts.push(self.alternation()?);
+        (self.flags, self.depth) = (outer, self.depth - 1);
+        self.eat(")").then_some(())
+    }
+
+    /// Sets the flags after `(?`, and returns the `:` or `)` that ends them.
+    fn flags(&mut self) -> Option<char> {
+        let (mut value, mut lacks_flag) = (true, false);
+        loop {
+            let next = self.next()?;
+            match next {
+                'i' => self.flags.ignore_case = value,
+                'm' => self.flags.multi_line = value,
+                's' => self.flags.dot_matches_newline = value,
+                'U' => {}
+                '-' if value => value = false,
+                ':' | ')' if !lacks_flag => return Some(next),
+                _ => return None,
+            }
+            lacks_flag = next == '-';
+        }
+    }
+
+    /// Anything that matches one character.
+    fn class(&mut self) -> Option<ClassUnicode> {
+        if self.eat("[") {
+            self.bracketed()
+        } else if self.eat(".") {
+            let newline = range('\n'.into(), '\n'.into());
+            let excluded =
+                if self.flags.dot_matches_newline { ClassUnicode::empty() } else { newline };
+            self.finish(excluded, true)
+        } else if self.is_at_named_class() {
+            self.named_class()
+        } else {
+            let literal = self.character()?;
+            self.finish(range(literal, literal), false)
+        }
+    }
+
+    /// After the `[`.
+    fn bracketed(&mut self) -> Option<ClassUnicode> {
+        let is_negated = self.eat("^");
+        let mut all = ClassUnicode::empty();
+        // A `]` that comes first is a literal.
+        loop {
+            all.union(&self.bracketed_item()?);
+            self.spend(all.ranges().len())?;
+            if self.eat("]") {
+                return Some(self.negated_if(all, is_negated));
+            }
+        }
+    }
+
+    fn bracketed_item(&mut self) -> Option<ClassUnicode> {
+        if self.rest.starts_with("[:") && self.rest.contains(":]") {
+            let name = self.until(":]")?.strip_prefix("[:")?;
+            let (name, is_negated) = without_caret(name);
+            return self.finish(posix(name)?, is_negated);
+        }
+        if self.is_at_named_class() {
+            return self.named_class();
+        }
+        let first = self.character()?;
+        let is_range = !self.rest.starts_with("-]") && self.eat("-");
+        let last = if is_range { self.character()? } else { first };
+        self.finish((first <= last).then(|| range(first, last))?, false)
+    }
+
+    fn is_at_named_class(&self) -> bool {
+        let escaped = self.rest.strip_prefix('\\');
+        escaped.is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
+    }
+
+    /// `\d`, `\pL`, `\P{Greek}` and the like.
+    fn named_class(&mut self) -> Option<ClassUnicode> {
+        self.eat("\\");
+        let letter = self.next()?;
+        let is_negated = letter.is_ascii_uppercase();
+        if let Some(class) = perl(letter.to_ascii_lowercase()) {
+            return self.finish(class, is_negated);
+        }
+        let name =
+            if self.eat("{") { self.until("}")?.to_owned() } else { self.next()?.to_string() };
+        let (name, has_caret) = without_caret(&name);
+        self.finish(unicode(name)?, is_negated != has_caret)
+    }
+
+    /// A code point, plain or escaped.
+    fn character(&mut self) -> Option<u32> {
+        if !self.eat("\\") {
+            return self.next().map(u32::from);
+        }
+        let octal = self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
+        // One digit other than 0 would be a backreference.
+        if octal > 1 || self.rest.starts_with('0') {
+            return self.digits(octal, 8);
+        }
+        if self.eat("x{") {
+            let code = self.digits(self.rest.find('}')?, 16)?;
+            return (self.eat("}") && code <= char::MAX.into()).then_some(code);
+        }
+        match self.next()? {
+            'x' => self.digits(2, 16),
+            'a' => Some(0x07),
+            't' => Some(0x09),
+            'n' => Some(0x0a),
+            'v' => Some(0x0b),
+            'f' => Some(0x0c),
+            'r' => Some(0x0d),
+            other => (!other.is_ascii_alphanumeric()).then_some(other.into()),
+        }
+    }
+
+    fn digits(&mut self, len: usize, radix: u32) -> Option<u32> {
+        let (digits, rest) = self.rest.split_at_checked(len)?;
+        self.rest = rest;
+        u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))
+    }
+
+    /// Applies the flag `i`, and then the negation.
+    fn finish(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
+        self.spend(class.ranges().len())?;
+        class.intersect(&self.alphabet);
+        if self.flags.ignore_case {
+            self.spend(class.iter().map(ClassUnicodeRange::len).sum())?;
+            class.case_fold_simple();
+        }
+        Some(self.negated_if(class, is_negated))
+    }
+
+    fn negated_if(&self, mut class: ClassUnicode, is_negated: bool) -> ClassUnicode {
+        if is_negated {
+            class.negate();
+            class.intersect(&self.alphabet);
+        }
+        class
+    }
+
+    fn spend(&mut self, work: usize) -> Option<()> {
+        self.work += work;
+        (self.work <= MAX_WORK).then_some(())
+    }
+}
+
+fn without_caret(name: &str) -> (&str, bool) {
+    name.strip_prefix('^').map_or((name, false), |name| (name, true))
+}

@@ -1,0 +1,55 @@
+//! Expressions mean what they mean to RE2J, within the limits.
+
+use super::{Alphabet, Pattern, literal_prefix};
+
+/// Written by `Patterns.java`, which describes the format.
+const RE2J: &str = include_str!("re2j.txt");
+
+#[test]
+fn expressions_are_valid_and_match_as_in_re2j() {
+    let mut lines = RE2J.lines();
+    let subjects: Vec<_> = lines.next().unwrap().split(' ').collect();
+    let mut differences = Vec::new();
+    for (verdict, text) in lines.map(|line| line.split_once(' ').unwrap()) {
+        for alphabet in [Alphabet::Ascii, Alphabet::Unicode] {
+            let agrees = Pattern::new(text, alphabet).map_or(verdict == "invalid", |pattern| {
+                let mut cases = subjects.iter().zip(verdict.chars());
+                verdict != "invalid"
+                    && cases.all(|(subject, matches)| {
+                        let is_possible = alphabet == Alphabet::Unicode || subject.is_ascii();
+                        !is_possible || pattern.matches(subject) == (matches == '1')
+                    })
+            });
+            if !agrees {
+                differences.push((text, alphabet));
+            }
+        }
+        let prefix = literal_prefix(text);
+        for (subject, matches) in subjects.iter().zip(verdict.chars()) {
+            let is_matched_name = matches == '1' && subject.is_ascii();
+            assert!(!is_matched_name || subject.as_bytes().starts_with(&prefix), "{text}");
+        }
+    }
+    assert_eq!(differences, []);
+}
+
+#[test]
+fn only_the_flag_s_lets_a_dot_match_a_newline() {
+    let matches = |text| Pattern::new(text, Alphabet::Unicode).unwrap().matches("a\nb");
+    assert_eq!(["a.b", "(?s)a.b", "a$\n^b", "(?m)a$\n^b"].map(matches), [false, true, false, true]);
+}
+
+#[test]
+fn expressions_that_would_exhaust_the_broker_are_refused() {
+    let nested = |depth| format!("{}a{}", "(b".repeat(depth), ")*".repeat(depth));
+    assert!(Pattern::new(&nested(100), Alphabet::Ascii).is_some());
+    assert!(Pattern::new(r"\pL{1000}", Alphabet::Ascii).is_some());
+    for text in [
+        nested(101),
+        format!("a{}", "*(?i)".repeat(5_000)),
+        "(a{1000}){1000}".to_owned(),
+        r"(?i)\p{Any}".repeat(2_000),
+    ] {
+        assert!(Pattern::new(&text, Alphabet::Unicode).is_none(), "{text:.20}");
+    }
+}
