@@ -1,6 +1,7 @@
 //! The command line.
 
 use crate::faults::Share;
+use crate::settings::group::DEFAULT_HEARTBEAT_MS;
 use lexopt::prelude::*;
 use std::path::PathBuf;
 
@@ -88,7 +89,7 @@ impl Default for Args {
             sessions: 1_000,
             connections: 10_000,
             rebalance_delay_ms: 3_000,
-            heartbeat_ms: 5_000,
+            heartbeat_ms: DEFAULT_HEARTBEAT_MS,
             stats: false,
             stats_json: false,
             answer_71_once: false,

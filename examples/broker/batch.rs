@@ -30,16 +30,28 @@ pub(crate) struct Batch {
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
     pub(crate) text: Cow<'static, str>,
+    /// The records for which the batch is refused. Clients may send the others again (KIP-467).
+    pub(crate) record_errors: Vec<RecordError>,
+}
+
+/// The most invalid records that a response lists: a small compressed batch can have millions.
+pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
+
+/// An invalid record, by its index in the batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordError {
+    pub(crate) index: i32,
+    pub(crate) message: &'static str,
 }
 
 impl Refusal {
     pub(crate) const fn new(code: ErrorCode, text: &'static str) -> Self {
-        Self { code, text: Cow::Borrowed(text) }
+        Self { code, text: Cow::Borrowed(text), record_errors: Vec::new() }
     }
 
     /// A refusal of the crate's, in its words.
     pub(crate) fn of(code: ErrorCode, error: &impl Display) -> Self {
-        Self { code, text: Cow::Owned(error.to_string()) }
+        Self { code, text: Cow::Owned(error.to_string()), record_errors: Vec::new() }
     }
 }
 

@@ -94,7 +94,8 @@ impl Broker {
             cluster_id = store.cluster_id();
             topics = store.restore(&defaults, &logs, &stats.recovery, clock.timestamp())?;
         }
-        let groups = Groups::new(&args, topics.clone());
+        let group_configs = store.as_ref().map(Store::group_configs).unwrap_or_default();
+        let groups = Groups::new(&args, topics.clone(), group_configs);
         let broker = Self {
             faults: Faults::new(args.drop_responses, args.seed),
             args,
@@ -311,6 +312,17 @@ impl Broker {
         };
         let logs = store.logs(topic, partitions, &config, self.timestamp(), drop);
         logs.map_err(|_| ErrorCode::KafkaStorageError)
+    }
+
+    /// Stores the configs that a group is to have.
+    pub(crate) fn store_group_configs(
+        &self,
+        group_id: &str,
+        configs: &Given,
+    ) -> Result<(), Refusal> {
+        let Some(store) = &self.store else { return Ok(()) };
+        let failed = |_| Refusal::new(ErrorCode::KafkaStorageError, "the configs cannot be stored");
+        store.put_group_configs(group_id, configs).map_err(failed)
     }
 
     /// Stores what a topic is to be, before it is.

@@ -1,12 +1,15 @@
 //! What a topic's settings make of the batches that clients produce.
 
-use crate::batch::{Batch, Refusal};
+use crate::batch::{Batch, MAX_RECORD_ERRORS, RecordError, Refusal};
 use crate::{compression, fields};
 use kafka_coordination::producer::{Compression, RecordBatch, TimestampType};
 use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
+
+const NO_KEY: &str = "Compacted topic cannot accept message without key";
+const OUT_OF_RANGE: &str = "Timestamp of message is out of range of the topic's timestamp limits";
 
 /// The settings about what comes in.
 #[derive(Clone, Copy, Debug)]
@@ -81,14 +84,11 @@ impl Intake {
         let was_compressed = sent != Compression::None;
         let max_bytes = if was_compressed { self.max_record_bytes } else { usize::MAX };
         let invalid = |text| Err(Refusal::new(ErrorCode::InvalidRecord, text));
-        let mut latest = NO_TIMESTAMP;
+        let (mut latest, mut refusal) = (NO_TIMESTAMP, None);
         for (expected, record) in (0..).zip(RecordBatch::read(opened)?.records()?) {
             let record = record?;
             if record.offset_delta != expected {
                 return invalid("the offsets of the batch's records do not follow each other");
-            }
-            if self.needs_keys && record.key.is_none() {
-                return invalid("a topic that is compacted takes no records without keys");
             }
             if record.bytes.len() > max_bytes {
                 return invalid(
@@ -96,18 +96,32 @@ impl Intake {
                 );
             }
             let timestamp = record.timestamp.as_millis();
-            if timestamp != NO_TIMESTAMP && !possible.contains(&timestamp) {
-                return Err(out_of_range());
+            if self.needs_keys && record.key.is_none() {
+                refuse_record(&mut refusal, expected, ErrorCode::InvalidRecord, NO_KEY);
+            } else if timestamp != NO_TIMESTAMP && !possible.contains(&timestamp) {
+                refuse_record(&mut refusal, expected, ErrorCode::InvalidTimestamp, OUT_OF_RANGE);
             }
             latest = latest.max(timestamp);
         }
-        Ok(latest)
+        refusal.map_or(Ok(latest), Err)
     }
 }
 
-fn out_of_range() -> Refusal {
-    let text = "a timestamp is further from the broker's time than the topic allows";
-    Refusal::new(ErrorCode::InvalidTimestamp, text)
+/// Adds an invalid record to the refusal of its batch. As in Kafka, an invalid timestamp in any
+/// record decides the error code.
+fn refuse_record(
+    refusal: &mut Option<Refusal>,
+    index: i32,
+    code: ErrorCode,
+    message: &'static str,
+) {
+    let refusal = refusal.get_or_insert_with(|| Refusal::new(code, message));
+    if code == ErrorCode::InvalidTimestamp {
+        (refusal.code, refusal.text) = (code, message.into());
+    }
+    if refusal.record_errors.len() < MAX_RECORD_ERRORS {
+        refusal.record_errors.push(RecordError { index, message });
+    }
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]

@@ -200,6 +200,14 @@ fn code(error: &ImageError) -> ErrorCode {
     }
 }
 
+/// The error of a request that describes a topic or a partition which does not exist.
+pub(crate) fn missing(name: &str) -> ErrorCode {
+    match check_name(name) {
+        Ok(()) => ErrorCode::UnknownTopicOrPartition,
+        Err(_) => ErrorCode::InvalidTopicException,
+    }
+}
+
 /// Why no topic can have this name, in Kafka's words.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');

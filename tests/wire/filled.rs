@@ -45,7 +45,7 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AllocateProducerIdsRequest, ApiKey,
     ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
-    DescribeClusterRequest, DescribeGroupsRequest, DescribeProducersRequest,
+    DescribeAclsRequest, DescribeClusterRequest, DescribeGroupsRequest, DescribeProducersRequest,
     DescribeTransactionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
     HeartbeatRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest, ListOffsetsRequest, ListTransactionsRequest, MetadataRequest,
@@ -187,6 +187,16 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
                 .with_include_cluster_authorized_operations(true)
                 .with_endpoint_type(if v >= 1 { 2 } else { 1 })
                 .with_include_fenced_brokers(v >= 2),
+        ),
+        ApiKey::DescribeAcls => RequestKind::DescribeAcls(
+            DescribeAclsRequest::default()
+                .with_resource_type_filter(2)
+                .with_resource_name_filter(Some(text("foo")))
+                .with_pattern_type_filter(4)
+                .with_principal_filter(Some(text("User:alice")))
+                .with_host_filter(None)
+                .with_operation(3)
+                .with_permission_type(1),
         ),
         ApiKey::UpdateFeatures => RequestKind::UpdateFeatures(update_features(v)),
         ApiKey::DescribeProducers => RequestKind::DescribeProducers(describe_producers()),

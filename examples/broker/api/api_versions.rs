@@ -13,12 +13,14 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The first version in which the client names itself (KIP-511).
 const FIRST_WITH_SOFTWARE: i16 = 3;
+/// The first version whose clients can parse a supported feature with level 0 (KAFKA-17492).
+const FIRST_WITH_LEVEL_0: i16 = 4;
 /// The first version in which the client says which node it means (KIP-1242).
 const FIRST_WITH_INTENDED_NODE: i16 = 5;
 /// The features of the cluster and their levels. Clients look here whether there are groups of the next generation, and whether
 /// each transaction has an epoch of its own.
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
-/// The longest name that is remembered.
+/// The counters keep so many characters of a software's name or version.
 const MAX_NAME: usize = 64;
 
 pub(super) fn answer(
@@ -41,13 +43,14 @@ pub(super) fn answer(
                 _ => return refused(ErrorCode::RebootstrapRequired),
             }
         }
-        peer.client = broker.stats.client(name, of);
+        peer.client = broker.stats.client(shortened(name), shortened(of));
         peer.client.connections.add(1);
     }
     let supported = FEATURES.map(|(name, max)| {
         let name = StrBytes::from_static_str(name);
         SupportedFeatureKey::default().with_name(name).with_min_version(0).with_max_version(max)
     });
+    let supported = if version < FIRST_WITH_LEVEL_0 { Vec::new() } else { supported.into() };
     let finalized = FEATURES.map(|(name, level)| {
         let name = StrBytes::from_static_str(name);
         let key = FinalizedFeatureKey::default().with_name(name);
@@ -55,7 +58,7 @@ pub(super) fn answer(
     });
     ApiVersionsResponse::default()
         .with_api_keys(SERVED.iter().map(api_version).collect())
-        .with_supported_features(supported.into())
+        .with_supported_features(supported)
         .with_finalized_features_epoch(0)
         .with_finalized_features(finalized.into())
 }
@@ -70,10 +73,17 @@ pub(super) fn unsupported() -> ResponseKind {
 }
 
 fn api_version(served: &super::Served) -> ApiVersion {
+    // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from version
+    // 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
+    let min = if served.key == ApiKey::Produce { 0 } else { *served.versions.start() };
     ApiVersion::default()
         .with_api_key(served.key as i16)
-        .with_min_version(*served.versions.start())
+        .with_min_version(min)
         .with_max_version(*served.versions.end())
+}
+
+fn shortened(name: &str) -> &str {
+    name.get(..MAX_NAME).unwrap_or(name)
 }
 
 /// Whether the text is what KIP-511 lets a client call itself: letters, digits, `-` and `.`, the latter two not at an
@@ -81,8 +91,7 @@ fn api_version(served: &super::Served) -> ApiVersion {
 fn is_name(text: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let bytes = text.as_bytes();
-    bytes.len() <= MAX_NAME
-        && bytes.iter().copied().all(inner)
+    bytes.iter().copied().all(inner)
         && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
 }

@@ -1,8 +1,6 @@
-//! `FindCoordinator`: this broker coordinates every group and every transaction. Of other kinds of keys the client must not go on
-//! asking.
+//! `FindCoordinator`: this broker coordinates every group and every transaction.
 //!
-//! A retriable error makes clients ask for ever, and "unsupported version" makes some do so too. A missing permission
-//! is what all of them report to their user at once.
+//! Other key types get `INVALID_REQUEST`, which clients do not retry.
 
 use crate::broker::{Broker, NODE_ID};
 use crate::server::Peer;
@@ -30,9 +28,12 @@ pub(super) fn answer(
         _ => refused(ErrorCode::InvalidRequest, "this broker has no such coordinator"),
     };
     if version < FIRST_WITH_KEYS {
+        // As in Kafka, these versions name the error even if there is none.
+        let none = Some(StrBytes::from_static_str(ErrorCode::None.name()));
+        let message = if coordinator.error_code == 0 { none } else { coordinator.error_message };
         return FindCoordinatorResponse::default()
             .with_error_code(coordinator.error_code)
-            .with_error_message(coordinator.error_message)
+            .with_error_message(message)
             .with_node_id(coordinator.node_id)
             .with_host(coordinator.host)
             .with_port(coordinator.port);

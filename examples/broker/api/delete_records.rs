@@ -1,6 +1,6 @@
 //! `DeleteRecords`: the oldest records of partitions go, up to an offset.
 
-use crate::batch::Refusal;
+use super::each_once::each_partition_once;
 use crate::broker::{Broker, lock};
 use crate::internal::is_internal;
 use crate::topics::Topics;
@@ -17,9 +17,10 @@ const UNKNOWN: i64 = -1;
 
 pub(super) fn answer(broker: &Broker, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let topics = broker.topics();
-    let results = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|wanted| {
-            let deleted = delete(broker, &topics, &topic.name, wanted);
+    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let results = each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
+        let partitions = partitions.map(|(wanted, _)| {
+            let deleted = delete(broker, &topics, &name, &wanted);
             let result = DeleteRecordsPartitionResult::default()
                 .with_partition_index(wanted.partition_index);
             match deleted {
@@ -28,7 +29,7 @@ pub(super) fn answer(broker: &Broker, request: DeleteRecordsRequest) -> DeleteRe
             }
         });
         let partitions = partitions.collect();
-        DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
+        DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions)
     });
     DeleteRecordsResponse::default().with_topics(results.collect())
 }
@@ -40,13 +41,13 @@ fn delete(
     name: &str,
     wanted: &DeleteRecordsPartition,
 ) -> Result<i64, ErrorCode> {
+    let topic = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let log = topic.log(wanted.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let topic = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let log = topic.log(wanted.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let deleted = lock(log).delete_records(wanted.offset);
-    let start = deleted.map_err(|Refusal { code, .. }| code)?;
+    let start = deleted.map_err(|refusal| refusal.code)?;
     broker.partition_changed(topic, wanted.partition_index, Change::LogStartOffset);
     Ok(start)
 }

@@ -1,43 +1,39 @@
 //! `DescribeProducers`: what the machine knows of the producers of partitions.
 
+use super::each_once::each_partition_once;
 use crate::broker::{Broker, lock};
-use crate::topics::Topics;
+use crate::topics::{Topics, missing};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerEntry;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use std::collections::HashSet;
 
 pub(super) fn answer(
     broker: &Broker,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let topics = broker.topics();
-    // A description is longer than its mention, so each is given once.
-    let mut seen = HashSet::new();
-    let answered = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter().map(|&partition| {
-            let described = if seen.insert((topic.name.clone(), partition)) {
-                describe(&topics, &topic.name, partition)
-            } else {
-                Err(ErrorCode::InvalidRequest)
-            };
+    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+    // Once each: a description is longer than its mention.
+    let answered = each_partition_once(wanted, |index| *index).map(|(name, partitions)| {
+        let partitions = partitions.map(|(partition, _)| {
+            let described = describe(&topics, &name, partition);
             let response = PartitionResponse::default().with_partition_index(partition);
             match described {
                 Ok(producers) => response.with_active_producers(producers),
                 Err(error) => response.with_error_code(error.code()),
             }
         });
-        TopicResponse::default().with_partitions(partitions.collect()).with_name(topic.name)
+        TopicResponse::default().with_partitions(partitions.collect()).with_name(name)
     });
     DescribeProducersResponse::default().with_topics(answered.collect())
 }
 
 fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerState>, ErrorCode> {
     let log = topics.by_name(name).and_then(|topic| topic.log(partition));
-    let log = lock(log.ok_or(ErrorCode::UnknownTopicOrPartition)?);
+    let log = lock(log.ok_or_else(|| missing(name))?);
     Ok(log.producers().producers().map(|(id, entry)| state(id, entry)).collect())
 }
 

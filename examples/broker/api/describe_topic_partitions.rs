@@ -1,9 +1,10 @@
 //! `DescribeTopicPartitions`: topics by name, in pages of so many partitions.
 
+use super::acls::TOPIC_OPERATIONS;
 use crate::broker::{Broker, NODE_ID};
 use crate::internal::is_internal;
 use crate::log::LEADER_EPOCH;
-use crate::topics::check_name;
+use crate::topics::missing;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::TopicView;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -31,9 +32,13 @@ pub(super) fn answer(
     };
     let mut first = 0;
     if let Some(cursor) = &request.cursor {
+        let is_listed = wants_all || names.contains(cursor.topic_name.as_str());
+        if !is_listed || cursor.partition_index < 0 {
+            return invalid_cursor(request);
+        }
         names = names.split_off(cursor.topic_name.as_str());
         if names.first() == Some(&cursor.topic_name.as_str()) {
-            first = cursor.partition_index.max(0);
+            first = cursor.partition_index;
         }
     }
     let mut left = request.response_partition_limit.clamp(1, MAX_PARTITIONS);
@@ -44,7 +49,7 @@ pub(super) fn answer(
             break;
         }
         let Some(topic) = topics.view_by_name(name) else {
-            response.topics.push(unknown(name));
+            response.topics.push(named(name).with_error_code(missing(name).code()));
             first = 0;
             continue;
         };
@@ -59,6 +64,15 @@ pub(super) fn answer(
         first = 0;
     }
     response
+}
+
+fn invalid_cursor(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let topics = request.topics.iter().map(|topic| {
+        DescribeTopicPartitionsResponseTopic::default()
+            .with_name(Some(topic.name.clone()))
+            .with_error_code(ErrorCode::InvalidRequest.code())
+    });
+    DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
 }
 
 fn describe(
@@ -80,18 +94,11 @@ fn describe(
     named(topic.name()).with_topic_id(topic.id().into()).with_partitions(partitions.collect())
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
-    let error = match check_name(name) {
-        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopicException,
-    };
-    named(name).with_error_code(error.code())
-}
-
 fn named(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(StrBytes::from_string(name.to_owned()).into()))
         .with_is_internal(is_internal(name))
+        .with_topic_authorized_operations(TOPIC_OPERATIONS)
 }
 
 fn cursor(name: &str, partition: i32) -> Cursor {

@@ -1,9 +1,10 @@
-//! Requests that change things take each of them once.
+//! A response has one entry for each topic or partition, however often the request names it.
 
+use kafka_protocol::indexmap::IndexMap;
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// The things that a request names, each once and in their order. With each comes whether it was named again, for which it is refused.
+/// The entries of a request, each once and in their order, and whether each was repeated.
 pub(super) fn each_once<T, K: Eq + Hash>(
     wanted: Vec<T>,
     key: impl Fn(&T) -> K,
@@ -16,4 +17,21 @@ pub(super) fn each_once<T, K: Eq + Hash>(
         let times = named.remove(&key(&one))?;
         Some((one, times > 1))
     })
+}
+
+/// The partitions of a request by topic, each once, and whether each was repeated. As in Kafka, the
+/// last entry of a partition counts, and a topic without partitions is left out.
+pub(super) fn each_partition_once<K: Eq + Hash, P>(
+    topics: impl IntoIterator<Item = (K, Vec<P>)>,
+    index: impl Fn(&P) -> i32,
+) -> impl Iterator<Item = (K, impl Iterator<Item = (P, bool)>)> {
+    let mut merged: IndexMap<K, IndexMap<i32, (P, bool)>> = IndexMap::new();
+    for (topic, partitions) in topics.into_iter().filter(|(_, partitions)| !partitions.is_empty()) {
+        let known = merged.entry(topic).or_default();
+        for partition in partitions {
+            let index = index(&partition);
+            known.insert(index, (partition, known.contains_key(&index)));
+        }
+    }
+    merged.into_iter().map(|(topic, partitions)| (topic, partitions.into_values()))
 }

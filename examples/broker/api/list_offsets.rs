@@ -1,5 +1,6 @@
 //! `ListOffsets`: offsets by timestamp, and the ends of the log.
 
+use super::each_once::each_partition_once;
 use crate::broker::{Broker, lock};
 use crate::log::{Isolation, LEADER_EPOCH, Log};
 use crate::topics::Topics;
@@ -9,7 +10,6 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use std::collections::HashSet;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -21,6 +21,10 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The first version that carries leader epochs.
 const FIRST_WITH_EPOCH: i16 = 4;
 
+/// The replica id of a consumer, and the leader epoch of a client that knows none.
+const CONSUMER: i32 = -1;
+const NO_EPOCH: i32 = -1;
+
 /// No such record: neither timestamp nor offset.
 const NOTHING: (i64, i64) = (-1, -1);
 
@@ -30,24 +34,40 @@ pub(super) fn answer(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let topics = broker.topics();
-    let isolation = Isolation::from(request.isolation_level);
-    let mut seen = HashSet::new();
-    let answered = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|wanted| {
-            // A search takes long enough not to be repeated for a few bytes.
-            let is_new = seen.insert((topic.name.clone(), wanted.partition_index));
-            let found = if is_new {
-                find(&topics, &topic.name, wanted, isolation)
-            } else {
-                Err(ErrorCode::InvalidRequest)
-            };
-            answer_partition(version, wanted.partition_index, found)
+    // Isolation is for consumers: replicas and debugging tools see the end of the log.
+    let is_consumer = request.replica_id == CONSUMER;
+    let isolation =
+        if is_consumer { Isolation::from(request.isolation_level) } else { Isolation::Uncommitted };
+    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let answered =
+        each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
+            let partitions = partitions.map(|(wanted, is_repeated)| {
+                let found = if is_repeated {
+                    Err(ErrorCode::InvalidRequest)
+                } else if is_supported(wanted.timestamp, version) {
+                    find(&topics, &name, &wanted, isolation)
+                } else {
+                    Err(ErrorCode::UnsupportedVersion)
+                };
+                answer_partition(version, wanted.partition_index, found)
+            });
+            ListOffsetsTopicResponse::default()
+                .with_partitions(partitions.collect())
+                .with_name(name)
         });
-        ListOffsetsTopicResponse::default()
-            .with_partitions(partitions.collect())
-            .with_name(topic.name)
-    });
     ListOffsetsResponse::default().with_topics(answered.collect())
+}
+
+/// Whether a request of this version may ask for the timestamp.
+const fn is_supported(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        EARLIEST.. => true,
+        MAX_TIMESTAMP => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
+        EARLIEST_PENDING_UPLOAD => version >= 11,
+        _ => false,
+    }
 }
 
 fn answer_partition(
@@ -78,22 +98,23 @@ fn find(
 ) -> Result<(i64, i64), ErrorCode> {
     let log = topics.by_name(name).and_then(|topic| topic.log(wanted.partition_index));
     let log = lock(log.ok_or(ErrorCode::UnknownTopicOrPartition)?);
-    if wanted.current_leader_epoch > LEADER_EPOCH {
-        return Err(ErrorCode::UnknownLeaderEpoch);
+    match wanted.current_leader_epoch {
+        NO_EPOCH | LEADER_EPOCH => Ok(by_timestamp(&log, wanted.timestamp, isolation)),
+        ..LEADER_EPOCH => Err(ErrorCode::FencedLeaderEpoch),
+        _ => Err(ErrorCode::UnknownLeaderEpoch),
     }
-    by_timestamp(&log, wanted.timestamp, isolation)
 }
 
-fn by_timestamp(log: &Log, timestamp: i64, isolation: Isolation) -> Result<(i64, i64), ErrorCode> {
+fn by_timestamp(log: &Log, timestamp: i64, isolation: Isolation) -> (i64, i64) {
     let until = log.readable_until(isolation);
     let found = match timestamp {
-        LATEST => return Ok((-1, until)),
-        EARLIEST | EARLIEST_LOCAL => return Ok((-1, log.start())),
+        LATEST => return (-1, until),
+        EARLIEST | EARLIEST_LOCAL => return (-1, log.start()),
         MAX_TIMESTAMP => log.find_max_timestamp(),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => None,
         0.. => log.find_timestamp(timestamp),
-        _ => return Err(ErrorCode::UnsupportedVersion),
+        // Nothing is in tiered storage.
+        _ => None,
     };
     // What is not stable yet is not there for a reader of committed records.
-    Ok(found.filter(|(_, offset)| *offset < until).unwrap_or(NOTHING))
+    found.filter(|(_, offset)| *offset < until).unwrap_or(NOTHING)
 }

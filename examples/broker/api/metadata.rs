@@ -1,10 +1,11 @@
 //! `Metadata`: the broker, and the topics asked for, created if need be.
 
+use super::acls::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, authorized};
 use crate::broker::{Broker, NODE_ID};
 use crate::internal::is_internal;
 use crate::log::LEADER_EPOCH;
 use crate::server::Peer;
-use crate::topics::Topics;
+use crate::topics::{Topics, missing};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::TopicView;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -29,7 +30,7 @@ pub(super) fn answer(
     let all = || topics.views().map(describe).collect();
     let may_create = broker.args.auto_create
         && (version < FIRST_WITH_CHOICE || request.allow_auto_topic_creation);
-    let described = match request.topics {
+    let mut described: Vec<_> = match request.topics {
         None => all(),
         // Version 0 has no way to ask for none.
         Some(wanted) if wanted.is_empty() && version == 0 => all(),
@@ -44,6 +45,12 @@ pub(super) fn answer(
             wanted.into_iter().filter_map(answer).collect()
         }
     };
+    let operations = authorized(TOPIC_OPERATIONS, request.include_topic_authorized_operations);
+    for topic in described.iter_mut().filter(|it| it.error_code != ErrorCode::UnknownTopicId.code())
+    {
+        topic.topic_authorized_operations = operations;
+    }
+    let operations = authorized(CLUSTER_OPERATIONS, request.include_cluster_authorized_operations);
     let node = MetadataResponseBroker::default()
         .with_node_id(BrokerId(NODE_ID))
         .with_host(StrBytes::from_string(peer.reached_at.ip().to_string()))
@@ -53,6 +60,7 @@ pub(super) fn answer(
         .with_cluster_id(Some(StrBytes::from_string(broker.cluster_id.clone())))
         .with_controller_id(BrokerId(NODE_ID))
         .with_topics(described)
+        .with_cluster_authorized_operations(operations)
 }
 
 fn answer_topic(
@@ -69,6 +77,7 @@ fn answer_topic(
     found.unwrap_or_else(|error| {
         MetadataResponseTopic::default()
             .with_error_code(error.code())
+            .with_is_internal(wanted.name.as_ref().is_some_and(|name| is_internal(name)))
             .with_name(wanted.name)
             .with_topic_id(wanted.topic_id)
     })
@@ -95,7 +104,7 @@ fn find_by_name(
         return Ok(describe(topic));
     }
     if !may_create {
-        return Err(ErrorCode::UnknownTopicOrPartition);
+        return Err(missing(name));
     }
     let partitions = if is_internal(name) { 1 } else { broker.args.partitions };
     match broker.create_topic(name, partitions) {

@@ -1,5 +1,6 @@
 //! The APIs that the broker serves: which, in which versions, and who answers them.
 
+mod acls;
 mod add_offsets;
 mod add_partitions;
 mod api_versions;
@@ -54,7 +55,7 @@ struct Served {
 }
 
 /// Everything that is served, which is everything that is advertised.
-const SERVED: [Served; 37] = [
+const SERVED: [Served; 38] = [
     served(ApiKey::Produce, "Produce", 3..=13),
     served(ApiKey::Fetch, "Fetch", 4..=18),
     served(ApiKey::ListOffsets, "ListOffsets", 1..=11),
@@ -81,6 +82,7 @@ const SERVED: [Served; 37] = [
     served(ApiKey::TxnOffsetCommit, "TxnOffsetCommit", 0..=6),
     served(ApiKey::WriteTxnMarkers, "WriteTxnMarkers", 1..=2),
     served(ApiKey::CreatePartitions, "CreatePartitions", 0..=3),
+    served(ApiKey::DescribeAcls, "DescribeAcls", 1..=3),
     served(ApiKey::DescribeConfigs, "DescribeConfigs", 1..=4),
     served(ApiKey::AlterConfigs, "AlterConfigs", 0..=2),
     served(ApiKey::IncrementalAlterConfigs, "IncrementalAlterConfigs", 0..=1),
@@ -157,9 +159,7 @@ async fn respond(
             api_versions::answer(broker, peer, version, &request).into()
         }
         RequestKind::Metadata(request) => metadata::answer(broker, peer, version, request).into(),
-        RequestKind::DescribeCluster(request) => {
-            cluster::answer(broker, peer, version, &request).into()
-        }
+        RequestKind::DescribeCluster(request) => cluster::answer(broker, peer, &request).into(),
         RequestKind::FindCoordinator(request) => {
             coordinator::answer(broker, peer, version, request).into()
         }
@@ -183,7 +183,7 @@ async fn respond(
         RequestKind::ListTransactions(request) => {
             describe_transactions::list(broker, &request).into()
         }
-        RequestKind::CreateTopics(request) => topics::create(broker, version, &request).into(),
+        RequestKind::CreateTopics(request) => topics::create(broker, &request).into(),
         RequestKind::DeleteTopics(request) => topics::delete(broker, version, request).into(),
         RequestKind::CreatePartitions(request) => partitions::answer(broker, request).into(),
         RequestKind::DeleteRecords(request) => delete_records::answer(broker, request).into(),
@@ -191,6 +191,7 @@ async fn respond(
             describe_topic_partitions::answer(broker, &request).into()
         }
         RequestKind::DescribeLogDirs(request) => describe_log_dirs::answer(broker, request).into(),
+        RequestKind::DescribeAcls(_) => acls::describe().into(),
         RequestKind::DescribeConfigs(request) => configs::describe::answer(broker, request).into(),
         RequestKind::AlterConfigs(request) => configs::alter::entirely(broker, request).into(),
         RequestKind::IncrementalAlterConfigs(request) => {

@@ -23,7 +23,7 @@ pub(super) fn answer(
         let result = CreatePartitionsTopicResult::default().with_name(wanted.name);
         match grown {
             Ok(()) => result.with_error_message(None),
-            Err(Refusal { code, text: why }) => {
+            Err(Refusal { code, text: why, .. }) => {
                 result.with_error_code(code.code()).with_error_message(Some(text(why)))
             }
         }

@@ -1,9 +1,10 @@
 //! `Produce`: appends record batches, and says what has changed to whoever waits for it.
 
-use crate::batch::{Batch, Refusal};
+use super::configs::text;
+use super::each_once::each_partition_once;
+use crate::batch::{Batch, MAX_RECORD_ERRORS, Refusal};
 use crate::broker::{Broker, lock};
 use crate::internal::is_internal;
-use crate::log::Appended;
 use crate::server::Peer;
 use crate::topics::{Topic, Topics};
 use crate::transactions::{Client, Start};
@@ -11,10 +12,10 @@ use kafka_coordination::producer::{Guard, Origin};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::producer::{BatchHeader, RecordBatch};
 use kafka_coordination::{ErrorCode, TopicId};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
-use kafka_protocol::protocol::StrBytes;
 
 /// The first version that names topics by id.
 const FIRST_WITH_IDS: i16 = 13;
@@ -36,18 +37,26 @@ pub(super) fn answer(
     let transactional_id = request.transactional_id.as_ref().map(|id| &***id);
     let about = Request { version, transactional_id };
     let topics = broker.topics();
-    let responses = request.topic_data.into_iter().map(|data| {
-        let topic = checked.clone().and_then(|()| find(&topics, version, &data));
-        let partitions = data.partition_data.into_iter().map(|records| {
-            let index = records.index;
-            let appended =
-                { topic.clone() }.and_then(|topic| append(broker, peer, about, topic, records));
-            partition_response(index, appended)
+    let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
+    let mut record_errors_left = MAX_RECORD_ERRORS;
+    let responses = each_partition_once(data, |it| it.index).map(|((name, id), partitions)| {
+        let topic = checked.clone().and_then(|()| find(&topics, version, &name, id.into()));
+        let partitions = partitions.map(|(data, _)| {
+            let records = data.records.unwrap_or_default();
+            let response = match &topic {
+                Ok(topic) => produce(broker, peer, about, topic, data.index, &records),
+                Err(refusal) => refused(refusal.clone()),
+            };
+            let mut response = response.with_index(data.index);
+            response.record_errors.truncate(record_errors_left);
+            response.record_errors.shrink_to_fit();
+            record_errors_left -= response.record_errors.len();
+            response
         });
         TopicProduceResponse::default()
             .with_partition_responses(partitions.collect())
-            .with_name(data.name)
-            .with_topic_id(data.topic_id)
+            .with_name(name)
+            .with_topic_id(id)
     });
     ProduceResponse::default().with_responses(responses.collect())
 }
@@ -96,47 +105,83 @@ fn check(request: &ProduceRequest) -> Result<(), Refusal> {
 fn find<'a>(
     topics: &'a Topics,
     version: i16,
-    data: &TopicProduceData,
+    name: &str,
+    id: TopicId,
 ) -> Result<&'a Topic, Refusal> {
     let (topic, unknown) = if version >= FIRST_WITH_IDS {
-        let topic = topics.by_id(TopicId::from(data.topic_id));
+        let topic = topics.by_id(id);
         (topic, Refusal::new(ErrorCode::UnknownTopicId, "no topic has this id"))
     } else {
-        let topic = topics.by_name(&data.name);
+        let topic = topics.by_name(name);
         (topic, Refusal::new(ErrorCode::UnknownTopicOrPartition, "no topic has this name"))
     };
     topic.map(AsRef::as_ref).ok_or(unknown)
 }
 
-/// Appends the records of a partition. With the result comes the time of the append, if the records have it.
-fn append(
+/// Appends the records of one partition.
+fn produce(
     broker: &Broker,
     peer: &Peer,
     request: Request<'_>,
     topic: &Topic,
-    data: PartitionProduceData,
-) -> Result<(Appended, Option<i64>), Refusal> {
-    let text = "the topic has no such partition";
-    let unknown = Refusal::new(ErrorCode::UnknownTopicOrPartition, text);
+    partition: i32,
+    records: &[u8],
+) -> PartitionProduceResponse {
+    let Some(log) = topic.log(partition) else {
+        let text = "the topic has no such partition";
+        return refused(Refusal::new(ErrorCode::UnknownTopicOrPartition, text));
+    };
     if is_internal(&topic.name) {
         let text = "clients do not write to the log of a coordinator";
-        return Err(Refusal::new(ErrorCode::InvalidTopicException, text));
+        return refused(Refusal::new(ErrorCode::InvalidTopicException, text));
     }
-    let log = topic.log(data.index).ok_or(unknown)?;
-    let batch = Batch::parse(&data.records.unwrap_or_default(), request.version)?;
-    let batch = topic.settings.intake.admit(batch, broker.timestamp())?;
-    let (records, append_time) = (batch.record_count(), batch.append_time());
-    let guard = verify(broker, request, topic, data.index, &batch.header)?;
-    let appended = lock(log).append(batch, Origin::Client, guard, broker.timestamp())?;
+    // What Kafka's log refuses comes with the log start offset. By it a producer tells lost records
+    // from deleted ones.
+    let refused_by_log = |refusal: Refusal| {
+        let has_start = has_log_start(refusal.code, records);
+        refused(refusal).with_log_start_offset(if has_start { lock(log).start() } else { -1 })
+    };
+    let batch = Batch::parse(records, request.version);
+    let batch = match batch.and_then(|it| topic.settings.intake.admit(it, broker.timestamp())) {
+        Ok(batch) => batch,
+        Err(refusal) => return refused_by_log(refusal),
+    };
+    let (count, append_time) = (batch.record_count(), batch.append_time());
+    let guard = match verify(broker, request, topic, partition, &batch.header) {
+        Ok(guard) => guard,
+        Err(refusal) => return refused(refusal),
+    };
+    let appended = lock(log).append(batch, Origin::Client, guard, broker.timestamp());
+    let appended = match appended {
+        Ok(appended) => appended,
+        Err(refusal) => return refused_by_log(refusal),
+    };
     if appended.is_duplicate {
         broker.stats.duplicates.add(1);
         peer.client.duplicates.add(1);
-        return Ok((appended, append_time));
+    } else {
+        broker.stats.records_appended.add(count);
+        peer.client.records_appended.add(count);
+        broker.appended(topic, partition, appended);
     }
-    broker.stats.records_appended.add(records);
-    peer.client.records_appended.add(records);
-    broker.appended(topic, data.index, appended);
-    Ok((appended, append_time))
+    PartitionProduceResponse::default()
+        .with_base_offset(appended.base_offset)
+        .with_log_append_time_ms(append_time.map_or(-1, |_| appended.max_timestamp.as_millis()))
+        .with_log_start_offset(appended.start)
+}
+
+/// Whether Kafka's response with this error has the log start offset.
+fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
+    let is_one_batch = RecordBatch::read_first(records).is_ok_and(|(_, rest)| rest.is_empty());
+    is_one_batch
+        && !matches!(
+            error,
+            ErrorCode::CorruptMessage
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::MessageTooLarge
+                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::UnsupportedCompressionType
+        )
 }
 
 /// The guard for a batch that may start a transaction here.
@@ -159,19 +204,15 @@ fn verify(
     broker.transactions.verify(broker, start, topic, partition)
 }
 
-fn partition_response(
-    index: i32,
-    appended: Result<(Appended, Option<i64>), Refusal>,
-) -> PartitionProduceResponse {
-    let response = PartitionProduceResponse::default().with_index(index);
-    match appended {
-        Ok((appended, append_time)) => response
-            .with_base_offset(appended.base_offset)
-            .with_log_append_time_ms(append_time.unwrap_or(-1))
-            .with_log_start_offset(appended.start),
-        Err(Refusal { code, text }) => response
-            .with_error_code(code.code())
-            .with_error_message(Some(StrBytes::from_string(text.into_owned())))
-            .with_base_offset(-1),
-    }
+fn refused(refusal: Refusal) -> PartitionProduceResponse {
+    let record_errors = refusal.record_errors.into_iter().map(|error| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(error.index)
+            .with_batch_index_error_message(Some(text(error.message)))
+    });
+    PartitionProduceResponse::default()
+        .with_error_code(refusal.code.code())
+        .with_error_message(Some(text(refusal.text)))
+        .with_record_errors(record_errors.collect())
+        .with_base_offset(-1)
 }

@@ -19,20 +19,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-/// The first version in which a client may leave partitions and replicas to the broker.
-const FIRST_WITH_DEFAULTS: i16 = 4;
 /// The first version that deletes by id too.
 const FIRST_WITH_IDS: i16 = 6;
 /// The most partitions that a request may create.
 const MAX_NEW_PARTITIONS: i64 = 10_000;
-/// Stands for the broker's default.
+/// Stands for the broker's default, in every version: kafkajs sends it in version 3.
 const DEFAULT: i32 = -1;
 
-pub(super) fn create(
-    broker: &Broker,
-    version: i16,
-    request: &CreateTopicsRequest,
-) -> CreateTopicsResponse {
+pub(super) fn create(broker: &Broker, request: &CreateTopicsRequest) -> CreateTopicsResponse {
     let count = |wanted: &CreatableTopic| match wanted.assignments.len() {
         0 if wanted.num_partitions == DEFAULT => i64::from(broker.args.partitions),
         0 => wanted.num_partitions.max(0).into(),
@@ -47,9 +41,9 @@ pub(super) fn create(
         } else if is_repeated {
             Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else {
-            create_one(broker, version, wanted, request.validate_only)
+            create_one(broker, wanted, request.validate_only)
         };
-        created.unwrap_or_else(|Refusal { code, text: why }| {
+        created.unwrap_or_else(|Refusal { code, text: why, .. }| {
             CreatableTopicResult::default()
                 .with_name(wanted.name.clone())
                 .with_error_code(code.code())
@@ -61,7 +55,6 @@ pub(super) fn create(
 
 fn create_one(
     broker: &Broker,
-    version: i16,
     wanted: &CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatableTopicResult, Refusal> {
@@ -82,7 +75,7 @@ fn create_one(
     let given = given(wanted)?;
     let settings = Settings::new(&broker.defaults, given.clone());
     let settings = settings.map_err(|why| Refusal::of(ErrorCode::InvalidConfig, &why))?;
-    let partitions = partitions(broker, version, wanted)?;
+    let partitions = partitions(broker, wanted)?;
     let refused = |error| match error {
         // Another client has been faster.
         ErrorCode::TopicAlreadyExists => exists(),
@@ -130,15 +123,13 @@ fn configs(broker: &Broker, settings: &Settings) -> Vec<CreatableTopicConfigs> {
     DEFINITIONS.iter().map(config).collect()
 }
 
-fn partitions(broker: &Broker, version: i16, wanted: &CreatableTopic) -> Result<i32, Refusal> {
-    let has_defaults = version >= FIRST_WITH_DEFAULTS;
+fn partitions(broker: &Broker, wanted: &CreatableTopic) -> Result<i32, Refusal> {
     if !wanted.assignments.is_empty() {
         return assigned(wanted);
     }
     let refuse = |code, text| Err(Refusal::new(code, text));
     match wanted.replication_factor {
-        1 => {}
-        -1 if has_defaults => {}
+        1 | -1 => {}
         2.. => {
             let factor = wanted.replication_factor;
             let text = format_args!(
@@ -154,7 +145,7 @@ fn partitions(broker: &Broker, version: i16, wanted: &CreatableTopic) -> Result<
         }
     }
     match wanted.num_partitions {
-        DEFAULT if has_defaults => Ok(broker.args.partitions),
+        DEFAULT => Ok(broker.args.partitions),
         partitions @ 1.. => Ok(partitions),
         _ => {
             let text = "Number of partitions was set to an invalid non-positive value.";
@@ -200,7 +191,15 @@ pub(super) fn delete(
     } else {
         request.topics
     };
-    let wanted = each_once(wanted, |wanted| (wanted.name.clone(), wanted.topic_id));
+    // A topic that is named once by its name and once by its id is repeated too.
+    let topics = broker.topics();
+    let wanted = each_once(wanted, |wanted| {
+        let name = wanted.name.as_ref().filter(|_| wanted.topic_id.is_nil());
+        match name.and_then(|name| topics.by_name(name)) {
+            Some(topic) => (None, topic.id),
+            None => (wanted.name.clone(), wanted.topic_id.into()),
+        }
+    });
     let responses = wanted.map(|(wanted, is_repeated)| delete_one(broker, wanted, is_repeated));
     DeleteTopicsResponse::default().with_responses(responses.collect())
 }

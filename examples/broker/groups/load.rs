@@ -20,6 +20,7 @@ impl Groups {
             if let Some(log) = &host.log {
                 log.read(|batch| replay(&mut host.coordinator, batch))?;
             }
+            host.configs.apply(&mut host.coordinator);
             host.call(broker, GroupCoordinator::loaded);
             let topics = host.topics.clone();
             // Which topics there are now decides whether regular expressions are looked up again.

@@ -5,9 +5,11 @@
 //! written through, so that a write takes microseconds and its result is known at once.
 //!
 //! - [`load`] reads the log when the broker starts.
+//! - [`configs`] keeps the configs of single groups.
 //! - [`expressions`] finds the topics that match regular expressions.
 //! - [`transactions`] takes offsets that belong to transactions, and hears of their ends.
 
+mod configs;
 mod expressions;
 mod load;
 mod transactions;
@@ -17,7 +19,10 @@ use crate::batch::Batch;
 use crate::broker::{Broker, lock};
 use crate::internal::{self, InternalLog};
 use crate::random::HostRandom;
+use crate::settings::Given;
+use crate::settings::group::heartbeat_bounds;
 use crate::topics::Topics;
+use configs::GroupConfigs;
 use expressions::LookUp;
 pub(crate) use expressions::compiles;
 use kafka_coordination::group::{
@@ -26,7 +31,7 @@ use kafka_coordination::group::{
 };
 use kafka_coordination::producer::{BatchHeader, EndMarker, MarkerKind};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -48,6 +53,7 @@ pub(crate) struct Groups {
 #[derive(Debug)]
 struct Host {
     config: GroupConfig,
+    configs: GroupConfigs,
     coordinator: GroupCoordinator,
     /// The log, once anybody has asked for a group.
     log: Option<InternalLog>,
@@ -64,16 +70,17 @@ struct Host {
 
 impl Groups {
     /// No groups yet, in a cluster with these topics.
-    pub(crate) fn new(args: &Args, topics: Topics) -> Self {
+    pub(crate) fn new(args: &Args, topics: Topics, configs: BTreeMap<String, Given>) -> Self {
         let mut random = HostRandom::new();
         let heartbeat_ms = args.heartbeat_ms;
         let config = GroupConfig::default()
             .with_hash_seed(random.draw())
             .with_initial_rebalance_delay_ms(args.rebalance_delay_ms)
-            .with_consumer_heartbeat_interval_ms(heartbeat_ms, (heartbeat_ms, heartbeat_ms));
+            .with_consumer_heartbeat_interval_ms(heartbeat_ms, heartbeat_bounds(heartbeat_ms));
         let host = Host {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
+            configs: GroupConfigs::new(configs),
             log: None,
             topics,
             random,
@@ -129,6 +136,7 @@ impl Groups {
         self.with(broker, |host| {
             host.call(broker, GroupCoordinator::close);
             host.coordinator = GroupCoordinator::new(host.config.clone());
+            host.configs.apply(&mut host.coordinator);
             host.log = None;
             host.call(broker, GroupCoordinator::loaded);
         });

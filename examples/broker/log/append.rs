@@ -27,6 +27,8 @@ static FAILED: Trouble = Trouble::new();
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Appended {
     pub(crate) base_offset: i64,
+    /// That of the stored batch, which a duplicate's may differ from.
+    pub(crate) max_timestamp: Timestamp,
     /// The log's start.
     pub(crate) start: i64,
     /// Whether old batches went to make room.
@@ -59,6 +61,7 @@ impl Log {
             Ok(ProducerVerdict::Duplicate(known)) => {
                 return Ok(Appended {
                     base_offset: known.first_offset(),
+                    max_timestamp: known.timestamp,
                     start: self.start(),
                     start_moved: false,
                     is_duplicate: true,
@@ -88,6 +91,7 @@ impl Log {
         let _ = self.tidy(start_moved);
         Ok(Appended {
             base_offset: header.base_offset,
+            max_timestamp: header.max_timestamp,
             start: self.start(),
             start_moved,
             is_duplicate: false,

@@ -74,7 +74,7 @@ pub(super) async fn create_with(
 }
 
 /// The value of a setting, and where it is from.
-async fn described(
+pub(super) async fn described(
     client: &mut Client,
     version: i16,
     kind: i8,
@@ -125,7 +125,7 @@ async fn given(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> 
 type Change = (&'static str, i8, Option<&'static str>);
 
 /// Changes settings one by one; the error of the answer.
-async fn alter(
+pub(super) async fn alter(
     client: &mut Client,
     version: i16,
     (kind, resource): (i8, &'static str),

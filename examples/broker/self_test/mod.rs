@@ -12,6 +12,8 @@ mod hostile;
 mod hostile_configs;
 mod hostile_transactions;
 mod markers;
+#[cfg(test)]
+mod parity;
 mod producers;
 mod records;
 mod restart;

@@ -128,7 +128,8 @@ async fn offsets(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
             .with_partitions(vec![partition]);
         let request =
             ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![wanted]);
-        for version in 1..=10 {
+        // Version 7 is the first that may ask for the largest timestamp.
+        for version in if timestamp == -3 { 7 } else { 1 }..=10 {
             let response = client.call(version, &request).await?;
             let mut found = response.topics.iter().flat_map(|topic| &topic.partitions);
             let found = found.next().map(|found| (found.timestamp, found.offset));

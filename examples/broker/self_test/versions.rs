@@ -17,7 +17,7 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
         .with_client_software_version(name);
     for version in 0..=4 {
         let response = client.call(version, &request_of(version, &request)).await?;
-        let ok = response.error_code == 0 && response.api_keys.len() == 37;
+        let ok = response.error_code == 0 && response.api_keys.len() == 38;
         checks.that(ok, format_args!("ApiVersions {version} lists what is served"));
         let features = response.finalized_features.iter();
         let levels: Vec<_> = features.map(|it| (&*it.name, it.max_version_level)).collect();

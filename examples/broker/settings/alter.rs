@@ -1,6 +1,6 @@
-//! Changes of what a topic was given, one setting at a time.
+//! Changes of what a topic or a group was given, one setting at a time.
 
-use super::definitions::find;
+use super::definitions::Definition;
 use super::value::parts;
 use super::{Defaults, Given};
 
@@ -22,6 +22,7 @@ impl Change {
     /// Makes the change; in Kafka's words why it cannot be made.
     pub(crate) fn apply(
         self,
+        definitions: &'static [Definition],
         defaults: &Defaults,
         given: &mut Given,
         name: &str,
@@ -33,7 +34,7 @@ impl Change {
                 return Ok(());
             }
             Self::Append(more) => {
-                let mut list = list(defaults, given, name, "APPEND")?;
+                let mut list = list(definitions, defaults, given, name, "APPEND")?;
                 for part in parts(&more).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
@@ -42,7 +43,7 @@ impl Change {
                 list.join(",")
             }
             Self::Subtract(less) => {
-                let mut list = list(defaults, given, name, "SUBTRACT")?;
+                let mut list = list(definitions, defaults, given, name, "SUBTRACT")?;
                 list.retain(|part| !parts(&less).any(|gone| gone == part));
                 list.join(",")
             }
@@ -59,12 +60,13 @@ impl Change {
 
 /// The parts of a setting that is a list.
 fn list(
+    definitions: &'static [Definition],
     defaults: &Defaults,
     given: &Given,
     name: &str,
     operation: &str,
 ) -> Result<Vec<String>, String> {
-    let definition = find(name)
+    let definition = Definition::find(definitions, name)
         .filter(|definition| definition.kind.is_list())
         .ok_or_else(|| format!("Can't {operation} to key {name} because its type is not LIST."))?;
     let value = given.get(name).cloned().unwrap_or_else(|| defaults.value(definition).0);

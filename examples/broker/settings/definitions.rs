@@ -1,8 +1,8 @@
 //! The settings that a topic of Apache Kafka 4.4.0 may have.
 
-use super::value::Kind::{self, Boolean, Int, Long, Ratio, Replicas, Word, Words};
+use super::value::Kind::{self, Boolean, GzipLevel, Int, Long, Ratio, Replicas, Word, Words};
 
-/// A setting.
+/// A config of a topic or a group.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub(crate) name: &'static str,
@@ -25,7 +25,7 @@ const EVER: &str = "9223372036854775807";
 pub(crate) const DEFINITIONS: &[Definition] = &[
     own("cleanup.policy", Words(&["compact", "delete"]), "delete", "log.cleanup.policy")
         .about("Whether old records are deleted, or of each key the last one is kept, or both."),
-    own("compression.gzip.level", Int(-1, 9), "-1", "compression.gzip.level")
+    own("compression.gzip.level", GzipLevel, "-1", "compression.gzip.level")
         .about("How hard gzip tries. This broker has one level."),
     own("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level")
         .about("How hard LZ4 tries. This broker has one level."),
@@ -58,7 +58,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         .about("The age at which records are compacted however few there are."),
     own(
         "max.decompressed.message.bytes",
-        Int(0, ANY),
+        Int(1, 2_147_483_639),
         "2147483639",
         "max.decompressed.message.bytes",
     )
@@ -81,7 +81,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         .about("Whether files have their full size from the start. Here they grow."),
     own("remote.copy.lag.bytes", Long(-1), "-1", "log.remote.copy.lag.bytes")
         .about("How many bytes are newer than what tiered storage gets."),
-    own("remote.copy.lag.ms", Long(0), "0", "log.remote.copy.lag.ms")
+    own("remote.copy.lag.ms", Long(-1), "0", "log.remote.copy.lag.ms")
         .about("How old records are that tiered storage gets."),
     new("remote.log.copy.disable", Boolean, "false")
         .about("Whether tiered storage gets no more records."),
@@ -113,16 +113,15 @@ const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 
 /// The setting of this name.
 pub(crate) fn find(name: &str) -> Option<&'static Definition> {
-    let index = DEFINITIONS.binary_search_by_key(&name, |definition| definition.name);
-    index.ok().and_then(|index| DEFINITIONS.get(index))
+    Definition::find(DEFINITIONS, name)
 }
 
-const fn new(name: &'static str, kind: Kind, default: &'static str) -> Definition {
+pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -> Definition {
     Definition { name, kind, default, of_broker: None, inherited: None, about: "" }
 }
 
 /// One that the broker has too.
-const fn own(
+pub(super) const fn own(
     name: &'static str,
     kind: Kind,
     default: &'static str,
@@ -133,11 +132,16 @@ const fn own(
 }
 
 impl Definition {
-    const fn inherits(self, inherited: Option<(&'static str, &'static str)>) -> Self {
+    /// The config of this name among definitions that are sorted by name.
+    pub(crate) fn find(among: &'static [Self], name: &str) -> Option<&'static Self> {
+        among.get(among.binary_search_by_key(&name, |definition| definition.name).ok()?)
+    }
+
+    pub(super) const fn inherits(self, inherited: Option<(&'static str, &'static str)>) -> Self {
         Self { inherited, ..self }
     }
 
-    const fn about(self, about: &'static str) -> Self {
+    pub(super) const fn about(self, about: &'static str) -> Self {
         Self { about, ..self }
     }
 }

@@ -1,10 +1,11 @@
 //! The settings of topics: what a topic was given, what is in force, and what that means to its logs.
 //!
 //! All settings of Apache Kafka's topics are known ([`definitions`]). Those that make a difference on one broker are obeyed:
-//! by [`Intake`] when records come, and by [`Rules`] when they go.
+//! by [`Intake`] when records come, and by [`Rules`] when they go. [`group`] has the configs of groups.
 
 pub(crate) mod alter;
 pub(crate) mod definitions;
+pub(crate) mod group;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
@@ -25,6 +26,7 @@ pub(crate) type Given = BTreeMap<String, String>;
 pub(crate) struct Defaults {
     retention_bytes: Option<usize>,
     segment_bytes: u64,
+    heartbeat_ms: i32,
 }
 
 /// Where a value comes from.
@@ -32,6 +34,8 @@ pub(crate) struct Defaults {
 pub(crate) enum Source {
     /// The topic was given it.
     Topic,
+    /// The group was given it.
+    Group,
     /// The broker was started with it.
     Broker,
     Default,
@@ -47,7 +51,11 @@ pub(crate) struct Settings {
 
 impl Defaults {
     pub(crate) fn of(args: &Args) -> Self {
-        Self { retention_bytes: args.retention_bytes, segment_bytes: args.segment_bytes }
+        Self {
+            retention_bytes: args.retention_bytes,
+            segment_bytes: args.segment_bytes,
+            heartbeat_ms: args.heartbeat_ms,
+        }
     }
 
     /// The value of a setting that a topic was not given, and where it is from.
@@ -57,11 +65,27 @@ impl Defaults {
             // Records stay until somebody says otherwise.
             "retention.ms" => Some("-1".to_owned()),
             "segment.bytes" => Some(self.segment_bytes.to_string()),
+            group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
+                Some(self.heartbeat_ms.to_string())
+            }
             _ => None,
         };
         match own {
             Some(value) => (value, Source::Broker),
             None => (definition.default.to_owned(), Source::Default),
+        }
+    }
+
+    /// The value in force for a topic or a group, and where it is from: `source` if it was given.
+    pub(crate) fn resolve(
+        &self,
+        given: &Given,
+        source: Source,
+        definition: &Definition,
+    ) -> (String, Source) {
+        match given.get(definition.name) {
+            Some(value) => (definition.kind.canonical(value), source),
+            None => self.value(definition),
         }
     }
 }
@@ -103,8 +127,15 @@ impl Settings {
                         Topic cannot be configured with remote log storage."
                 .to_owned());
         }
+        Ok(Self::restore(defaults, given))
+    }
+
+    /// The settings of a topic of the data directory. They are not validated again: an earlier
+    /// release accepted values that this one refuses.
+    pub(crate) fn restore(defaults: &Defaults, given: Given) -> Self {
+        let values = Values { defaults, given: &given };
         let (intake, rules) = (values.intake(), values.rules());
-        Ok(Self { given, intake, rules })
+        Self { given, intake, rules }
     }
 
     /// What the topic was given.
@@ -114,10 +145,7 @@ impl Settings {
 
     /// The value in force, and where it is from.
     pub(crate) fn value(&self, defaults: &Defaults, definition: &Definition) -> (String, Source) {
-        match self.given.get(definition.name) {
-            Some(value) => (value.clone(), Source::Topic),
-            None => defaults.value(definition),
-        }
+        defaults.resolve(&self.given, Source::Topic, definition)
     }
 }
 

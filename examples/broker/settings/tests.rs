@@ -2,7 +2,7 @@
 
 use super::alter::Change;
 use super::definitions::{DEFINITIONS, find};
-use super::{Defaults, Given, Settings, Source, of_internal};
+use super::{Defaults, Given, Settings, Source, group, of_internal};
 use crate::args::Args;
 use crate::batch::Batch;
 use crate::compression::{bits, compress};
@@ -75,8 +75,20 @@ fn values_are_refused_in_kafkas_words() {
         ),
         (
             "compression.gzip.level",
-            "10",
-            "Invalid value 10 for configuration compression.gzip.level: Value must be no more than 9",
+            "0",
+            "Invalid value 0 for configuration compression.gzip.level: \
+             Value must be between 1 and 9 or equal to -1",
+        ),
+        (
+            "max.decompressed.message.bytes",
+            "0",
+            "Invalid value 0 for configuration max.decompressed.message.bytes: Value must be at least 1",
+        ),
+        (
+            "max.decompressed.message.bytes",
+            "2147483640",
+            "Invalid value 2147483640 for configuration max.decompressed.message.bytes: \
+             Value must be no more than 2147483639",
         ),
         (
             "min.cleanable.dirty.ratio",
@@ -100,11 +112,6 @@ fn values_are_refused_in_kafkas_words() {
             "Invalid value keep for configuration cleanup.policy: String must be one of: compact, delete",
         ),
         (
-            "cleanup.policy",
-            "delete,delete",
-            "Configuration 'cleanup.policy' values must not be duplicated.",
-        ),
-        (
             "remote.storage.enable",
             "true",
             "Tiered Storage functionality is disabled in the broker. \
@@ -119,6 +126,33 @@ fn values_are_refused_in_kafkas_words() {
         Settings::new(&defaults(), lags).unwrap_err(),
         "conflict topic config setting min.compaction.lag.ms (2) > max.compaction.lag.ms (1)"
     );
+}
+
+#[test]
+fn odd_values_that_kafka_accepts_are_described_as_it_does() {
+    for (name, value, described) in [
+        ("remote.copy.lag.ms", "-1", "-1"),
+        ("cleanup.policy", "compact, compact", "compact"),
+        ("leader.replication.throttled.replicas", "1:2, ", "1:2,"),
+        ("preallocate", " TRUE", "true"),
+        ("retention.ms", "+05", "5"),
+        ("min.cleanable.dirty.ratio", "1", "1.0"),
+    ] {
+        let (found, _) = settings(&[(name, value)]).value(&defaults(), find(name).unwrap());
+        assert_eq!(found, described);
+    }
+}
+
+#[test]
+fn every_default_of_a_group_is_a_value_that_can_be_given() {
+    assert!(group::DEFINITIONS.is_sorted_by_key(|definition| definition.name));
+    for heartbeat_ms in [100, 5_000, 20_000] {
+        let defaults = Defaults::of(&Args { heartbeat_ms, ..Args::default() });
+        for definition in group::DEFINITIONS {
+            let (value, _) = defaults.value(definition);
+            group::validate(&defaults, &given(&[(definition.name, &value)])).unwrap();
+        }
+    }
 }
 
 #[test]
@@ -272,7 +306,7 @@ fn one_setting_is_changed_at_a_time() {
     let defaults = defaults();
     let mut topic = given(&[("retention.ms", "5")]);
     let mut apply = |change: Change, name: &str| {
-        change.apply(&defaults, &mut topic, name).map(|()| topic.get(name).cloned())
+        change.apply(DEFINITIONS, &defaults, &mut topic, name).map(|()| topic.get(name).cloned())
     };
     let some = |text: &str| Ok(Some(text.to_owned()));
     let policy = "cleanup.policy";

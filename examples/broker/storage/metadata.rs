@@ -25,6 +25,8 @@ pub(super) struct Metadata {
     journal: Journal,
     cluster_id: String,
     topics: BTreeMap<TopicId, StoredTopic>,
+    /// The configs of the groups that have any.
+    groups: BTreeMap<String, Given>,
     /// The first producer id that is not set aside.
     producer_ids: i64,
 }
@@ -33,7 +35,13 @@ impl Metadata {
     /// Reads what is stored. A cluster that is new gets this id.
     pub(super) fn open(directory: &DataDir, cluster_id: String) -> io::Result<Self> {
         let (journal, records) = directory.journal("metadata")?;
-        let mut metadata = Self { journal, cluster_id, topics: BTreeMap::new(), producer_ids: 0 };
+        let mut metadata = Self {
+            journal,
+            cluster_id,
+            topics: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            producer_ids: 0,
+        };
         for record in &records {
             metadata.replay(record).ok_or_else(|| {
                 io::Error::new(io::ErrorKind::InvalidData, format!("no metadata: {record}"))
@@ -77,6 +85,26 @@ impl Metadata {
         Ok(())
     }
 
+    pub(super) const fn group_configs(&self) -> &BTreeMap<String, Given> {
+        &self.groups
+    }
+
+    /// Stores all configs of a group, which may be none.
+    pub(super) fn put_group_configs(&mut self, group_id: &str, configs: &Given) -> io::Result<()> {
+        self.journal.append(&group_record(group_id, configs))?;
+        self.set_group_configs(group_id, configs.clone());
+        self.shorten();
+        Ok(())
+    }
+
+    fn set_group_configs(&mut self, group_id: &str, configs: Given) {
+        if configs.is_empty() {
+            self.groups.remove(group_id);
+        } else {
+            self.groups.insert(group_id.to_owned(), configs);
+        }
+    }
+
     /// Sets producer ids aside that were never given out.
     pub(super) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
         let first = self.producer_ids;
@@ -97,7 +125,8 @@ impl Metadata {
         let head =
             [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.producer_ids)];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
-        self.journal.rewrite(head.into_iter().chain(topics))
+        let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
+        self.journal.rewrite(head.into_iter().chain(topics).chain(groups))
     }
 
     fn replay(&mut self, record: &Value) -> Option<()> {
@@ -112,6 +141,8 @@ impl Metadata {
                 settings: record.get("settings").map_or(Some(Given::new()), settings)?,
             };
             self.topics.insert(id.as_str()?.parse().ok()?, topic);
+        } else if let Some(id) = record.get("group") {
+            self.set_group_configs(id.as_str()?, settings(record.get("settings")?)?);
         } else {
             let id = record.get("deleted_topic")?.as_str()?.parse().ok()?;
             self.topics.remove(&id);
@@ -127,6 +158,10 @@ fn topic_record(id: TopicId, topic: &StoredTopic) -> Value {
         record.insert("settings".to_owned(), json!(settings));
     }
     record
+}
+
+fn group_record(group_id: &str, configs: &Given) -> Value {
+    json!({ "group": group_id, "settings": configs })
 }
 
 fn settings(record: &Value) -> Option<Given> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! lock                                  held by the broker that runs
-//! metadata.journal                      the cluster's id, topics, and producer ids that were given out
+//! metadata.journal                      the cluster's id, topics, configs of groups, and producer ids that were given out
 //! topics/ID/PARTITION/                  a log, in files with Kafka's names and bytes:
 //!   00000000000000000000.log              record batches from that offset on
 //!   00000000000000000000.txnindex         aborted transactions whose markers are among them
@@ -22,7 +22,7 @@ mod tests;
 
 use crate::broker::lock;
 use crate::log::{Log, LogConfig, Recovered};
-use crate::settings::{Defaults, Settings};
+use crate::settings::{Defaults, Given, Settings};
 use crate::stats::Recovery;
 use crate::topics::{Topic, Topics};
 use directory::DataDir;
@@ -31,6 +31,7 @@ use kafka_coordination::{Timestamp, TopicId, TopicName};
 use metadata::Metadata;
 pub(crate) use metadata::StoredTopic;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -73,9 +74,7 @@ impl Store {
     ) -> io::Result<Topics> {
         let mut topics = Topics::new(now);
         for (id, StoredTopic { name, partitions, settings }) in lock(&self.metadata).topics() {
-            let settings = Settings::new(defaults, settings.clone());
-            let settings =
-                settings.map_err(|it| io::Error::other(format!("topic {name}: {it}")))?;
+            let settings = Settings::restore(defaults, settings.clone());
             let config = LogConfig { rules: settings.rules.clone(), ..config.clone() };
             let logs = self.logs(id, 0..*partitions, &config, now, |it| recovery.add(it))?;
             let name = TopicName::from(name.as_str());
@@ -107,6 +106,16 @@ impl Store {
     /// Stores a topic, or how many partitions and which settings it has from now on.
     pub(crate) fn put_topic(&self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         lock(&self.metadata).put_topic(id, topic)
+    }
+
+    /// The configs of the groups that have any.
+    pub(crate) fn group_configs(&self) -> BTreeMap<String, Given> {
+        lock(&self.metadata).group_configs().clone()
+    }
+
+    /// Stores all configs of a group, which may be none.
+    pub(crate) fn put_group_configs(&self, group_id: &str, configs: &Given) -> io::Result<()> {
+        lock(&self.metadata).put_group_configs(group_id, configs)
     }
 
     /// Stores that a topic is no more.

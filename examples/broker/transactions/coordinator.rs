@@ -33,6 +33,10 @@ impl Coordinator {
         let log = InternalLog::open(broker, TRANSACTIONS)?;
         let mut machine = TransactionCoordinator::new(config, LEADER_EPOCH);
         let read = log.read(|batch| {
+            // A marker that `WriteTxnMarkers` has put here ends nothing.
+            if batch.header().is_control {
+                return Ok(());
+            }
             for record in batch.records()? {
                 let record = record?;
                 let replayed = machine.replay(record.key.unwrap_or_default(), record.value);

@@ -22,15 +22,13 @@ pub(crate) fn write_marker(
         timestamp,
     };
     let (producer, version) = (marker.producer, marker.transaction_version);
-    if topic == GROUPS {
-        // With a log that was deleted, the transaction's offsets are gone.
-        broker.topics().by_name(GROUPS).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        broker.groups.open(broker)?;
-        return broker.groups.end_transaction(broker, producer, end, version);
-    }
     let topics = broker.topics();
     let topic = topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let log = topic.log(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if topic.name.as_str() == GROUPS {
+        broker.groups.open(broker)?;
+        return broker.groups.end_transaction(broker, producer, end, version);
+    }
     let batch = Batch::marker(producer.id, producer.epoch, end, version);
     let batch = batch.map_err(|error| error.code())?;
     let appended = lock(log).append(batch, Origin::Coordinator, None, timestamp);

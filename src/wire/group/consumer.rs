@@ -106,7 +106,8 @@ fn message(error: ConsumerGroupError) -> Option<StrBytes> {
 /// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) returns for the same `image`. O(members and
 /// partitions).
 ///
-/// If the request asks for authorized operations, and there is no error, a host with access control adds them.
+/// If the request asks for authorized operations, and there is no error, the host adds them, as for
+/// [`described_group`](super::described_group).
 pub fn described_consumer_group(
     group_id: &str,
     result: Result<ConsumerGroupDescription, ConsumerGroupError>,

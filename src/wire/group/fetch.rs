@@ -67,6 +67,9 @@ impl PendingFetch {
     /// host with access control passes it to [`response_for`](Self::response_for) as well.
     ///
     /// Deviation: a group or partition that is named twice is answered once. A small request could get a response of any size.
+    ///
+    /// Deviation: a topic that is requested by name stands for the topic that has this name now. Kafka
+    /// also returns an offset that was committed for a deleted topic of the same name.
     pub fn each(
         request: OffsetFetchRequest,
         version: i16,

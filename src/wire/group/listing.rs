@@ -31,7 +31,8 @@ pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
 /// The part of a `DescribeGroups` response of this version about one group, from what
 /// [`describe`](crate::group::GroupCoordinator::describe) returns. O(members).
 ///
-/// If the request asks for authorized operations, and there is no error, a host with access control adds them.
+/// If the request asks for authorized operations, and there is no error, the host adds them. Without
+/// access control these are all operations on a group, 3400 as a bit field.
 pub fn described_group(
     group_id: &str,
     result: Result<ClassicGroupView<'_>, ClassicGroupError>,

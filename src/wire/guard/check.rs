@@ -24,7 +24,7 @@ pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<bool, Wi
 
 /// How many sections may have unknown tagged fields that are decoded.
 ///
-/// `kafka-protocol` keeps them in a map, whose first node takes 416 bytes; what follows is paid for by its own bytes.
+/// `kafka-protocol` keeps them in a map, whose first node takes 408 bytes; what follows is paid for by its own bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnknownTags {
     sections_left: usize,

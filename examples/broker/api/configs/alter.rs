@@ -1,10 +1,11 @@
 //! `IncrementalAlterConfigs`, and `AlterConfigs`, which puts the settings that it brings in the place of all.
 
-use super::{BROKER, TOPIC, check_broker, text};
+use super::{BROKER, GROUP, TOPIC, check_broker, text};
 use crate::batch::Refusal;
 use crate::broker::Broker;
 use crate::settings::alter::Change;
-use crate::settings::{Given, Settings};
+use crate::settings::definitions::{DEFINITIONS, Definition};
+use crate::settings::{Given, Settings, group};
 use crate::topics::check_name;
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::{
@@ -89,7 +90,8 @@ fn alter_all<T>(
             let text = "Each resource must appear at most once.";
             Err(Refusal::new(ErrorCode::InvalidRequest, text))
         };
-        let told = altered.err().map(|Refusal { code, text: why }| (code.code(), Some(text(why))));
+        let told =
+            altered.err().map(|Refusal { code, text: why, .. }| (code.code(), Some(text(why))));
         answer(resource, told.unwrap_or((ErrorCode::None.code(), None)))
     };
     resources.into_iter().map(alter).collect()
@@ -101,6 +103,16 @@ fn alter(broker: &Broker, resource: &Altered, validate_only: bool) -> Result<(),
     let name = &*resource.name;
     match resource.kind {
         TOPIC => {}
+        GROUP if name.is_empty() => {
+            return Err(invalid("Default group resources are not allowed.".to_owned()));
+        }
+        GROUP if validate_only => {
+            return of_group(broker, resource, &broker.groups.configs(name)).map(drop);
+        }
+        GROUP => {
+            let alter = |given: &Given| of_group(broker, resource, given);
+            return broker.groups.alter_configs(broker, name, alter);
+        }
         BROKER => {
             check_broker(name)?;
             let names: Vec<_> = resource.changes.iter().map(|(name, ..)| &**name).collect();
@@ -117,13 +129,13 @@ fn alter(broker: &Broker, resource: &Altered, validate_only: bool) -> Result<(),
     let topic = topics.by_name(name);
     if validate_only || topic.is_none() {
         let none = Given::new();
-        changed(broker, resource, topic.map_or(&none, |topic| topic.settings.given()))?;
+        of_topic(broker, resource, topic.map_or(&none, |topic| topic.settings.given()))?;
         return topic.map(drop).ok_or_else(|| {
             let text = format_args!("The topic '{name}' does not exist.");
             Refusal::of(ErrorCode::UnknownTopicOrPartition, &text)
         });
     }
-    broker.change_settings(name, |given| changed(broker, resource, given))
+    broker.change_settings(name, |given| of_topic(broker, resource, given))
 }
 
 /// What no resource takes.
@@ -144,7 +156,26 @@ fn check_changes(resource: &Altered) -> Result<(), String> {
 }
 
 /// The settings of a topic after the changes.
-fn changed(broker: &Broker, resource: &Altered, given: &Given) -> Result<Settings, Refusal> {
+fn of_topic(broker: &Broker, resource: &Altered, given: &Given) -> Result<Settings, Refusal> {
+    let given = changed(broker, DEFINITIONS, resource, given)?;
+    Settings::new(&broker.defaults, given)
+        .map_err(|why| Refusal::of(ErrorCode::InvalidConfig, &why))
+}
+
+/// The configs of a group after the changes.
+fn of_group(broker: &Broker, resource: &Altered, given: &Given) -> Result<Given, Refusal> {
+    let given = changed(broker, group::DEFINITIONS, resource, given)?;
+    let validated = group::validate(&broker.defaults, &given);
+    validated.map(|()| given).map_err(|why| Refusal::of(ErrorCode::InvalidConfig, &why))
+}
+
+/// Makes the changes, without validating the values.
+fn changed(
+    broker: &Broker,
+    definitions: &'static [Definition],
+    resource: &Altered,
+    given: &Given,
+) -> Result<Given, Refusal> {
     let invalid = |why: String| Refusal::of(ErrorCode::InvalidConfig, &why);
     let mut given = if resource.keeps_others { given.clone() } else { Given::new() };
     for (name, operation, value) in &resource.changes {
@@ -159,7 +190,7 @@ fn changed(broker: &Broker, resource: &Altered, given: &Given) -> Result<Setting
                 return Err(Refusal::of(ErrorCode::InvalidRequest, &text));
             }
         };
-        change.apply(&broker.defaults, &mut given, name).map_err(invalid)?;
+        change.apply(definitions, &broker.defaults, &mut given, name).map_err(invalid)?;
     }
-    Settings::new(&broker.defaults, given).map_err(invalid)
+    Ok(given)
 }

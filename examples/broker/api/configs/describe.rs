@@ -1,10 +1,10 @@
 //! `DescribeConfigs`.
 
-use super::{BROKER, TOPIC, check_broker, source_id, text};
+use super::{BROKER, GROUP, TOPIC, check_broker, source_id, text};
 use crate::batch::Refusal;
 use crate::broker::Broker;
-use crate::settings::Source;
 use crate::settings::definitions::{DEFINITIONS, Definition};
+use crate::settings::{Given, Source, group};
 use crate::topics::check_name;
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -42,7 +42,7 @@ pub(in crate::api) fn answer(
             .with_resource_name(resource.resource_name);
         match described {
             Ok(configs) => result.with_configs(configs),
-            Err(Refusal { code, text: why }) => {
+            Err(Refusal { code, text: why, .. }) => {
                 result.with_error_code(code.code()).with_error_message(Some(text(why)))
             }
         }
@@ -58,6 +58,13 @@ fn describe(
     let name = &*resource.resource_name;
     let mut configs = match resource.resource_type {
         TOPIC => of_topic(broker, name, extent)?,
+        GROUP if name.is_empty() => {
+            return Err(Refusal::new(ErrorCode::InvalidRequest, "Group name must not be empty"));
+        }
+        GROUP => {
+            let given = broker.groups.configs(name);
+            of_resource(broker, group::DEFINITIONS, &given, Source::Group, extent)
+        }
         BROKER => {
             check_broker(name)?;
             // Defaults for all brokers can be set, and are not.
@@ -83,20 +90,31 @@ fn of_topic(
     let topics = broker.topics();
     let unknown = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "");
     let settings = &topics.by_name(name).ok_or_else(unknown)?.settings;
-    let config = |definition: &'static Definition| {
-        let (value, source) = settings.value(&broker.defaults, definition);
+    Ok(of_resource(broker, DEFINITIONS, settings.given(), Source::Topic, extent))
+}
+
+/// The configs of a topic or a group. Those that it was given have the source `own`.
+fn of_resource(
+    broker: &Broker,
+    definitions: &[Definition],
+    given: &Given,
+    own: Source,
+    extent: Extent,
+) -> Vec<DescribeConfigsResourceResult> {
+    let config = |definition: &Definition| {
+        let (value, source) = broker.defaults.resolve(given, own, definition);
         let mut synonyms = Vec::new();
-        if source == Source::Topic {
+        if source == own {
             synonyms.push(synonym(definition.name, value.clone(), source));
         }
         synonyms.extend(own_synonyms(broker, definition));
         config(definition, definition.name, value, source, extent)
             .with_synonyms(if extent.has_synonyms { synonyms } else { Vec::new() })
     };
-    Ok(DEFINITIONS.iter().map(config).collect())
+    definitions.iter().map(config).collect()
 }
 
-/// The settings of the broker that are the defaults of its topics.
+/// The settings of the broker that are the defaults of its topics and groups.
 fn of_broker(broker: &Broker, extent: Extent) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &'static Definition| {
         let (value, source) = broker.defaults.value(definition);
@@ -104,7 +122,7 @@ fn of_broker(broker: &Broker, extent: Extent) -> Vec<DescribeConfigsResourceResu
         let config = config(definition, definition.of_broker?, value, source, extent);
         Some(config.with_read_only(true).with_synonyms(synonyms.collect()))
     };
-    DEFINITIONS.iter().filter_map(config).collect()
+    DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(config).collect()
 }
 
 fn config(

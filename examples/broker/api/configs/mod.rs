@@ -1,4 +1,4 @@
-//! The settings of topics, and what is told of the broker's own.
+//! The configs of topics and groups, and those of the broker that are their defaults.
 
 pub(super) mod alter;
 pub(super) mod describe;
@@ -13,6 +13,7 @@ use std::borrow::Cow;
 /// What has settings in Kafka, by the number that stands for it.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 /// The number that stands for where a value is from.
 pub(super) const fn source_id(source: Source) -> i8 {
@@ -20,6 +21,7 @@ pub(super) const fn source_id(source: Source) -> i8 {
         Source::Topic => 1,
         Source::Broker => 4,
         Source::Default => 5,
+        Source::Group => 8,
     }
 }
 

@@ -1,5 +1,6 @@
 //! What administrators ask: which groups there are, what they are like, and that they go.
 
+use crate::api::acls::{GROUP_OPERATIONS, authorized};
 use crate::broker::Broker;
 use kafka_coordination::group::GroupAnswer;
 use kafka_coordination::wire::group::{
@@ -19,18 +20,26 @@ pub(super) async fn answer(
     let groups = &broker.groups;
     Some(match request {
         RequestKind::DescribeGroups(request) => {
-            let described = groups.look(|groups, _| {
+            let mut described: Vec<_> = groups.look(|groups, _| {
                 let named = named_groups(&request.groups).into_iter();
                 named.map(|id| described_group(id, groups.describe(id), version)).collect()
             });
+            let operations = authorized(GROUP_OPERATIONS, request.include_authorized_operations);
+            for group in described.iter_mut().filter(|group| group.error_code == 0) {
+                group.authorized_operations = operations;
+            }
             DescribeGroupsResponse::default().with_groups(described).into()
         }
         RequestKind::ConsumerGroupDescribe(request) => {
-            let described = groups.look(|groups, topics| {
+            let mut described: Vec<_> = groups.look(|groups, topics| {
                 let (named, image) = (named_groups(&request.group_ids).into_iter(), topics.image());
                 let describe = |id| groups.describe_consumer_group(id, image);
                 named.map(|id| described_consumer_group(id, describe(id), image)).collect()
             });
+            let operations = authorized(GROUP_OPERATIONS, request.include_authorized_operations);
+            for group in described.iter_mut().filter(|group| group.error_code == 0) {
+                group.authorized_operations = operations;
+            }
             ConsumerGroupDescribeResponse::default().with_groups(described).into()
         }
         RequestKind::ListGroups(request) => {

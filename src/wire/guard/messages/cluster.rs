@@ -7,8 +7,8 @@ use crate::wire::guard::schema::{
 };
 use kafka_protocol::messages::{
     ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeClusterRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
-    MetadataRequest, UpdateFeaturesRequest,
+    DescribeAclsRequest, DescribeClusterRequest, DescribeLogDirsRequest,
+    DescribeTopicPartitionsRequest, MetadataRequest, UpdateFeaturesRequest,
 };
 
 pub(in crate::wire::guard) const METADATA: Message = Message {
@@ -124,6 +124,20 @@ pub(in crate::wire::guard) const DELETE_TOPICS: Message = Message {
         Field::new("timeout_ms", INT32),
     ],
     ..request::<DeleteTopicsRequest>()
+};
+
+pub(in crate::wire::guard) const DESCRIBE_ACLS: Message = Message {
+    flexible_from: 2,
+    fields: &[
+        Field::new("resource_type_filter", INT8),
+        Field::new("resource_name_filter", String).nullable(),
+        Field::new("pattern_type_filter", INT8),
+        Field::new("principal_filter", String).nullable(),
+        Field::new("host_filter", String).nullable(),
+        Field::new("operation", INT8),
+        Field::new("permission_type", INT8),
+    ],
+    ..request::<DescribeAclsRequest>()
 };
 
 pub(in crate::wire::guard) const CREATE_PARTITIONS: Message = Message {

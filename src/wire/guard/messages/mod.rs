@@ -38,6 +38,7 @@ pub(super) const REQUESTS: &[Message] = &[
     transactions::END_TXN,
     transactions::WRITE_TXN_MARKERS,
     offsets::TXN_OFFSET_COMMIT,
+    cluster::DESCRIBE_ACLS,
     configs::DESCRIBE_CONFIGS,
     configs::ALTER_CONFIGS,
     cluster::DESCRIBE_LOG_DIRS,

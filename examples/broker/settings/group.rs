@@ -1,0 +1,109 @@
+//! The configs that a group of Apache Kafka 4.4.0 may have.
+//!
+//! Those of consumer groups go to the coordinator. Those of share groups and streams groups are
+//! validated and described, and have no effect: the broker has no such groups.
+
+use super::definitions::{Definition, new, own};
+use super::value::Kind::{Boolean, Bounded, Int, OffsetReset, Text, Word, Words};
+use super::{Defaults, Given};
+use kafka_coordination::group::GroupSettings;
+
+pub(super) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+/// Kafka's `group.consumer.heartbeat.interval.ms`.
+pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
+/// Kafka's `group.consumer.min.heartbeat.interval.ms` and its `max`.
+const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
+
+const NO_SHARE_GROUPS: &str = "For share groups, which this broker does not have.";
+const NO_STREAMS_GROUPS: &str = "For streams groups, which this broker does not have.";
+
+/// A config whose default is the broker's config of the same name with the prefix `group.`.
+macro_rules! inherited {
+    ($name:literal, $kind:expr, $default:literal, $about:expr) => {
+        own($name, $kind, $default, concat!("group.", $name)).about($about)
+    };
+}
+
+/// A config that the broker has no default of.
+macro_rules! plain {
+    ($name:expr, $kind:expr, $default:literal) => {
+        new($name, $kind, $default).inherits(Some(($name, $default))).about(NO_SHARE_GROUPS)
+    };
+}
+
+/// All of them, by name.
+pub(crate) const DEFINITIONS: &[Definition] = &[
+    inherited!(
+        "consumer.assignment.interval.ms",
+        Bounded(0, 15_000),
+        "1000",
+        "The least time between two assignments of a consumer group."
+    ),
+    inherited!(
+        "consumer.heartbeat.interval.ms",
+        Bounded(HEARTBEAT_BOUNDS.0, HEARTBEAT_BOUNDS.1),
+        "5000",
+        "How often the members of a consumer group send heartbeats."
+    ),
+    inherited!(
+        "consumer.session.timeout.ms",
+        Bounded(45_000, 60_000),
+        "45000",
+        "The time without a heartbeat after which a member of a consumer group is fenced."
+    ),
+    plain!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
+    plain!(DEAD_LETTER_TOPIC, Text, ""),
+    inherited!("share.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_SHARE_GROUPS),
+    plain!("share.auto.offset.reset", OffsetReset, "latest"),
+    inherited!("share.delivery.count.limit", Bounded(2, 10), "5", NO_SHARE_GROUPS),
+    inherited!("share.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_SHARE_GROUPS),
+    plain!("share.isolation.level", Word(ISOLATION_LEVELS), "read_uncommitted"),
+    inherited!("share.partition.max.record.locks", Bounded(100, 4_000), "2000", NO_SHARE_GROUPS),
+    inherited!("share.record.lock.duration.ms", Bounded(15_000, 60_000), "30000", NO_SHARE_GROUPS),
+    plain!("share.renew.acknowledge.enable", Boolean, "true"),
+    inherited!("share.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_SHARE_GROUPS),
+    inherited!("streams.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_STREAMS_GROUPS),
+    own("streams.assignor.name", Word(&["sticky"]), "sticky", "group.streams.assignors")
+        .about(NO_STREAMS_GROUPS),
+    inherited!("streams.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_STREAMS_GROUPS),
+    inherited!("streams.initial.rebalance.delay.ms", Int(0, i32::MAX), "3000", NO_STREAMS_GROUPS),
+    inherited!("streams.num.standby.replicas", Int(0, 2), "0", NO_STREAMS_GROUPS),
+    inherited!("streams.rack.aware.assignment.tags", Words(&[]), "", NO_STREAMS_GROUPS),
+    inherited!("streams.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_STREAMS_GROUPS),
+];
+
+const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
+
+/// The heartbeat intervals that a group may set: Kafka's range, widened to include the broker's.
+pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
+    (HEARTBEAT_BOUNDS.0.min(heartbeat_ms), HEARTBEAT_BOUNDS.1.max(heartbeat_ms))
+}
+
+/// Validates the configs of a group. The error is Kafka's message.
+pub(crate) fn validate(defaults: &Defaults, given: &Given) -> Result<(), String> {
+    for (name, value) in given {
+        let definition = Definition::find(DEFINITIONS, name)
+            .ok_or_else(|| format!("Unknown group config name: {name}"))?;
+        let (least, most) = heartbeat_bounds(defaults.heartbeat_ms);
+        let kind = if name == HEARTBEAT_INTERVAL { Bounded(least, most) } else { definition.kind };
+        kind.check(name, value)?;
+    }
+    if given.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
+        return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
+    }
+    Ok(())
+}
+
+/// The configs of a group that the coordinator applies.
+pub(crate) fn for_coordinator(given: &Given) -> GroupSettings {
+    let number = |name: &str| given.get(name)?.trim().parse().ok();
+    let mut settings = GroupSettings::default();
+    settings.consumer_assignment_interval_ms = number(ASSIGNMENT_INTERVAL);
+    settings.consumer_heartbeat_interval_ms = number(HEARTBEAT_INTERVAL);
+    settings.consumer_session_timeout_ms = number(SESSION_TIMEOUT);
+    settings
+}
