@@ -95,6 +95,7 @@ mod id_text;
 mod random;
 mod request_id;
 mod slab;
+mod sort;
 mod time;
 mod topic;
 mod transaction_version;

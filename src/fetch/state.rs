@@ -1,5 +1,6 @@
 //! The exact state of a cache, exported and imported.
 
+use crate::sort::sort_by_key;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -181,7 +182,7 @@ impl FetchCache {
     pub fn export(&self) -> CacheState {
         let sessions = self.sessions.iter().map(|session| session.export(self.marked_all));
         let mut sessions: Vec<_> = sessions.collect();
-        sessions.sort_unstable_by_key(|session| session.id);
+        sort_by_key(&mut sessions, |session| session.id);
         CacheState { sessions, next_shard: self.shards.router.counter() }
     }
 

@@ -1,6 +1,7 @@
 //! The election state that a replica persists across restarts.
 
 use crate::kraft::voters::ReplicaKey;
+use crate::sort::sort;
 use alloc::vec::Vec;
 use thiserror::Error;
 
@@ -72,7 +73,7 @@ impl ElectionState {
         voters: impl IntoIterator<Item = i32>,
     ) -> Self {
         let mut voters: Vec<_> = voters.into_iter().collect();
-        voters.sort_unstable();
+        sort(&mut voters);
         voters.dedup();
         Self { epoch, leader_id, voted_key, voters }
     }

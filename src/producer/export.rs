@@ -1,5 +1,6 @@
 //! The exact state, as values that leave and enter, and their stored form.
 
+use crate::sort::sort_by_key;
 use alloc::vec::Vec;
 
 use foldhash::fast::FixedState;
@@ -129,7 +130,7 @@ impl ProducerStates {
         let mut verifications: Vec<_> = { self.verifications.iter() }
             .map(|(producer_id, verification)| (producer_id, *verification))
             .collect();
-        verifications.sort_unstable_by_key(|(producer_id, _)| *producer_id);
+        sort_by_key(&mut verifications, |(producer_id, _)| *producer_id);
         ExportedProducers {
             producers: producers.collect(),
             ongoing: self.transactions.ongoing().copied().collect(),
@@ -167,7 +168,7 @@ impl ProducerStates {
         }
         // By marker, as they came.
         let mut unreplicated = state.unreplicated.clone();
-        unreplicated.sort_by_key(|transaction| transaction.last_offset);
+        sort_by_key(&mut unreplicated, |transaction| transaction.last_offset);
         for transaction in unreplicated {
             states.transactions.add_unreplicated(transaction);
         }

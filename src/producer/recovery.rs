@@ -1,5 +1,6 @@
 //! Snapshots, truncation, and rebuilding the state from a snapshot and the log behind it.
 
+use crate::sort::{sort, sort_by_key};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -224,7 +225,7 @@ impl ProducerStates {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
             }
         }
-        ongoing.sort_unstable_by_key(|transaction| transaction.first_offset);
+        sort_by_key(&mut ongoing, |transaction| transaction.first_offset);
         let pairs = { ongoing.iter() }.zip(ongoing.iter().skip(1));
         if let Some((twice, _)) =
             { pairs }.find(|(one, next)| one.first_offset == next.first_offset)
@@ -349,7 +350,7 @@ impl ProducerStates {
         from: ReloadFrom,
     ) -> Rebuild {
         let mut segments: Vec<_> = segments.into_iter().collect();
-        segments.sort_unstable();
+        sort(&mut segments);
         segments.dedup();
         let trusts = missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
         let phase = if trusts { Phase::Trust(0) } else { Phase::Truncate };
@@ -530,9 +531,11 @@ impl Snapshots {
     /// Drops those that belong to no segment. The highest of them stays if it is above all
     /// segments, as the one of a clean shutdown is, at the end of the log.
     fn remove_stray(&mut self, segments: impl IntoIterator<Item = i64>) -> Vec<i64> {
-        let bases: BTreeSet<_> = segments.into_iter().collect();
-        let stray = self.iter().rev().find(|offset| !bases.contains(offset));
+        let mut bases: Vec<_> = segments.into_iter().collect();
+        sort(&mut bases);
+        let is_stray = |offset: &i64| bases.binary_search(offset).is_err();
+        let stray = self.iter().rev().find(is_stray);
         let kept = stray.filter(|offset| bases.last().is_none_or(|last| offset > last));
-        self.remove_all(|offset| !bases.contains(&offset) && Some(offset) != kept)
+        self.remove_all(|offset| is_stray(&offset) && Some(offset) != kept)
     }
 }

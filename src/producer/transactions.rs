@@ -1,6 +1,7 @@
 //! The transactions of a partition, from their first batch until their end is replicated, and the
 //! offset up to which readers of committed data may read.
 
+use crate::sort::sort_by_key;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -423,7 +424,7 @@ impl Unreplicated {
     /// By first offset. O(n log n).
     fn iter(&self) -> impl Iterator<Item = &UnreplicatedTransaction> {
         let mut all: Vec<_> = self.by_marker.iter().collect();
-        all.sort_unstable_by_key(|transaction| transaction.first_offset);
+        sort_by_key(&mut all, |transaction| transaction.first_offset);
         all.into_iter()
     }
 }

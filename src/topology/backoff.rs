@@ -1,5 +1,6 @@
 //! Backoff windows, in which a group is not asked for its description, or converted, again.
 
+use crate::sort::sort_by;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -185,7 +186,7 @@ impl Backoff {
     /// All windows by ascending group id. O(n log n).
     pub fn export(&self) -> Vec<(Box<str>, BackoffWindow)> {
         let mut windows: Vec<_> = self.windows.iter().map(|(id, it)| (id.clone(), *it)).collect();
-        windows.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        sort_by(&mut windows, |one, other| one.0.cmp(&other.0));
         windows
     }
 

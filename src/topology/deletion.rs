@@ -1,6 +1,6 @@
 //! Deleting descriptions: for the cleanup, for `DeleteGroups`, and for classic members that join.
 
-use alloc::collections::BTreeSet;
+use crate::sort::sort;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -158,7 +158,7 @@ impl TopologyManager {
             }
             is_wanted || groups.latest(group_id).is_some_and(|it| it.wants_cleanup())
         });
-        eligible.sort_unstable();
+        sort(&mut eligible);
         if eligible.is_empty() {
             return Cleanup::Idle;
         }
@@ -360,8 +360,9 @@ impl TopologyManager {
         groups: &[Deleting],
     ) {
         let failed = groups.iter().filter(|it| it.progress == Progress::Failed);
-        let failed: BTreeSet<_> = failed.map(|it| &it.group_id).collect();
-        let is_failed = |group_id: &Arc<str>| failed.contains(group_id);
+        let mut failed: Vec<_> = failed.map(|it| &it.group_id).collect();
+        sort(&mut failed);
+        let is_failed = |group_id: &Arc<str>| failed.binary_search(&group_id).is_ok();
         let effect = match trigger {
             Trigger::Cleanup => TopologyEffect::CleanupEnded { operation },
             Trigger::DeleteGroups(requested) => {

@@ -1,7 +1,8 @@
 //! Queries of a manager, its counters, and the export and import of its state.
 
+use crate::sort::sort;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -226,7 +227,7 @@ impl TopologyManager {
             return None;
         }
         let mut uncleaned: Vec<_> = self.uncleaned.iter().cloned().collect();
-        uncleaned.sort_unstable();
+        sort(&mut uncleaned);
         let call = |(token, call): (Token, PendingCall)| {
             let PendingCall { operation, index, ends } = call;
             CallState { token, operation, index, ends }
@@ -371,18 +372,18 @@ impl TopologyState {
         if !is_numbered || next.number() > NUMBERS_MAX || !self.calls.last().is_none_or(is_past) {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }
-        let mut awaited = BTreeSet::new();
-        let mut calls = BTreeMap::<_, usize>::new();
-        for call in &self.calls {
-            *calls.entry(call.operation).or_default() += 1;
-            let operation = self.operation(call.operation);
-            let is_awaited = operation.is_some_and(|it| it.awaits(call.index));
-            if !is_awaited || !awaited.insert((call.operation, call.index)) {
-                return Err(TopologyStateError::Calls(call.operation));
+        let mut calls: Vec<_> = self.calls.iter().map(|it| (it.operation, it.index)).collect();
+        sort(&mut calls);
+        let mut previous = None;
+        for &(id, index) in &calls {
+            let is_awaited = self.operation(id).is_some_and(|it| it.awaits(index));
+            if !is_awaited || previous.replace((id, index)) == Some((id, index)) {
+                return Err(TopologyStateError::Calls(id));
             }
         }
         for (id, operation) in &self.operations {
-            let calls = calls.get(id).copied().unwrap_or_default();
+            let first = calls.partition_point(|call| call.0 < *id);
+            let calls = calls.partition_point(|call| call.0 <= *id) - first;
             if calls != operation.awaited_calls() || (operation.is_lost && calls == 0) {
                 return Err(TopologyStateError::Calls(*id));
             }

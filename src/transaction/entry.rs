@@ -1,5 +1,6 @@
 //! What is known of one transactional id.
 
+use crate::sort::sort;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::{fmt, ptr};
@@ -294,7 +295,7 @@ pub(super) fn find_partition(
 /// Brings partitions that were read into their order, each once.
 pub(super) fn put_in_order(partitions: &mut Vec<TopicPartition>) {
     if !partitions.is_sorted_by(|one, other| one < other) {
-        partitions.sort();
+        sort(partitions);
         partitions.dedup();
     }
 }

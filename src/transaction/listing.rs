@@ -1,5 +1,6 @@
 //! `DescribeTransactions` and `ListTransactions`, and what replays of Kafka's own steps look at.
 
+use crate::sort::sort;
 use alloc::vec::Vec;
 
 use super::coordinator::TransactionCoordinator;
@@ -74,7 +75,7 @@ impl TransactionCoordinator {
     ) -> Result<impl Iterator<Item = (&str, ProducerKey, TransactionState)>, TransactionError> {
         self.check_ready()?;
         let mut producer_ids = filter.producer_ids.to_vec();
-        producer_ids.sort_unstable();
+        sort(&mut producer_ids);
         let ids = self.ids.iter().filter(move |it| {
             let producer_id = &it.entry.values.producer_id;
             (producer_ids.is_empty() || producer_ids.binary_search(producer_id).is_ok())

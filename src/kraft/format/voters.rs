@@ -126,7 +126,12 @@ impl FromStr for StaticVoters {
             }
             Ok((id.parse().map_err(|_| malformed())?, address.parse()?))
         };
-        Ok(Self { addresses: entries(text).map(voter).collect::<Result<_, _>>()? })
+        let mut addresses = BTreeMap::new();
+        for entry in entries(text) {
+            let (id, address) = voter(entry)?;
+            addresses.insert(id, address);
+        }
+        Ok(Self { addresses })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Leader;
 use crate::kraft::voters::ReplicaKey;
+use crate::sort::sort;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
@@ -14,7 +15,7 @@ impl Leader {
         let others = self.voter_states().filter(|state| !state.key().matches(&local));
         let mut others: Vec<_> =
             others.map(|state| (Reverse(state.end_offset()), state.key())).collect();
-        others.sort_unstable();
+        sort(&mut others);
         others.into_iter().map(|(_, key)| key).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! Where a replica listens: names of listeners, hosts and ports.
 
+use crate::sort::sort_by;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -162,7 +163,7 @@ impl FromIterator<Endpoint> for Endpoints {
         if !entries.is_sorted_by(|a, b| a.listener < b.listener) {
             // A stable sort of the reverse: the last of a name comes first, and is kept.
             entries.reverse();
-            entries.sort_by(|a, b| a.listener.cmp(&b.listener));
+            sort_by(&mut entries, |a, b| a.listener.cmp(&b.listener));
             entries.dedup_by(|a, b| a.listener == b.listener);
         }
         Self { entries: entries.into() }

@@ -4,6 +4,7 @@ use super::endpoints::{Endpoint, Endpoints, Host, ListenerName};
 use super::replica_key::ReplicaKey;
 use super::version::{KRaftVersion, SupportedVersions};
 use crate::error_code::ErrorCode;
+use crate::sort::sort_by_key;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -263,7 +264,7 @@ impl FromIterator<VoterNode> for VoterSet {
         if !voters.is_sorted_by(|a, b| a.key.id < b.key.id) {
             // A stable sort of the reverse: the last of an id comes first, and is kept.
             voters.reverse();
-            voters.sort_by_key(|voter| voter.key.id);
+            sort_by_key(&mut voters, |voter| voter.key.id);
             voters.dedup_by_key(|voter| voter.key.id);
         }
         Self { voters: voters.into() }
