@@ -47,6 +47,8 @@ mod marks;
 mod model;
 mod properties;
 mod requests;
+#[path = "../support/seed.rs"]
+mod seed;
 mod shards;
 mod state;
 #[cfg(feature = "serde")]

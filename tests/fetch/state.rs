@@ -1,6 +1,7 @@
 //! The state of a cache: how it leaves, enters, and is refused.
 
 use crate::host::{BAR, Broker, FOO, Request, Row, ZAR, answered, at, failed, fetch, one_shard};
+use crate::seed::seeds;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, Change, ChangeTracking, FetchCache, StateError,
@@ -194,7 +195,7 @@ type Versions = BTreeMap<(&'static str, i32), u32>;
 
 #[test]
 fn leaving_and_entering_in_the_middle_changes_no_answer() {
-    for seed in 0..40 {
+    for seed in seeds(40) {
         for tracking in [ChangeTracking::Off, ChangeTracking::On] {
             let config = one_shard(3, 50).with_change_tracking(tracking);
             let mut random = Pcg32::new(seed, 1);

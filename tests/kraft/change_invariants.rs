@@ -1,7 +1,7 @@
 //! What holds of changes of voters after each step, whatever is asked in which order: one test an invariant.
 
 use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, on_disk, update_voter};
-use crate::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::ProbeOutcome;
 use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};

@@ -1,7 +1,7 @@
 //! What holds of a leader's books after each step, whatever replicas do: one test an invariant.
 
 use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER, on_disk};
-use crate::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::voter_changes::{
     Election, Leader, ReplicaState, majority_end_offset,

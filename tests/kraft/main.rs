@@ -53,7 +53,8 @@ mod refused_changes;
 mod removing_voters;
 mod requests;
 mod resignation;
-mod settings;
+#[path = "../support/seed.rs"]
+mod seed;
 mod snapshots;
 mod startup;
 mod state_machine;

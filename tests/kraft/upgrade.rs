@@ -1,7 +1,7 @@
 //! From the voters of the configuration to voters in the log (KAFKA-16538).
 
 use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTED, key, on_disk, update_voter, voter, voters};
-use crate::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
 use kafka_coordination::kraft::message::UpdateVoter;

@@ -1,7 +1,7 @@
 //! What holds of voter sets, their bytes and their history, whatever is done to them: one test an invariant.
 
 use crate::quorum::{on_disk, voters};
-use crate::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
 use kafka_coordination::kraft::log::{

@@ -21,6 +21,8 @@ mod model;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;
+#[path = "../support/seed.rs"]
+mod seed;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;

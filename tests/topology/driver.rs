@@ -4,7 +4,6 @@ use crate::streams_broker::{Behaviour, Broker, Group};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig, TopologyEpoch};
 use proptest::prelude::*;
-use proptest::test_runner::Config;
 use std::collections::BTreeMap;
 
 /// The groups that clients know.
@@ -12,13 +11,6 @@ pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 
 /// The version of heartbeats that can ask.
 const VERSION: i16 = 1;
-
-/// So many cases, or as many as the environment variable `PROPTEST_CASES` says.
-pub(crate) fn cases(cases: u32) -> Config {
-    let asked = std::env::var("PROPTEST_CASES").ok();
-    let cases = asked.and_then(|it| it.parse().ok()).unwrap_or(cases);
-    Config { failure_persistence: None, ..Config::with_cases(cases) }
-}
 
 /// A group of [`GROUPS`], and a member of it.
 type At = (usize, bool);

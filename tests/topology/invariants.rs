@@ -25,8 +25,9 @@
 //!
 //! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of a few operations on one group.
 
-use crate::driver::{GROUPS, Step, act, broker, cases, settle, steps};
+use crate::driver::{GROUPS, Step, act, broker, settle, steps};
 use crate::operations::follow;
+use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
 use kafka_coordination::topology::{
     Backoff, BackoffConfig, BackoffWindow, Belief, Caller, Life, Mark, StoredEpoch, StreamsGroup,

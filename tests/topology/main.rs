@@ -19,6 +19,8 @@ mod limits;
 mod one;
 mod operations;
 mod reported_cases;
+#[path = "../support/seed.rs"]
+mod seed;
 mod state;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]

@@ -1,5 +1,6 @@
 //! Whatever fails, a reader of committed data sees each transaction whole or not at all.
 
+use crate::seed::seeds;
 use crate::world::{Fault, World};
 use kafka_coordination::TransactionVersion;
 use std::panic::catch_unwind;
@@ -22,7 +23,7 @@ fn run(seed: u64, version: TransactionVersion, fault: Fault) {
 
 #[test]
 fn transactions_are_whole_whatever_fails() {
-    for seed in 0..runs() {
+    for seed in seeds(runs()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1, TransactionVersion::V2] {
             let result = catch_unwind(|| run(seed, version, Fault::None));
             assert!(result.is_ok(), "seed {seed}, transaction version {}", version.level());

@@ -29,6 +29,8 @@ mod invariants;
 mod partition;
 #[cfg(feature = "serde")]
 mod rows;
+#[path = "../support/seed.rs"]
+mod seed;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;

@@ -1,6 +1,7 @@
 //! Requests that lie about their lengths: each API at each version, damaged at each byte.
 
 use crate::filled;
+use crate::seed::seed;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::{MAX_AMPLIFICATION, Preamble, WireError, decode_request};
@@ -103,7 +104,7 @@ fn damage_at_any_byte_takes_no_more_memory_than_promised() {
         &[0x7f],
     ];
     const RANDOM_BYTES: usize = 4;
-    let mut random = Pcg64Mcg::new(0x5eed);
+    let mut random = Pcg64Mcg::new(0x5eed + (u128::from(seed()) << 16));
     let (mut refused, mut decoded) = (0, 0);
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);

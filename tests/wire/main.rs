@@ -15,6 +15,8 @@ mod quorum;
 mod raft;
 mod requests;
 mod responses;
+#[path = "../support/seed.rs"]
+mod seed;
 mod session;
 mod tolerance;
 mod topics;

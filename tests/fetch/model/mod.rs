@@ -11,7 +11,6 @@ pub(crate) mod operation;
 pub(crate) mod reading;
 pub(crate) mod reference;
 pub(crate) mod request;
-pub(crate) mod settings;
 pub(crate) mod tracking;
 pub(crate) mod twin;
 pub(crate) mod universe;

@@ -4,8 +4,8 @@ use super::{after_each_step, created};
 use crate::model::driver::Did;
 use crate::model::operation::{operations, setup};
 use crate::model::request::Request;
-use crate::model::settings::cases;
 use crate::model::twin::Twin;
+use crate::seed::cases;
 use kafka_coordination::fetch::{
     ChangeTracking, ContextKind, FetchMetadata, FetcherKind, Profile, SessionState,
 };

@@ -2,8 +2,8 @@
 
 use crate::model::driver::run;
 use crate::model::operation::{operations, setup};
-use crate::model::settings::cases;
 use crate::model::twin::{counts_of, follow};
+use crate::seed::cases;
 use kafka_coordination::fetch::{CacheStats, ChangeTracking};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

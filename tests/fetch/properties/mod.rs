@@ -38,7 +38,7 @@ mod sessions;
 
 use crate::model::driver::{Did, Driver, Step};
 use crate::model::operation::{operations, setup};
-use crate::model::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::fetch::ChangeTracking;
 use proptest::test_runner::{TestCaseResult, TestRunner};
 

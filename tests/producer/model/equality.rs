@@ -3,7 +3,7 @@
 use super::driver::{Did, Driver, Step, run};
 use super::operation::{operations, verify};
 use super::oracle::Answer;
-use super::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::producer::{
     BatchWindow, Guard, ProducerAppendError, ProducerVerdict, VerificationError,
 };

@@ -3,7 +3,7 @@
 
 use super::driver::{Did, Driver, EXPIRATION_MS, Push, Step, config, run};
 use super::operation::{Fate, operations, verify};
-use super::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::producer::{
     Content, ExportedProducers, MAX_SEQUENCE, Origin, ProducerBatch, ProducerEntry, ProducerRow,
     ProducerStates, ProducerVerdict, ReloadFrom, Snapshot, Verify, decrement, follows, increment,

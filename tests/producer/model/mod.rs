@@ -45,4 +45,3 @@ mod invariants;
 mod operation;
 mod oracle;
 mod recovery;
-mod settings;

@@ -2,7 +2,7 @@
 
 use super::driver::{Driver, config, run};
 use super::operation::{Operation, operations, verify};
-use super::settings::cases;
+use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     BatchWindow, CompletedTransaction, ExportedProducers, MissingSnapshots, Origin, ProducerBatch,

@@ -1,7 +1,7 @@
 //! A cache that is told which partitions change answers as one that visits all.
 
 use super::{FEW, TOPICS, Twins, operations};
-use crate::model::settings::cases;
+use crate::seed::cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{TestCaseError, TestRunner};

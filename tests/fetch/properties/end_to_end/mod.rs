@@ -6,7 +6,7 @@ mod truth;
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
-use crate::model::settings::cases;
+use crate::seed::cases;
 use broker::{Broker, Response};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{

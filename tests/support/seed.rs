@@ -1,0 +1,28 @@
+//! The seeds and the number of cases of a run. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` set them
+//! for properties, and for the tests that draw their own inputs.
+
+#![allow(dead_code, reason = "each test program uses a part of it")]
+
+use core::ops::Range;
+use proptest::test_runner::{Config, RngSeed};
+
+/// The seed of this run, which is 0 unless it is set.
+pub(crate) fn seed() -> u64 {
+    match Config::default().rng_seed {
+        RngSeed::Fixed(seed) => seed,
+        RngSeed::Random => 0,
+    }
+}
+
+/// `count` seeds that belong to this run: `0..count` for the seed 0.
+pub(crate) fn seeds(count: u64) -> Range<u64> {
+    let first = seed().wrapping_mul(1 << 24) % (1 << 63);
+    first..first + count
+}
+
+/// So many cases, unless their number is set. Failures are printed, not kept in a file.
+pub(crate) fn cases(cases: u32) -> Config {
+    let requested = std::env::var("PROPTEST_CASES").ok();
+    let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);
+    Config { failure_persistence: None, ..Config::with_cases(cases) }
+}
