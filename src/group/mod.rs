@@ -139,6 +139,15 @@
 //! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both kinds can share a group, which changes its
 //! type while they go on. [`MigrationPolicy`] says whether it may; the host has nothing to do for it.
 //!
+//! # A limit of classic groups
+//!
+//! As in Kafka, only the leader of a classic group watches its topics for new partitions. A static
+//! leader that restarts misses those that were added while it was away. Below version 9 of
+//! `JoinGroup` it misses later ones too, since it cannot be told that it leads (KAFKA-13435). Such
+//! partitions have no consumer until the next rebalance. Consumer groups do not have this limit.
+//!
+//! # Without a coordinator
+//!
 //! A host that keeps groups elsewhere takes their rules alone: [`select_protocol`], [`validate_member`], [`accepts`] for classic groups,
 //! [`reconcile`] and [`may_commit`] for consumer groups.
 //!

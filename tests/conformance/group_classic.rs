@@ -3,11 +3,13 @@
 use crate::fields::{Fields, same};
 use crate::group_driver::{Driver, Nulls, answer_value};
 use crate::group_records;
+use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use std::mem::take;
 
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_classic", documentation: &[], replay: Replay::run };
@@ -21,6 +23,7 @@ struct Replay {
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let settings = scenario.object("config")?;
+        let timeout_ms: i32 = settings.integer("offsets.commit.timeout.ms")?;
         let config = GroupConfig::default()
             .with_hash_seed(7)
             // Sweeps are steps of their own.
@@ -31,26 +34,29 @@ impl Replay {
                 settings.integer("group.min.session.timeout.ms")?,
                 settings.integer("group.max.session.timeout.ms")?,
             )
-            .with_commit_timeout_ms(settings.integer("offsets.commit.timeout.ms")?);
+            .with_commit_timeout_ms(timeout_ms);
         settings.all_read()?;
         scenario.list("known_windows")?;
         let driver = Driver::new(config, Nulls::Written, answer_value);
         let mut replay = Self { driver, timers: Map::new(), groups: Map::new() };
         let mut outcome = Outcome::AsKafka;
         group_records::check(scenario.value("steps")?, false)?;
-        for (number, step) in scenario.list("steps")?.iter().enumerate() {
+        let steps = scenario.list("steps")?;
+        for (number, step) in steps.iter().enumerate() {
+            let repair = replay.driver.repair_in(&steps[..=number], timeout_ms.into());
             let step = Fields::of(step)?;
             let op = step.text("op")?;
             if step.find("expect_fixed").is_some() {
                 outcome = Outcome::Deviated;
             }
-            let result = replay.step(op, &step).and_then(|()| step.all_read());
+            let result = replay.step(op, &step).and_then(|it| compare_or_pin(&it, || repair));
+            let result = result.and_then(|()| step.all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }
         Ok(outcome)
     }
 
-    fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<Vec<Output>, String> {
         let driver = &mut self.driver;
         driver.prepare(step)?;
         let goal: i64 = step.integer("now_ms")?;
@@ -76,7 +82,7 @@ impl Replay {
         step.value("expect")?;
         let expect =
             step.find("expect_fixed").or_else(|| step.find("expect")).ok_or("no expect")?;
-        self.compare(&Fields::of(expect)?)
+        self.outputs(&Fields::of(expect)?)
     }
 
     fn operate(&mut self, op: &str) -> Result<(), String> {
@@ -86,18 +92,21 @@ impl Replay {
         same("damaged records", &Vec::new(), &self.driver.load())
     }
 
-    fn compare(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+    fn outputs(&mut self, expect: &Fields<'_>) -> Result<Vec<Output>, String> {
         let sorted = |mut answers: Vec<Value>| {
             answers.sort_by_key(|answer| answer["request"].as_str().map(str::to_owned));
-            answers
+            Value::from(answers)
         };
-        let answers = sorted(std::mem::take(&mut self.driver.answers));
-        same("answers", &sorted(expect.list("answers")?.to_vec()), &answers)?;
-        assert!(self.driver.resolutions.is_empty(), "a classic group has no expressions");
-        let (records, refused) = (&mut self.driver.records, &mut self.driver.refused);
-        same("records", &expect.list("records")?.to_vec(), &std::mem::take(records))?;
-        let expected = expect.find("refused_records").and_then(Value::as_array);
-        same("refused", &expected.cloned().unwrap_or_default(), &std::mem::take(refused))?;
+        let mut answers = expect.list("answers")?.to_vec();
+        answers.iter_mut().for_each(clear_stale_assignments);
+        let driver = &mut self.driver;
+        assert!(driver.resolutions.is_empty(), "a classic group has no expressions");
+        let refused = expect.find("refused_records").cloned().unwrap_or_else(|| json!([]));
+        let mut outputs = vec![
+            ("answers", sorted(answers), sorted(take(&mut driver.answers))),
+            ("records", expect.value("records")?.clone(), take(&mut driver.records).into()),
+            ("refused", refused, take(&mut driver.refused).into()),
+        ];
 
         patch(&mut self.timers, expect.value("timers")?, |_, new| new.clone());
         patch(&mut self.groups, expect.value("groups")?, |old, new| {
@@ -106,13 +115,13 @@ impl Replay {
             Value::Object(group)
         });
         let (timers, groups, ids) = self.state();
-        same("groups", &self.groups, &groups)?;
+        outputs.push(("groups", self.groups.clone().into(), groups.into()));
         // Timers of ids that the group does not know any more do nothing.
         let is_known = |name: &String| !name.starts_with("heartbeat-") || ids.contains(name);
         let expected = self.timers.iter().filter(|(name, _)| is_known(name));
         let expected = expected.map(|(name, at)| (name.clone(), at.clone())).collect();
-        same("timers", &expected, &timers)?;
-        expect.all_read()
+        outputs.push(("timers", expected, timers.into()));
+        expect.all_read().map(|()| outputs)
     }
 
     /// Timers, groups, and the names of all timers that may be.

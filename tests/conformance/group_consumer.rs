@@ -2,13 +2,16 @@
 
 mod config;
 mod one_member;
+mod repairs;
 mod state;
 mod values;
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, integer};
 use crate::group_driver::Uuid;
 use crate::group_records;
+use crate::group_repairs::{Output, compare_or_pin};
 use crate::image::topic_id;
+use crate::pins::{self, same};
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::{
@@ -96,6 +99,8 @@ impl Replay {
         let mut outcome = Outcome::AsKafka;
         group_records::check(scenario.value("steps")?, false)?;
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
+            let repair = replay.repair_in(step);
+            let is_own_instance = replay.is_refused_for_itself(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
             let kafkas = step.find("expect");
@@ -105,7 +110,11 @@ impl Replay {
             }
             let expect = Fields::of(fixed.or(kafkas).unwrap_or(&nothing))?;
             let op = step.text("op")?;
-            let result = replay.step(op, &step, &expect);
+            let result = if is_own_instance {
+                replay.step_on_copy(op, &step, &expect)
+            } else {
+                replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, || repair))
+            };
             let result = result.and_then(|()| step.all_read()).and_then(|()| expect.all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }
@@ -122,13 +131,19 @@ impl Replay {
         call(&mut self.coordinator, &mut env)
     }
 
-    fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
+    fn step(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<Vec<Output>, String> {
         self.now = step.integer("now_ms")?;
         self.requests += 1;
         expect.find("internal_error");
         self.operate(op, step, expect)?;
         let (records, seen) = self.look();
 
+        let mut outputs = Vec::new();
         let answer = seen.answers.get(&self.requests);
         if let Some(expected) = self.expected_codes.take() {
             same("errors", &expected, &codes_of(answer.ok_or("no answer")?))?;
@@ -143,19 +158,21 @@ impl Replay {
             if let Some(message) = expected.get_mut("error_message") {
                 *message = Value::from(!message.is_null());
             }
-            same("response", &expected, &self.renamed(&answer))?;
+            outputs.push(("response", expected, self.renamed(&answer)));
         }
         let expected = expect.find("records").and_then(Value::as_array);
         let expected = expected.into_iter().flatten();
         let expected: Vec<Value> =
             expected.map(|record| json!([record["key"], record["value"]])).collect();
-        same("records", &Value::from(expected), &self.renamed(&Value::from(records)))?;
+        outputs.push(("records", expected.into(), self.renamed(&records.into())));
         let asked = std::mem::take(&mut *self.asked.lock().expect("nobody has panicked"));
-        same("assignor", &expect.find("assignor").cloned().into_iter().collect(), &asked)?;
+        let assignor = expect.find("assignor").cloned().into_iter().collect();
+        outputs.push(("assignor", assignor, asked.into()));
         let resolve = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
-        same("resolve", &resolve, &Value::from(seen.resolve))?;
-        self.compare_groups(expect)?;
-        self.compare_deadlines(expect)
+        outputs.push(("resolve", resolve, seen.resolve.into()));
+        outputs.push(self.described_groups(expect)?);
+        outputs.push(self.timers(expect)?);
+        Ok(outputs)
     }
 
     /// The records and effects that are new.
@@ -197,7 +214,7 @@ impl Replay {
                     self.with(GroupCoordinator::handle_timeout);
                     let after = self.actual_deadlines().get(timer).copied();
                     if after == deadline {
-                        return Err(format!("another timer than {timer} has ended"));
+                        return pins::step_error(format!("another timer than {timer} has ended"));
                     }
                 }
                 Ok(())

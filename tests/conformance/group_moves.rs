@@ -9,7 +9,9 @@ use crate::group_consumer::{Dealer, group_value, partitions_of};
 use crate::group_driver::{Driver, Nulls, texts};
 use crate::group_protocol;
 use crate::group_records;
+use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
 use crate::image::topic_id;
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use kafka::Shard;
 use kafka_coordination::group::offsets::{
@@ -23,11 +25,15 @@ use kafka_coordination::metadata::{ImageDelta, MetadataImage};
 use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId, partition_of};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use std::mem::take;
 use values::{classic_value, consumer_member_value, drop_repeats, in_order, lean, mixed_answer};
 use weaknesses::Step;
 
 /// Vectors of a shard with all kinds of groups, of the bytes that consumers exchange, and of the partitions of groups.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_moves", documentation: &[], replay };
+
+/// The default of `offsets.commit.timeout.ms`.
+const COMMIT_TIMEOUT_MS: i64 = 5_000;
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("kind").is_some() {
@@ -45,8 +51,6 @@ struct Replay {
     driver: Driver,
     /// Whether it serves requests.
     is_ready: bool,
-    /// Whether a repair has shown that did not end the comparison.
-    has_deviated: bool,
 }
 
 impl Replay {
@@ -77,26 +81,31 @@ impl Replay {
             scenario.find(field);
         }
         let driver = Driver::new(config, Nulls::LeftOut, mixed_answer);
-        let mut replay = Self { driver, is_ready: true, has_deviated: false };
+        let mut replay = Self { driver, is_ready: true };
         group_records::check(scenario.value("steps")?, false)?;
         let (labels, steps) = (scenario.list("known_windows")?, scenario.list("steps")?);
         let mut before = Shard::default();
         for (number, step) in steps.iter().enumerate() {
             let failed = |error| format!("step {number} ({}): {error}", step["op"]);
             let after = before.after(step);
+            let steps = &steps[..=number];
+            let unlabelled = replay.driver.repair_in(steps, COMMIT_TIMEOUT_MS);
             let expect = replay.step(step).map_err(failed)?;
-            if let Err(difference) = replay.compare(&expect, &after) {
-                let step =
-                    Step { labels, steps: &steps[..=number], before: &before, after: &after };
-                if !step.shows_weakness() {
-                    return Err(failed(difference));
-                }
-                return Ok(Outcome::Diverged { steps: steps.len() - number });
+            let mut outputs = replay.outputs(&expect, &after);
+            let step = Step { labels, steps, before: &before, after: &after };
+            let [(_, expected, actual), ..] = &mut outputs;
+            if !pins::has_diverged()
+                && expected != actual
+                && let Some((rule, error)) = step.repaired_error()
+            {
+                pins::deviate(rule);
+                expected[0]["error"] = error.into();
             }
+            compare_or_pin(&outputs, || step.weakness().or(unlabelled)).map_err(failed)?;
             expect.all_read().map_err(failed)?;
             before = after;
         }
-        Ok(if replay.has_deviated { Outcome::Deviated } else { Outcome::AsKafka })
+        Ok(Outcome::AsKafka)
     }
 
     /// Carries out a step. Returns what it expects.
@@ -107,7 +116,13 @@ impl Replay {
         let goal: i64 = step.integer("now_ms")?;
         if op == "advance" {
             step.integer::<i64>("ms")?;
-            self.driver.advance(goal, |groups| groups.inspect().order_timers_by_name());
+            // The harness of these vectors fires equal deadlines by name; Kafka and the crate fire
+            // them as they were set, which the other folders check. Pins have the crate's order.
+            self.driver.advance(goal, |groups| {
+                if !pins::has_diverged() {
+                    groups.inspect().order_timers_by_name();
+                }
+            });
         } else {
             same("now_ms", &goal, &self.driver.now)?;
             if let Some(request) = self.driver.operate(op, step)? {
@@ -115,7 +130,9 @@ impl Replay {
             }
             self.is_ready &= op != "unload";
         }
-        self.has_deviated |= step.find("expect_fixed").is_some();
+        if step.find("expect_fixed").is_some() {
+            pins::deviate("classic_session_after_load");
+        }
         let expect = step.find("expect").map_or_else(|| Ok(Fields::none()), Fields::of);
         step.all_read()?;
         expect
@@ -246,7 +263,7 @@ impl Replay {
     }
 
     fn resolve(&mut self) {
-        for (group, expressions) in std::mem::take(&mut self.driver.resolutions) {
+        for (group, expressions) in take(&mut self.driver.resolutions) {
             let found = expressions.iter().map(|expression| {
                 let whole = regex::Regex::new(&format!("^(?:{expression})$")).expect("it compiles");
                 let names = self.driver.image.topics().map(|topic| topic.name().to_owned());
@@ -297,33 +314,40 @@ impl Replay {
         Ok(())
     }
 
-    fn compare(&mut self, expect: &Fields<'_>, kafka: &Shard) -> Result<(), String> {
+    /// The outputs of a step, the responses first.
+    fn outputs(&mut self, expect: &Fields<'_>, kafka: &Shard) -> [Output; 5] {
         let sorted = |answers: &[Value]| {
             let mut answers: Vec<Value> = answers.iter().map(lean).collect();
             answers.sort_by_key(|answer| answer["request"].as_str().map(str::to_owned));
-            answers
+            Value::from(answers)
         };
         let list = |key| expect.find(key).and_then(Value::as_array).cloned().unwrap_or_default();
-        let answers = sorted(&std::mem::take(&mut self.driver.answers));
-        let mut expected = sorted(&list("answers"));
-        for answer in &mut expected {
-            self.has_deviated |= drop_repeats(answer);
+        let mut answers = list("answers");
+        for answer in &mut answers {
+            clear_stale_assignments(answer);
+            if drop_repeats(answer) {
+                pins::deviate("twice_after_failed_write");
+            }
         }
-        same("answers", &expected, &answers)?;
-        let (records, refused) = (&mut self.driver.records, &mut self.driver.refused);
-        same("records", &in_order(list("records")), &in_order(std::mem::take(records)))?;
-        same("refused", &in_order(list("refused_records")), &in_order(std::mem::take(refused)))?;
-
         // `kafka` has what these say.
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();
-        same("groups", &lean(&Value::Object(kafka.groups.clone())), &lean(&Value::Object(groups)))?;
-        let mut expected = kafka.timers.clone();
-        for timers in [&mut expected, &mut timers] {
-            timers.retain(|name, _| kafka.is_needed(name));
+        let mut kafkas_timers = kafka.timers.clone();
+        if !pins::has_diverged() {
+            for timers in [&mut kafkas_timers, &mut timers] {
+                timers.retain(|name, _| kafka.is_needed(name));
+            }
         }
-        same("timers", &expected, &timers)
+        let records = |records| Value::from(in_order(records));
+        let driver = &mut self.driver;
+        [
+            ("answers", sorted(&answers), sorted(&take(&mut driver.answers))),
+            ("records", records(list("records")), records(take(&mut driver.records))),
+            ("refused", records(list("refused_records")), records(take(&mut driver.refused))),
+            ("groups", lean(&kafka.groups.clone().into()), lean(&groups.into())),
+            ("timers", kafkas_timers.into(), timers.into()),
+        ]
     }
 
     /// The timers that can do something, and all groups.

@@ -35,6 +35,7 @@ mod group_offset_records;
 mod group_offsets;
 mod group_protocol;
 mod group_records;
+mod group_repairs;
 mod group_shard;
 mod group_views;
 mod image;

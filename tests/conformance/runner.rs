@@ -26,11 +26,6 @@ pub(crate) enum Outcome {
     AsKafka,
     /// Everything was as expected, and the vector itself marks some of it as a deviation.
     Deviated,
-    /// Everything was as in Kafka up to a step that differs on purpose. The vectors have only Kafka's answers from there on.
-    Diverged {
-        /// How many steps are not compared, that one included.
-        steps: usize,
-    },
     /// It is about what this build, without the feature `std`, does not have.
     LeftOut,
 }
@@ -43,9 +38,6 @@ pub(crate) struct Tally {
     failed: usize,
     replayed: usize,
     deviated: usize,
-    /// Deviated scenarios that were not compared to their end, and the steps that this left out.
-    diverged: usize,
-    uncompared: usize,
 }
 
 impl Tally {
@@ -64,13 +56,6 @@ impl fmt::Display for Tally {
             self.deviated,
             self.skipped()
         )?;
-        if self.diverged > 0 {
-            write!(
-                f,
-                "; {} steps of {} scenarios not compared: from a deviation on, the vectors have only Kafka's answers",
-                self.uncompared, self.diverged
-            )?;
-        }
         if self.failed > 0 {
             write!(f, ", FAILED {}", self.failed)?;
         }
@@ -157,10 +142,6 @@ fn replay_file(
                 if !recording.is_empty() {
                     tally.deviated += 1;
                     pin.push(number + 1, name, recording);
-                }
-                if let Outcome::Diverged { steps } = outcome {
-                    tally.diverged += 1;
-                    tally.uncompared += steps;
                 }
             }
             Err(difference) => {

@@ -30,7 +30,9 @@ pub struct ClassicMemberView<'a> {
     pub client_host: &'a str,
     /// What it says about itself for the group's protocol; empty while the group rebalances.
     pub metadata: &'a [u8],
-    /// What it has to do.
+    /// Its assignment; empty while the group rebalances.
+    ///
+    /// Deviation: Kafka 4.4.0 shows that of the last generation then (KAFKA-21648).
     pub assignment: &'a [u8],
 }
 
@@ -60,7 +62,7 @@ impl<'a> ClassicGroupView<'a> {
             metadata: { member.metadata(self.protocol()) }
                 .filter(|_| self.is_stable())
                 .map_or(&[], Bytes::as_ref),
-            assignment: &member.assignment,
+            assignment: if self.is_stable() { &member.assignment } else { &[] },
         })
     }
 
@@ -133,6 +135,8 @@ pub struct InspectedClassicMember<'a> {
     pub parked: Option<RequestId>,
     pub owes_sync: bool,
     pub protocols: Vec<&'a str>,
+    /// Its metadata for the selected protocol.
+    pub subscription: &'a [u8],
     pub assignment: &'a [u8],
 }
 
@@ -155,7 +159,7 @@ impl InspectGroups<'_> {
                 members: classic
                     .members
                     .iter()
-                    .map(|(_, seat, member)| InspectedClassicMember::new(seat, member))
+                    .map(|(_, seat, member)| InspectedClassicMember::new(classic, seat, member))
                     .collect(),
                 pending: classic
                     .members
@@ -179,7 +183,8 @@ impl InspectGroups<'_> {
 }
 
 impl<'a> InspectedClassicMember<'a> {
-    fn new(seat: &'a Seat, member: &'a Member) -> Self {
+    fn new(group: &ClassicGroup, seat: &'a Seat, member: &'a Member) -> Self {
+        let subscription = group.protocol.as_deref().and_then(|name| member.metadata(name));
         Self {
             member_id: &seat.id,
             instance_id: member.instance_id.as_deref(),
@@ -193,6 +198,7 @@ impl<'a> InspectedClassicMember<'a> {
                 .map(|parked| parked.request),
             owes_sync: member.owes_sync(),
             protocols: member.protocols.iter().map(|protocol| &*protocol.name).collect(),
+            subscription: subscription.map_or(&[], Bytes::as_ref),
             assignment: &member.assignment,
         }
     }

@@ -1,5 +1,6 @@
 //! A classic group, and what a decision on it touches.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -87,9 +88,21 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) phase: Option<Timer>,
     /// Only while the first members of an empty group are gathered.
     pub(super) initial: Option<InitialDelay>,
-    /// It was loaded from the record of a downgrade, and no generation has begun since. That record has the target, and not what
-    /// members read.
-    pub(super) is_from_target: bool,
+    /// Set from a downgrade until the next generation begins.
+    pub(in crate::group) downgrade: Option<Downgrade>,
+    /// Members of the consumer protocol whose removal made this a classic group, in order. They
+    /// have not left by themselves, so they may still send heartbeats.
+    pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
+}
+
+/// A classic group that still has the generation which it took over from a consumer group.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct Downgrade {
+    /// It was loaded from the record of the downgrade, which has the target assignment and not what
+    /// members own, and only one protocol of each member.
+    pub(in crate::group) is_loaded: bool,
+    /// A static member has an id that the consumer group did not have.
+    pub(in crate::group) has_new_static_id: bool,
 }
 
 impl ClassicGroup {
@@ -107,7 +120,8 @@ impl ClassicGroup {
             phase: None,
             initial: None,
             is_assigning: false,
-            is_from_target: false,
+            downgrade: None,
+            fenced_consumers: Box::default(),
         }
     }
 
@@ -123,7 +137,13 @@ impl ClassicGroup {
 
     /// Whether it is known what each member may read. O(1), but O(members) after the load of a downgrade.
     pub(in crate::group) fn knows_readers(&self) -> bool {
-        !self.is_from_target || self.members.iter().all(|(_, _, member)| member.told.is_none())
+        !self.downgrade.is_some_and(|it| it.is_loaded)
+            || self.members.iter().all(|(_, _, member)| member.told.is_none())
+    }
+
+    /// Whether the removal of this member of the consumer protocol has downgraded the group.
+    pub(in crate::group) fn has_fenced(&self, member_id: &str) -> bool {
+        self.fenced_consumers.binary_search_by(|id| (**id).cmp(member_id)).is_ok()
     }
 
     #[inline]

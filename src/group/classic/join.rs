@@ -370,8 +370,13 @@ impl Turn<'_> {
             member.is_new = false;
         }
         self.update(seat, request, join);
-        let is_stable = self.group.state == ClassicGroupState::Stable;
-        if !is_stable || self.group.elect_protocol() != self.group.protocol {
+        if let Some(downgrade) = &mut self.group.downgrade {
+            downgrade.has_new_static_id = true;
+        }
+        if self.group.state != ClassicGroupState::Stable
+            || self.group.elect_protocol() != self.group.protocol
+            || self.group.outdates_assignment(seat, &former_protocols)
+        {
             self.rebalance_or_complete();
             return self.waits(seat, request);
         }
@@ -390,34 +395,33 @@ impl Turn<'_> {
         ClassicThen::Returned(self.key, Box::new(returned))
     }
 
-    /// The record of a static member's return is in the log, or is not.
+    /// The record of a static member's rejoin is committed, or its write has failed.
+    ///
+    /// Deviation: the new member id is rolled back only if the member has not received it. Kafka
+    /// also rolls it back after a later response, and then fences the member.
     pub(super) fn returned(&mut self, it: Return, result: Result<(), ErrorCode>) {
         let seat = self.group.members.seat(it.seat).filter(|seat| seat.id == it.id);
         let member = seat.and_then(|seat| seat.member.as_deref());
         let Some(member) = member else { return };
         let parked = member.join().filter(|parked| parked.request == it.request);
-        match result {
-            Ok(()) => {
-                if let Some(parked) = parked {
-                    self.welcome_back(parked, &it);
-                }
-            }
-            Err(code) => {
-                if let Some(parked) = parked {
-                    let error = ClassicGroupError::Coordinator { code };
-                    let mut answer = self.group.joined(it.seat, false);
-                    answer.result = Err(error);
-                    answer.member_id = None;
-                    answer.leader = it.former_leader;
-                    self.group.members.set_join(it.seat, None);
-                    self.answer_join(parked, answer);
-                }
+        match (parked, result) {
+            (Some(parked), Ok(())) => self.welcome_back(parked, &it),
+            (Some(parked), Err(code)) => {
+                let mut answer = self.group.joined(it.seat, false);
+                answer.result = Err(ClassicGroupError::Coordinator { code });
+                answer.member_id = None;
+                answer.leader = it.former_leader;
+                self.group.members.set_join(it.seat, None);
+                self.answer_join(parked, answer);
                 self.group.members.restore_protocols(it.seat, it.former_protocols);
                 self.group.members.set_timeouts(it.seat, it.former_timeouts);
                 if self.group.members.find(&it.former_id).is_none() {
                     self.rename(it.seat, &it.former_id);
                 }
             }
+            // The record of the next generation brings the id into the log.
+            (None, Err(_)) if self.group.state == ClassicGroupState::Stable => self.prepare(),
+            (None, _) => {}
         }
     }
 

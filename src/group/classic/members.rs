@@ -46,8 +46,6 @@ pub(in crate::group) struct Member {
     pub(in crate::group) assignment: Bytes,
     /// What its last `SyncGroup` was answered, which it goes on doing; `None` if it has joined again since then.
     pub(in crate::group) told: Option<Bytes>,
-    /// It was loaded and has not synced since, so that it may never have heard `told`.
-    pub(in crate::group) is_loaded: bool,
     /// What the leader has assigned, while that is on its way to the log.
     pub(in crate::group) next_assignment: Bytes,
     /// Its `JoinGroup`. Invariant: only while members are gathered, or a static member's return is on its way to the log.
@@ -77,7 +75,6 @@ impl Member {
             protocols,
             told: Some(assignment.clone()),
             assignment,
-            is_loaded: false,
             next_assignment: Bytes::new(),
             join: None,
             sync: None,

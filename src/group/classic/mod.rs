@@ -65,7 +65,7 @@ pub use request::{
     LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-pub(super) use group::{ClassicGroup, ClassicTimer, Turn};
+pub(super) use group::{ClassicGroup, ClassicTimer, Downgrade, Turn};
 pub(super) use join::SKIP_ASSIGNMENT;
 pub(super) use members::{Member, Parked};
 pub(super) use protocols::{Protocol, ProtocolCounts};

@@ -8,7 +8,7 @@ use super::group::{ClassicGroup, ClassicGroupState, InitialDelay, Turn};
 use super::members::{Member, Parked};
 use super::protocols::elect;
 use super::request::{JoinAnswer, JoinedMember};
-use crate::group::coordinator::{GroupAnswer, GroupEffect};
+use crate::group::coordinator::{GroupAnswer, GroupEffect, Undo};
 use crate::group::queue::Enqueue as _;
 
 impl ClassicGroup {
@@ -141,6 +141,7 @@ impl Turn<'_> {
         if self.group.state == ClassicGroupState::PreparingRebalance
             && !self.group.is_initial()
             && self.group.members.have_all_joined()
+            && !self.awaits_downgrade()
         {
             self.complete();
         }
@@ -164,6 +165,9 @@ impl Turn<'_> {
 
     /// Ends the join phase: who has not come is out, and the others begin the next generation. O(protocols of all members).
     fn complete(&mut self) {
+        if self.awaits_downgrade() {
+            return self.set_phase(self.group.members.rebalance_timeout_ms().max(1));
+        }
         let members = &self.group.members;
         if members.joining() < members.len() {
             self.each_member(|turn, seat| {
@@ -181,7 +185,7 @@ impl Turn<'_> {
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase(timeout_ms.max(1));
         }
-        self.group.is_from_target = false;
+        self.group.downgrade = None;
         // Deviation: Kafka goes on with negative numbers, which stand for "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         if self.group.members.is_empty() {
@@ -205,6 +209,18 @@ impl Turn<'_> {
             turn.renew_session(seat);
         });
         self.set_phase(self.group.members.rebalance_timeout_ms());
+    }
+
+    /// Whether the next generation has to wait until the downgrade is committed. O(1), but
+    /// O(uncommitted changes) if a static member has rejoined since the downgrade.
+    ///
+    /// Deviation: Kafka does not wait. If the downgrade is rolled back, the consumer group fences a
+    /// static member for the id that it has just received.
+    fn awaits_downgrade(&self) -> bool {
+        let is_it =
+            |undo: &Undo| matches!(undo, Undo::Group { number, .. } if *number == self.key.number);
+        self.group.downgrade.is_some_and(|it| it.has_new_static_id)
+            && self.journal.changes().any(is_it)
     }
 
     /// The first member that has joined leads, if the leader has not.

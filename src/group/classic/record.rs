@@ -1,11 +1,12 @@
 //! The log of classic groups: a group is written as a whole when a generation has its assignments, and when nobody is left.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::error::ClassicGroupError;
-use super::group::{ClassicGroup, ClassicGroupState, Turn};
+use super::group::{ClassicGroup, ClassicGroupState, Downgrade, Turn};
 use super::members::{Member, Members};
 use super::protocols::Protocol;
 use super::request::{JoinAnswer, rebalance_timeout};
@@ -29,7 +30,7 @@ impl Turn<'_> {
 
     /// Takes up the rebalance of a group whose last record was written by a downgrade.
     pub(in crate::group) fn resume_downgrade(&mut self) {
-        self.group.is_from_target = true;
+        self.group.downgrade = Some(Downgrade { is_loaded: true, has_new_static_id: false });
         self.prepare();
     }
 
@@ -137,14 +138,13 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
         let protocols = { protocol.iter().cloned() }
             .map(|name| Protocol { name, metadata: share(member.subscription) });
         let session_ms = member.session_timeout_ms;
-        let mut member = Member::idle(
+        let member = Member::idle(
             instance_id,
             (&*text(member.client_id), &*text(member.client_host)),
             rebalance_timeout(member.rebalance_timeout_ms, session_ms),
             protocols.collect(),
             share(member.assignment),
         );
-        member.is_loaded = true;
         members.insert(&id, session_ms, member);
     }
     let leader = record.leader.map(text).and_then(|leader| members.find(&leader));
@@ -164,7 +164,8 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
         phase: None,
         initial: None,
         is_assigning: false,
-        is_from_target: false,
+        downgrade: None,
+        fenced_consumers: Box::default(),
     };
     group.read_topics();
     group

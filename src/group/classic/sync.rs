@@ -44,13 +44,7 @@ impl Turn<'_> {
     ) -> Result<Option<ClassicThen>, ClassicGroupError> {
         let seat = self.group.members.check(sync.member_id, sync.instance_id)?;
         self.check_generation(sync.generation)?;
-        let differs =
-            |given: Option<&str>, own: &Option<_>| given.is_some() && given != own.as_deref();
-        if differs(sync.protocol_type, &self.group.protocol_type)
-            || differs(sync.protocol, &self.group.protocol)
-        {
-            return Err(ClassicGroupError::Protocols);
-        }
+        self.check_protocol(seat, sync)?;
         match self.group.state {
             ClassicGroupState::Empty => Err(ClassicGroupError::UnknownMember),
             ClassicGroupState::PreparingRebalance => Err(ClassicGroupError::Rebalancing),
@@ -81,6 +75,29 @@ impl Turn<'_> {
         }
     }
 
+    /// Refuses a request that names another protocol than the group's, if both have one.
+    ///
+    /// Deviation: after a downgrade, a member that names the protocol which it received from the
+    /// consumer group is asked to join again. Kafka responds with a fatal error (KAFKA-21858).
+    fn check_protocol(&self, seat: u32, sync: &SyncGroup<'_>) -> Result<(), ClassicGroupError> {
+        let group = &*self.group;
+        let other = |given: Option<&str>, own: Option<&str>| {
+            given.zip(own).is_some_and(|(given, own)| given != own)
+        };
+        if other(sync.protocol_type, group.protocol_type.as_deref()) {
+            return Err(ClassicGroupError::Protocols);
+        }
+        if !other(sync.protocol, group.protocol.as_deref()) {
+            return Ok(());
+        }
+        let member = group.members.member(seat).zip(sync.protocol);
+        let is_listed = member.is_some_and(|(member, name)| member.metadata(name).is_some());
+        if group.downgrade.is_some_and(|it| is_listed || it.is_loaded) {
+            return Err(ClassicGroupError::Rebalancing);
+        }
+        Err(ClassicGroupError::Protocols)
+    }
+
     /// Refuses a member of another generation.
     pub(super) const fn check_generation(&self, received: i32) -> Result<(), ClassicGroupError> {
         let current = self.group.generation;
@@ -104,7 +121,7 @@ impl Turn<'_> {
         else {
             return;
         };
-        (member.told, member.is_loaded) = (Some(member.assignment.clone()), false);
+        member.told = Some(member.assignment.clone());
         let answer = GroupAnswer::Sync(Ok(SyncAnswer {
             protocol_type: self.group.protocol_type.clone(),
             protocol: self.group.protocol.clone(),

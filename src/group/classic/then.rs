@@ -14,7 +14,7 @@ use crate::request_id::RequestId;
 /// What follows when all that was written up to a decision is replicated, or when that has failed.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ClassicThen {
-    /// A request waits for its group. Only a failure concerns it.
+    /// A request waits for its group. Only a failure concerns it, or the commit of a downgrade.
     Parked { group: GroupKey, seat: u32, request: RequestId },
     /// A static member has come back.
     Returned(GroupKey, Box<Return>),
@@ -44,7 +44,8 @@ impl GroupCoordinator {
         let result = result.map_err(WriteFailure::code);
         let Some(mut turn) = self.classic_at(then.group(), env) else { return };
         match (then, result) {
-            (ClassicThen::Parked { .. }, Ok(())) => {}
+            (ClassicThen::Parked { .. }, Ok(())) if turn.group.downgrade.is_none() => {}
+            (ClassicThen::Parked { .. }, Ok(())) => turn.try_complete(),
             (ClassicThen::Parked { seat, request, .. }, Err(code)) => {
                 turn.fail_parked(seat, request, code);
             }

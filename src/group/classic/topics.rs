@@ -1,11 +1,13 @@
 //! What the members of a classic group consume, as far as the group can tell: their committed offsets are kept.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::group::ClassicGroup;
-use crate::group::protocol::subscribed_topics;
-use crate::group_record::Text;
+use super::protocols::Protocol;
+use crate::group::protocol::{Assignment, Subscription, TopicPartitions, subscribed_topics};
+use crate::group_record::{List, Text};
 use crate::topic::TopicName;
 
 /// The protocol type of consumers. Of other groups nothing is known but that they are not subscribed to topics.
@@ -42,6 +44,42 @@ impl ClassicGroup {
         }
     }
 
+    /// Whether a static member that has rejoined needs a rebalance. `former` are the protocols that
+    /// it had before. O(bytes of the group).
+    ///
+    /// Deviation: Kafka keeps the assignment if the member subscribes to other topics (KAFKA-12759),
+    /// and if it was restarted between the two rounds of a cooperative rebalance. Either leaves
+    /// partitions without a consumer.
+    pub(super) fn outdates_assignment(&self, seat: u32, former: &[Protocol]) -> bool {
+        let outdates = || {
+            let (member, protocol) = (self.members.member(seat)?, self.protocol.as_deref()?);
+            let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
+            let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect());
+            let before: BTreeSet<Text<'_>> = topics(former)?;
+            if before != topics(member.metadata(protocol)?)? {
+                return Some(true);
+            }
+            // What the member had to revoke is assigned in the rebalance that it would have begun.
+            let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
+            let owned = Subscription::decode(former).ok()?.owned;
+            let mut withheld: BTreeSet<_> =
+                partitions(&owned).filter(|(topic, _)| self.has_topic(*topic)).collect();
+            let others = self.members.iter().map(|(_, _, it)| Assignment::decode(&it.assignment));
+            for list in [assigned].into_iter().chain(others.flatten().map(|it| it.partitions)) {
+                if withheld.is_empty() {
+                    break;
+                }
+                partitions(&list).for_each(|partition| _ = withheld.remove(&partition));
+            }
+            Some(!withheld.is_empty())
+        };
+        self.has_protocol_type(CONSUMER) && outdates() == Some(true)
+    }
+
+    fn has_topic(&self, topic: Text<'_>) -> bool {
+        topic.as_str().is_some_and(|topic| self.is_subscribed(topic))
+    }
+
     /// The topics of all members, each once and in order. `None` if they cannot be told.
     fn subscribed(&self) -> Option<Vec<Text<'_>>> {
         let mut topics = Vec::new();
@@ -63,4 +101,9 @@ impl ClassicGroup {
         topics.dedup();
         Some(topics)
     }
+}
+
+/// Each partition of a list, with the name of its topic.
+fn partitions<'a>(topics: &List<'a, TopicPartitions<'a>>) -> impl Iterator<Item = (Text<'a>, i32)> {
+    topics.iter().flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic, index)))
 }

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::group::{Change, ConsumerGroup, Former};
+use super::timers::DroppedTimers;
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Undo};
 use crate::group_record::{GroupRecord, GroupRecordError};
 use crate::time::Monotonic;
@@ -124,13 +125,19 @@ impl GroupCoordinator {
     }
 
     /// Takes back a change of a consumer group, which goes with its timers if the change had made a member.
-    pub(in crate::group) fn take_back_consumer(&mut self, undo: ConsumerUndo) {
+    pub(in crate::group) fn take_back_consumer(
+        &mut self,
+        undo: ConsumerUndo,
+        dropped: &mut Vec<DroppedTimers>,
+    ) {
         let ConsumerUndo { group: number, former } = undo;
-        let Some(Group { kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number) else {
+        let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
+        else {
             return;
         };
         let restored = match former {
             Former::NoMember(member) => {
+                dropped.extend(group.member(member).and_then(|it| DroppedTimers::of(id, it)));
                 if let Some(timers) = group.timers_mut(member) {
                     timers.cancel(&mut self.timers);
                 }

@@ -1,10 +1,10 @@
 //! When a group needs a new assignment: its epoch, and the hash of what it subscribes to.
 
-use super::group::{Change, ConsumerGroup};
+use super::group::{Change, ConsumerGroup, Member};
 use super::request::ConsumerGroupError;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::topic_hash::MetadataHash;
-use crate::metadata::ImageChanges;
+use crate::metadata::{ImageChanges, MetadataImage};
 use crate::time::Monotonic;
 use alloc::vec::Vec;
 
@@ -25,6 +25,7 @@ impl GroupCoordinator {
         if !bumps && !group.metadata.has_expired(env.now) {
             return Ok(());
         }
+        let bumps = bumps || group.has_stale_target(env.image);
         let hash = self.hash_of_topics(number, env);
         self.bump(number, bumps, hash)?;
         let Some(group) = self.consumer_group_mut(number) else { return Ok(()) };
@@ -42,6 +43,8 @@ impl GroupCoordinator {
         bumps: bool,
         env: &GroupEnv<'_>,
     ) -> Result<(), ConsumerGroupError> {
+        let is_stale = |group: &ConsumerGroup| group.has_stale_target(env.image);
+        let bumps = bumps || self.consumer_group(number).is_some_and(is_stale);
         let hash = self.hash_of_topics(number, env);
         if self.bump(number, bumps, hash)?
             && let Some(group) = self.consumer_group_mut(number)
@@ -119,6 +122,23 @@ impl ConsumerGroup {
     /// Whether the present target assignment was made for an earlier epoch.
     pub(super) const fn needs_target(&self) -> bool {
         self.assignment_epoch() < self.epoch()
+    }
+
+    /// Whether the target gives a member a topic that its resolved regex does not match, and no new
+    /// target is due. O(members and partitions) in a group with regexes, else O(1).
+    ///
+    /// Deviation: Kafka bumps the epoch neither for a new regex nor for an empty resolution, so the
+    /// partitions of a member whose new regex matches nothing have no consumer (KAFKA-21582).
+    fn has_stale_target(&self, image: &dyn MetadataImage) -> bool {
+        let is_stale = |member: &Member| {
+            let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
+            let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
+            self.matches(member.metadata()).is_some()
+                && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
+        };
+        self.used_expressions() > 0
+            && !self.needs_target()
+            && self.members().any(|(_, member)| is_stale(member))
     }
 
     /// Whether there is nothing to find out for the group: what its topics are, what its expressions match, who shall own what.

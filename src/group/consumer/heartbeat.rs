@@ -127,7 +127,7 @@ impl GroupCoordinator {
         if invalid.is_some() && joins && self.groups.find(heartbeat.group_id).is_none() {
             return Err(ConsumerGroupError::Expression);
         }
-        let (number, is_unfinished) = self.group_to_join(heartbeat.group_id, joins, env)?;
+        let (number, is_unfinished) = self.group_to_join(heartbeat, env)?;
         let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
         let max_size = self.config.consumer.max_size;
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
@@ -170,14 +170,19 @@ impl GroupCoordinator {
     /// whether that needs a new assignment, whatever the member says.
     fn group_to_join(
         &mut self,
-        id: &str,
-        joins: bool,
+        heartbeat: &ConsumerHeartbeat<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<(u32, bool), ConsumerGroupError> {
+        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
         let found = self.groups.find(id);
         let kind = found.and_then(|number| self.groups.get(number)).map(|group| &group.kind);
         match (found, kind) {
             (Some(number), Some(Kind::Consumer(_))) => Ok((number, false)),
+            // Deviation: a member whose removal has downgraded its group joins again, like any that
+            // was removed. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
+            (_, Some(Kind::Classic(group))) if !joins && group.has_fenced(heartbeat.member_id) => {
+                Err(ConsumerGroupError::NoMember)
+            }
             _ if !joins => Err(ConsumerGroupError::NoGroup),
             (_, Some(Kind::Foreign(_))) => Err(ConsumerGroupError::NoGroup),
             (Some(_), Some(Kind::Classic(group))) if group.is_empty() => {

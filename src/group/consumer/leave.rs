@@ -10,6 +10,15 @@ use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::shared_list::SharedList;
 use crate::time::Timestamp;
 
+/// Why members are removed from a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) enum Removal {
+    /// The member has sent a heartbeat with epoch -1.
+    Left,
+    /// A timeout or `LeaveGroup` removes them.
+    Fenced,
+}
+
 impl ConsumerGroup {
     /// Who leaves, or is to be removed.
     ///
@@ -54,7 +63,7 @@ impl GroupCoordinator {
         leavers.sort_unstable();
         leavers.dedup();
         if !leavers.is_empty() {
-            self.remove_members(number, &leavers, env)?;
+            self.remove_members(number, &leavers, Removal::Fenced, env)?;
         }
         Ok(found.into_iter().map(|found| found.map(drop)).collect())
     }
@@ -70,7 +79,7 @@ impl GroupCoordinator {
         let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
         let member = group.leaver(heartbeat.member_id, heartbeat.instance_id)?;
         if heartbeat.member_epoch == LEAVE {
-            self.remove_members(number, &[member], env)?;
+            self.remove_members(number, &[member], Removal::Left, env)?;
         } else {
             self.step_aside(number, member);
         }
@@ -108,9 +117,10 @@ impl GroupCoordinator {
         &mut self,
         number: u32,
         members: &[u32],
+        removal: Removal,
         env: &GroupEnv<'_>,
     ) -> Result<(), ConsumerGroupError> {
-        if self.downgrade_without(number, members, env) {
+        if self.downgrade_without(number, members, removal, env) {
             return Ok(());
         }
         let Some(group) = self.consumer_group(number) else { return Ok(()) };

@@ -57,6 +57,10 @@ impl Update {
 impl ConsumerGroup {
     /// Finds out who a heartbeat is from.
     ///
+    /// Deviation: a static member may join again under its own member id. Kafka responds with
+    /// `UNRELEASED_INSTANCE_ID`, which is fatal, to a repeated join and to the join that it has
+    /// asked for with `FENCED_MEMBER_EPOCH`.
+    ///
     /// # Errors
     /// `Full`, `NoMember`, `Fenced`, `InstanceInUse`.
     pub(super) fn sender(
@@ -80,6 +84,8 @@ impl ConsumerGroup {
                     .is_some_and(|owner| owner.is_away() || owner.metadata().classic.is_some());
                 if may_replace {
                     Ok(Sender::Replaces(owner))
+                } else if by_id == Some(Sender::Member(owner)) {
+                    Ok(Sender::Member(owner))
                 } else {
                     Err(ConsumerGroupError::InstanceInUse)
                 }
@@ -110,8 +116,9 @@ impl ConsumerGroup {
     /// Whether a member may go on from the epoch that it says. That may be a former one if the last answers were lost: then the client
     /// cannot own anything else than what it has been told.
     ///
-    /// Deviation: Kafka forgets the epoch before the present one when a member that waits sends its next heartbeat. After two lost
-    /// answers it has the member drop all that it owns.
+    /// Deviation: the epoch before the present one stays valid until the member's epoch moves again.
+    /// Kafka forgets it with the next heartbeat of a member that waits, and after two lost responses
+    /// has the member drop all that it owns.
     ///
     /// # Errors
     /// `Epoch`.

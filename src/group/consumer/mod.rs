@@ -36,6 +36,7 @@ pub(super) use apply::{ConsumerUndo, TakenBack};
 pub(super) use config::ConsumerConfig;
 pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberMetadata};
 pub(super) use heartbeat::draw_member_id;
+pub(super) use leave::Removal;
 pub(super) use members::{Replaced, Sender, Update};
 pub(super) use records::sorted_topics;
-pub(super) use timers::{ConsumerThen, Lapse, MemberTimer};
+pub(super) use timers::{ConsumerThen, DroppedTimers, Lapse, MemberTimer};

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::assignment::MemberState;
 use super::group::{ConsumerGroup, Member, MemberTimers};
+use super::leave::Removal;
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Then, TimerKey};
 use crate::group::journal::WriteFailure;
 use crate::group::moves::ClassicMemberThen;
@@ -44,6 +45,26 @@ pub(in crate::group) struct EndedTimer {
     member: Box<str>,
     lapse: Lapse,
     epoch: i32,
+}
+
+/// The timers of a member whose join was rolled back. They belong to the member id: if the rollback
+/// restores an earlier member with that id, its last heartbeat still counts.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct DroppedTimers {
+    group: Box<str>,
+    member: Box<str>,
+    timers: MemberTimers,
+}
+
+impl DroppedTimers {
+    /// `None` for a member of the classic protocol, whose timers start when its join is committed.
+    pub(super) fn of(group_id: &str, member: &Member) -> Option<Self> {
+        member.metadata().classic.is_none().then(|| Self {
+            group: group_id.into(),
+            member: member.id().into(),
+            timers: member.timers.clone(),
+        })
+    }
 }
 
 /// What follows on a decision on a consumer group when all that was written up to it is replicated, or when that has failed.
@@ -230,13 +251,29 @@ impl GroupCoordinator {
         let group_id =
             self.groups.get(number).map(|group| Box::<str>::from(&*group.id)).unwrap_or_default();
         let ended = EndedTimer { group: group_id, member: entry.id().into(), lapse, epoch };
-        if entry.assignment().epoch == epoch && self.remove_members(number, &[member], env).is_err()
+        if entry.assignment().epoch == epoch
+            && self.remove_members(number, &[member], Removal::Fenced, env).is_err()
         {
             // The group has come to its last epoch.
             self.abandon();
             return self.set_again(&ended, env.now);
         }
         self.decided(Some(Then::Consumer(ConsumerThen::TimerEnded(ended))), env);
+    }
+
+    /// Gives restored members the timers that their ids had last. `dropped` has the newest first.
+    pub(in crate::group) fn inherit_timers(&mut self, dropped: Vec<DroppedTimers>) {
+        for DroppedTimers { group, member, timers: last } in dropped.into_iter().rev() {
+            if let Some((number, Group { kind: Kind::Consumer(group), .. })) =
+                self.groups.find_mut(&group)
+                && let Some((member, Member { timers, .. })) = group.find_mut(&member)
+            {
+                let classic = timers.classic.clone();
+                timers.cancel(&mut self.timers);
+                *timers = MemberTimers { classic, ..last };
+                timers.resume(number, member, &mut self.timers);
+            }
+        }
     }
 
     /// Sets a timer again that has ended in vain.

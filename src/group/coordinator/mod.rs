@@ -29,7 +29,7 @@ use load::Loading;
 
 use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
 use super::consumer::{
-    ConsumerGroup, ConsumerThen, ConsumerUndo, GroupSettings, MemberTimer, TakenBack,
+    ConsumerGroup, ConsumerThen, ConsumerUndo, DroppedTimers, GroupSettings, MemberTimer, TakenBack,
 };
 use super::inline_text::InlineText;
 use super::journal::{Decision, Journal, Undone};
@@ -341,7 +341,8 @@ impl GroupCoordinator {
     fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
         let refused = self.journal.refused(write, code);
         let changed = refused.changes.iter().map(TakenBack::from).collect();
-        self.take_back_all(refused);
+        let dropped = self.take_back_all(refused);
+        self.inherit_timers(dropped);
         self.follow_failures(env);
         self.lost.clear();
         self.mend_groups(changed, write <= self.last_write_before_image, env.now);
@@ -517,20 +518,22 @@ impl GroupCoordinator {
         self.lost.clear();
     }
 
-    fn take_back_all(&mut self, undone: Undone<Undo>) {
+    fn take_back_all(&mut self, undone: Undone<Undo>) -> Vec<DroppedTimers> {
+        let mut dropped = Vec::new();
         let groups: Vec<u32> = undone.changes.iter().map(Undo::group).collect();
         if let Some(changes) = undone.offsets {
             self.offsets.take_back(changes);
         }
         for undo in undone.changes {
-            self.take_back(undo);
+            self.take_back(undo, &mut dropped);
         }
         for group in groups {
             self.roll_back_topics(group);
         }
+        dropped
     }
 
-    fn take_back(&mut self, undo: Undo) {
+    fn take_back(&mut self, undo: Undo, dropped: &mut Vec<DroppedTimers>) {
         match undo {
             Undo::Group { number, before } => {
                 if let Some(group) = self.groups.remove(number) {
@@ -544,7 +547,7 @@ impl GroupCoordinator {
                     self.vacated.push(number);
                 }
             }
-            Undo::Consumer(undo) => self.take_back_consumer(undo),
+            Undo::Consumer(undo) => self.take_back_consumer(undo, dropped),
         }
     }
 

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::replicated::ReplicatedGroup;
-use super::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
+use super::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::{ConsumerGroup, assignment_epoch};
 use crate::group::offsets::{
@@ -223,16 +223,24 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes up the record of an offset, or the end of a group.
+    /// Replays the record of an offset, or the tombstone of a group. A simple group holds the place
+    /// until a record of the group comes.
+    ///
+    /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
+    /// if compaction has removed its tombstone and left an offset with that offset's tombstone.
     pub(super) fn replay_offset(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         self.offsets.replay(record, producer_id);
-        let group_id = record.group_id();
-        if let Some(id) = group_id.as_str()
-            && self.groups.find(id).is_none()
-            && self.offsets.knows(group_id)
-        {
-            // It holds the place until a record of the group comes.
-            self.put_simple_group(id, NOT_LOADED);
+        let Some(id) = record.group_id().as_str() else { return };
+        match (self.groups.find_mut(id), self.offsets.has_offsets(id.into())) {
+            (None, true) => _ = self.put_simple_group(id, NOT_LOADED),
+            (Some((number, Group { kind: Kind::Classic(group), .. })), false)
+                if group.changed == Some(NOT_LOADED) =>
+            {
+                self.offsets.forget(id.into());
+                self.offsets.keep_all();
+                self.remove_group(number);
+            }
+            _ => {}
         }
     }
 

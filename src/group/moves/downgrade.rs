@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::embedded::{CONSUMER, assignment_bytes};
 use crate::group::classic::{
-    ClassicGroup, ClassicGroupState, ClassicThen, JoinGroup, Member, Parked, SKIP_ASSIGNMENT, Turn,
-    rebalance_timeout,
+    ClassicGroup, ClassicGroupState, ClassicThen, Downgrade, JoinGroup, Member, Parked,
+    SKIP_ASSIGNMENT, Turn, rebalance_timeout,
 };
-use crate::group::consumer::{Change, ConsumerGroup, MemberState};
+use crate::group::consumer::{Change, ConsumerGroup, MemberState, Removal};
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
 use crate::request_id::RequestId;
 
@@ -55,6 +55,7 @@ impl GroupCoordinator {
         &mut self,
         number: u32,
         leavers: &[u32],
+        removal: Removal,
         env: &GroupEnv<'_>,
     ) -> bool {
         let Some(group) = self.consumer_group(number) else { return false };
@@ -67,8 +68,15 @@ impl GroupCoordinator {
             return false;
         }
         let epoch = group.epoch();
+        let fenced = group.members().filter(|(key, member)| {
+            removal == Removal::Fenced
+                && member.metadata().classic.is_none()
+                && leavers.binary_search(key).is_ok()
+        });
+        let fenced = fenced.map(|(_, member)| member.id().into()).collect();
         self.downgrade(number, Cause::Leavers(leavers), epoch, env);
         if let Some(mut turn) = self.classic(number, env) {
+            turn.group.fenced_consumers = fenced;
             turn.prepare();
         }
         true
@@ -148,6 +156,8 @@ impl GroupCoordinator {
         classic.state = ClassicGroupState::Stable;
         classic.protocol_type = Some(CONSUMER.into());
         classic.generation = generation;
+        let has_new_static_id = matches!(cause, Cause::Joiner(_));
+        classic.downgrade = Some(Downgrade { is_loaded: false, has_new_static_id });
         let is_last = |id: &str| matches!(cause, Cause::Joiner(joiner) if joiner == id);
         let has_left =
             |number| matches!(cause, Cause::Leavers(them) if them.binary_search(&number).is_ok());
@@ -156,9 +166,6 @@ impl GroupCoordinator {
         for (_, member) in others.chain(last).filter(|(number, _)| !has_left(*number)) {
             let metadata = member.metadata();
             let Some(about) = &metadata.classic else { continue };
-            // It reads what it owns, or if it has not sent its SyncGroup yet, what its subscription says.
-            let owes_sync = { member.timers.classic.as_ref() }
-                .is_some_and(|timers| timers.last().is_some_and(Option::is_some));
             let subscription = about.protocols.first().map(|protocol| &*protocol.metadata);
             let owned = member.assignment().owned().map(|owned| owned.partition);
             let told = assignment_bytes(subscription.unwrap_or_default(), owned, env.image);
@@ -169,7 +176,7 @@ impl GroupCoordinator {
                 about.protocols.clone(),
                 Bytes::new(),
             );
-            seat.told = Some(told).filter(|_| !owes_sync);
+            seat.told = Some(told);
             classic.members.insert(&member.id().into(), about.session_timeout_ms, seat);
         }
         classic.protocol = classic.elect_protocol();

@@ -85,8 +85,14 @@ impl GroupCoordinator {
         let entry = group.member(member).ok_or(unknown)?;
         let about = entry.metadata().classic.as_ref().ok_or(unknown)?;
         let own = about.protocols.first().ok_or(unknown)?;
+        // Deviation: a member that joined before the upgrade names the protocol that its classic
+        // group had selected. Kafka accepts only its first one, and responds with a fatal error.
+        let has_joined_here =
+            entry.timers.classic.as_deref().is_some_and(|[_, sync]| sync.is_some());
+        let accepted = if has_joined_here { 1 } else { about.protocols.len() };
+        let is_accepted = |name| about.protocols.iter().take(accepted).any(|it| &*it.name == name);
         if sync.protocol_type.is_some_and(|it| it != CONSUMER)
-            || sync.protocol.is_some_and(|it| *it != *own.name)
+            || !sync.protocol.is_none_or(is_accepted)
         {
             return Err(ClassicGroupError::Protocols);
         }

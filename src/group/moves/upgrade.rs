@@ -39,7 +39,7 @@ enum Claim {
     Keeps,
     /// It may still read the partition, and is to give it up.
     Releases,
-    /// It has reported the partition, and the log does not say whether it has heard that it is to give it up.
+    /// Its last `JoinGroup` has the partition as owned, and it may not have revoked it yet.
     Reported,
     /// It was assigned the partition, and may not know yet.
     Awaits,
@@ -259,8 +259,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
 
 /// What a member was assigned, and what it may still read.
 ///
-/// Deviation: a member goes on with what it had until it has heard its assignment. Kafka takes that for free, and gives it to the new
-/// member at once.
+/// Deviation: a member owns a partition until it joins without it. Kafka takes all that is not in
+/// the last assignment for free, and gives it to the new member at once (KAFKA-21684).
 fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
@@ -270,8 +270,7 @@ fn claims(
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || known_partitions(subscription.owned.iter(), image);
     let (read, unsure) = match &member.told {
-        Some(told) if member.is_loaded => (partitions_in(told, image)?, reported()),
-        Some(told) => (partitions_in(told, image)?, Vec::new()),
+        Some(told) => (partitions_in(told, image)?, reported()),
         None => (reported(), Vec::new()),
     };
     let read = read

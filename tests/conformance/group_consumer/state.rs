@@ -1,8 +1,9 @@
-//! Compares groups and time-outs with what the scenario has said of them so far.
+//! Groups and timers, as the scenario has described them so far and as the crate has them.
 
 use super::{Replay, group_value};
-use crate::fields::{Fields, integer, same};
-use serde_json::Value;
+use crate::fields::{Fields, integer};
+use crate::group_repairs::Output;
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Replay {
@@ -27,7 +28,7 @@ impl Replay {
         deadlines
     }
 
-    pub(super) fn compare_deadlines(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+    pub(super) fn timers(&mut self, expect: &Fields<'_>) -> Result<Output, String> {
         if expect.find("timers").is_some() {
             for (name, deadline) in expect.object("timers")?.entries() {
                 if deadline.is_null() {
@@ -53,10 +54,10 @@ impl Replay {
         expected.retain(|name, _| counts(name));
         let mut actual = self.actual_deadlines();
         actual.retain(|name, _| !idle.contains(name));
-        same("timers", &expected, &actual)
+        Ok(("timers", json!(expected), json!(actual)))
     }
 
-    pub(super) fn compare_groups(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+    pub(super) fn described_groups(&mut self, expect: &Fields<'_>) -> Result<Output, String> {
         let changed = expect.find("groups").and_then(Value::as_array).into_iter().flatten();
         for change in changed {
             let id = change["group_id"].as_str().ok_or("a group without id")?;
@@ -76,11 +77,12 @@ impl Replay {
             }
             group["members"] = members.into();
         }
-        for (id, expected) in &self.groups {
-            let actual = self.coordinator.inspect().consumer_group(id, &self.image);
-            let actual = actual.map_or(Value::Null, |group| group_value(id, &group, &self.image));
-            same("group", expected, &self.renamed(&actual))?;
+        let mut actual = Map::new();
+        for id in self.groups.keys() {
+            let group = self.coordinator.inspect().consumer_group(id, &self.image);
+            let group = group.map_or(Value::Null, |group| group_value(id, &group, &self.image));
+            actual.insert(id.clone(), self.renamed(&group));
         }
-        Ok(())
+        Ok(("groups", json!(self.groups), actual.into()))
     }
 }

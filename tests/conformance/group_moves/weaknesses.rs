@@ -1,10 +1,11 @@
-//! Where Kafka's weaknesses end a replay.
+//! Recognises the steps in which the crate repairs a weakness of Kafka's.
 //!
-//! The vectors have only Kafka's answers, so nothing can be compared after a step that the crate repairs. A step may differ if its
-//! scenario has the label of a weakness, and the step is one in which that weakness shows. Both follow from the vector alone. The tests
-//! of `group` hold what the crate does instead.
+//! The vectors have only Kafka's outputs, so the crate's own are pinned from such a step on. A step
+//! may differ if it is one in which a weakness shows, and its scenario has the label of that, if
+//! there is one. Both follow from the vector alone.
 
 use super::kafka::Shard;
+use crate::group_repairs::{is_static_rejoin, items, uncommitted};
 use serde_json::Value;
 
 /// A step as Kafka has made it.
@@ -16,18 +17,94 @@ pub(super) struct Step<'a> {
     pub(super) after: &'a Shard,
 }
 
-impl Step<'_> {
-    /// Whether the crate may differ from Kafka.
-    pub(super) fn shows_weakness(&self) -> bool {
+impl<'a> Step<'a> {
+    /// The weakness for which the crate may differ from Kafka.
+    pub(super) fn weakness(&self) -> Option<&'a str> {
         let mut labels = self.labels.iter().filter_map(Value::as_str);
-        labels.any(|label| self.shows(label)) || self.is_hit_by_former_join_timer()
+        labels.find(|label| self.shows(label)).or_else(|| self.unlabelled_weakness())
+    }
+
+    /// A repair that changes nothing but the error of the only response: its name, and that error.
+    pub(super) fn repaired_error(&self) -> Option<(&'static str, &'static str)> {
+        let (step, group) = (self.step(), self.group());
+        let earlier = || self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]);
+        let was_in_consumer_group = earlier().any(|it| it["members"][self.member_id()].is_object());
+        if group["type"] != "classic" {
+            None
+        } else if self.is("sync") && self.answers("INCONSISTENT_GROUP_PROTOCOL") {
+            let is_other = step["protocol_name"] != group["protocol"] && was_in_consumer_group;
+            is_other.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
+        } else if self.is("consumer_heartbeat") && self.answers("GROUP_ID_NOT_FOUND") {
+            let was_fenced = step["member_epoch"].as_i64() > Some(0) && was_in_consumer_group;
+            was_fenced.then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
+        } else {
+            None
+        }
+    }
+
+    fn unlabelled_weakness(&self) -> Option<&'static str> {
+        let (step, group) = (self.step(), self.group());
+        let sender = &group["members"][self.member_id()];
+        let joins = self.is("consumer_heartbeat") && step["member_epoch"] == 0;
+        let joins_as_static = joins && step["instance_id"].is_string();
+        let is_member =
+            sender.is_object() || items(&group["order"]).any(|it| it == self.member_id());
+        let has_instance_id = sender["instance_id"] == step["instance_id"];
+        let is_listed =
+            items(&sender["classic"]["protocols"]).any(|it| *it == step["protocol_name"]);
+        let types = self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]["type"]);
+        let was_downgraded = types.rev().skip(1).any(|it| it == "consumer");
+        let rules = [
+            ("time_out_of_former_protocol", self.is_hit_by_former_join_timer()),
+            (
+                "static_member_refused_for_itself",
+                joins_as_static && has_instance_id && self.answers("UNRELEASED_INSTANCE_ID"),
+            ),
+            ("partitions_without_owner", joins_as_static && is_member && !has_instance_id),
+            ("regex_matches_nothing", self.is("resolve") && self.keeps_unmatched_target()),
+            (
+                "sync_crosses_upgrade",
+                self.is("sync") && is_listed && self.answers("INCONSISTENT_GROUP_PROTOCOL"),
+            ),
+            (
+                "upgrade_frees_partitions_in_use",
+                joins && was_downgraded && group["state"] == "PreparingRebalance",
+            ),
+            ("generation_before_downgrade_commits", self.follows_uncommitted_downgrade()),
+        ];
+        rules.into_iter().find_map(|(rule, applies)| applies.then_some(rule))
+    }
+
+    /// Whether Kafka leaves a topic in the target of a member that does not subscribe to it.
+    fn keeps_unmatched_target(&self) -> bool {
+        let is_stale = |member: &Value| {
+            let Some(regex) = member["regex"].as_str() else { return false };
+            let regex = regex::Regex::new(&format!("^(?:{regex})$")).expect("Kafka accepted it");
+            let created = self.steps.iter().filter(|step| step["op"] == "create_topic");
+            let assigned = created.filter(|it| has_some(&member["target"][text(&it["id"])]));
+            assigned.map(|it| text(&it["topic"])).any(|topic| {
+                !regex.is_match(topic) && items(&member["topics"]).all(|name| name != topic)
+            })
+        };
+        let groups = self.after.groups.values();
+        groups.filter(|it| it["epoch"] == it["assignment_epoch"]).flat_map(members).any(is_stale)
+    }
+
+    /// Whether a static member has rejoined since a downgrade that the log still holds.
+    fn follows_uncommitted_downgrade(&self) -> bool {
+        let downgrades = |step: &&Value| {
+            let mut groups = step["expect"]["groups"].as_object().into_iter().flatten();
+            step["write"] == "held"
+                && groups.any(|(_, it)| it["type"] == "classic" && it["protocol"].is_string())
+        };
+        uncommitted(self.steps).iter().skip_while(|it| !downgrades(it)).any(is_static_rejoin)
     }
 
     fn shows(&self, label: &str) -> bool {
         self.shows_in_move(label) || self.shows_in_classic(label) || self.shows_in_consumer(label)
     }
 
-    /// Section 10 of `group-moves.md`.
+    /// Weaknesses of migrations.
     fn shows_in_move(&self, label: &str) -> bool {
         let group = self.group();
         let upgrades = self.is("consumer_heartbeat")
@@ -77,7 +154,7 @@ impl Step<'_> {
         }
     }
 
-    /// Section 10.2 of `group-classic.md`.
+    /// Weaknesses of classic groups.
     fn shows_in_classic(&self, label: &str) -> bool {
         let joins = || self.steps.iter().filter(|step| step["op"] == "join");
         let mut groups = self.before.groups.values();
@@ -125,10 +202,10 @@ impl Step<'_> {
         }
     }
 
-    /// Section 10 of `group-consumer.md` and of `group-offsets.md`.
+    /// Weaknesses of consumer groups and of offsets.
     fn shows_in_consumer(&self, label: &str) -> bool {
         let step = self.step();
-        let sender = &self.group()["members"][step["member_id"].as_str().unwrap_or_default()];
+        let sender = &self.group()["members"][self.member_id()];
         let is_unrevoked = |member: &Value| member["state"] == "UNREVOKED_PARTITIONS";
         match label {
             "former_epoch_forgotten" => self.answers("FENCED_MEMBER_EPOCH"),
@@ -176,7 +253,11 @@ impl Step<'_> {
     }
 
     fn group_id(&self) -> &str {
-        self.step()["group_id"].as_str().unwrap_or_default()
+        text(&self.step()["group_id"])
+    }
+
+    fn member_id(&self) -> &str {
+        text(&self.step()["member_id"])
     }
 
     /// The group of the request, before it.
@@ -221,8 +302,8 @@ impl Step<'_> {
 /// How the key of a classic group begins.
 const CLASSIC_GROUP: &str = "0002";
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
 /// Those of a consumer group.

@@ -75,12 +75,8 @@ pub(crate) struct Client {
     pub(crate) leads: Option<i64>,
     /// The same for its last `SyncGroup`, if that holds nothing back. It counts once it is answered.
     pub(crate) completes: Option<i64>,
-    /// It comes back to a group whose leader may have counted on it to give something up and to join again.
-    pub(crate) is_back: bool,
-    /// It has changed its topics, and was not assigned for them yet.
-    pub(crate) has_other_topics: bool,
-    /// It comes back to a classic group with other topics, as a static member. Kafka does not rebalance for that, so it joins twice.
-    pub(crate) joins_twice: bool,
+    /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
+    pub(crate) protocol: Option<String>,
     /// It has left for good.
     pub(crate) is_retired: bool,
     /// The topics that it has joined with.
@@ -153,13 +149,12 @@ impl Client {
     ) {
         match answer.result {
             Ok(()) => {
-                self.is_back = self.epoch == 0
-                    && (made.is_none() || self.joins_twice)
-                    && answer.leader.is_some();
+                self.protocol = answer.protocol.as_deref().map(str::to_owned);
                 self.epoch = answer.generation;
                 self.member_id = answer.member_id.as_deref().unwrap_or_default().to_owned();
                 let is_leader = answer.leader == answer.member_id;
-                // Java's clients do not look what has changed while the leader was away.
+                // Unlike Java's, this client notices what changed while it was away. The docs
+                // of `group` name that limit.
                 let now = image.offset();
                 let assigned = if answer.skip_assignment { made.unwrap_or(-1) } else { now };
                 self.leads = is_leader.then_some(assigned);
@@ -204,9 +199,7 @@ impl Client {
         self.goal = Some(told);
         self.take_up();
         // What it has given up can go to another member now.
-        let joins = gives_up || std::mem::take(&mut self.is_back);
-        self.has_other_topics &= joins;
-        self.phase = if joins { Phase::Out } else { Phase::Synced };
+        self.phase = if gives_up { Phase::Out } else { Phase::Synced };
     }
 
     /// What it puts into a request to join.

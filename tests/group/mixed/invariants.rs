@@ -4,7 +4,7 @@ use crate::mixed::world::{CLIENTS, Fault, GROUPS, Op, World};
 use kafka_coordination::group::MigrationPolicy;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
-use proptest::test_runner::{Config, RngSeed, TestRunner};
+use proptest::test_runner::{Config, TestRunner};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -78,14 +78,10 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
     world
 }
 
-/// A share of the usual cases, of which `PROPTEST_CASES` makes more. They are the same in each run: `PROPTEST_RNG_SEED` picks others.
+/// A share of the usual cases, of which `PROPTEST_CASES` makes more.
 pub(crate) fn one_in(share: u32) -> Config {
     let usual = Config::default();
-    let rng_seed = match usual.rng_seed {
-        RngSeed::Random => RngSeed::Fixed(1),
-        given @ RngSeed::Fixed(_) => given,
-    };
-    Config { cases: usual.cases.div_ceil(share), rng_seed, ..usual }
+    Config { cases: usual.cases.div_ceil(share), ..usual }
 }
 
 proptest! {

@@ -13,18 +13,21 @@
 //! - GN-9: a member is in the state `Unrevoked` if and only if it has something to give up.
 //! - GN-10: each member has a session, and a time-out if it has something to give up.
 //! - GN-11: a heartbeat that changes nothing writes nothing.
-//! - GN-12: a member whose last answer was lost goes on.
+//! - GN-12: a member whose responses were lost goes on, if its epoch has moved once at most and
+//!   none of them revoked a partition that it still owns.
 //! - GN-13: the topics of a group are those that its members name, and those that their expressions match.
 //! - GN-14: a group without members has no target and no expressions.
 //! - GN-15: a member has no partition from a later epoch than its own.
 //! - GN-16: an instance id belongs to one member.
 //! - GN-17: equal calls in equal order have equal effects.
 //! - GN-18: no number overflows. A consumer group never leaves the last epoch.
+//! - GN-19: a static member is never refused for its own instance id.
 //!
 //! Groups that change their protocol:
 //!
 //! - GM-1: no partition is read by two members that the group knows, not even during a move.
-//! - GM-2: after any moves, a group at rest reads each partition of its topics once.
+//! - GM-2: after any moves, a group at rest reads each partition of its topics once, if a classic
+//!   leader notices new partitions.
 //! - GM-3: an id has one group, of one type.
 //! - GM-4: a move keeps the members, except for the one that causes it.
 //! - GM-5: a move changes no committed or staged offset.
@@ -40,6 +43,7 @@
 //! - GM-14: what a classic member is told to read has no other owner.
 //! - GM-15: what was written for a consumer is read as it was; no bytes panic.
 //! - GM-16: no answer depends on the order of a hash table.
+//! - GM-17: a `SyncGroup` that repeats the protocol of its `JoinGroup` response is never refused for it.
 
 mod client;
 mod downgrades;

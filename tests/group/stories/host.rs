@@ -164,17 +164,7 @@ impl Host {
 
     /// A static member of the classic protocol joins, with its member id if it has one.
     pub(super) fn join(&mut self, instance_id: &str, topics: &[&str], owned: Partitions<'_>) {
-        let topics: Vec<_> = topics.iter().map(|&topic| topic.into()).collect();
-        let (owned, mut metadata) = (by_topic(owned), Vec::new());
-        let subscription = Subscription {
-            version: 3,
-            topics: (&*topics).into(),
-            user_data: None,
-            owned: (&*owned).into(),
-            generation: -1,
-            rack_id: None,
-        };
-        subscription.encode(&mut metadata).unwrap();
+        let metadata = subscription(topics, owned);
         let (member_id, _) = self.classic_member(instance_id).unwrap_or_default();
         let join = JoinGroup {
             version: 9,
@@ -186,16 +176,13 @@ impl Host {
             session_timeout_ms: SESSION_MS,
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             protocol_type: "consumer",
-            protocols: &[GroupProtocol { name: "sticky", metadata: &metadata.into() }],
+            protocols: &[GroupProtocol { name: "sticky", metadata: &metadata }],
         };
         self.call(|it, env| it.join(REQUEST, &join, env));
     }
 
     /// A static member syncs. If it leads, it assigns these partitions to itself.
     pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
-        let (partitions, mut bytes) = (by_topic(partitions), Vec::new());
-        let partitions = (&*partitions).into();
-        Assignment { version: 3, partitions, user_data: None }.encode(&mut bytes).unwrap();
         let (member_id, generation) = self.classic_member(instance_id).unwrap();
         let member_id = &*member_id;
         let sync = SyncGroup {
@@ -205,11 +192,35 @@ impl Host {
             generation,
             protocol_type: None,
             protocol: None,
-            assignments: &[MemberAssignment { member_id, assignment: &Bytes::from(bytes) }],
+            assignments: &[MemberAssignment { member_id, assignment: &assignment(partitions) }],
         };
         let answers = self.call(|it, env| it.sync(REQUEST, &sync, env));
         assert!(matches!(*answers, [GroupAnswer::Sync(Ok(_))]), "{answers:?}");
     }
+}
+
+/// What a member of the classic protocol sends in its `JoinGroup`.
+pub(super) fn subscription(topics: &[&str], owned: Partitions<'_>) -> Bytes {
+    let topics: Vec<_> = topics.iter().map(|&topic| topic.into()).collect();
+    let (owned, mut bytes) = (by_topic(owned), Vec::new());
+    let subscription = Subscription {
+        version: 3,
+        topics: (&*topics).into(),
+        user_data: None,
+        owned: (&*owned).into(),
+        generation: -1,
+        rack_id: None,
+    };
+    subscription.encode(&mut bytes).unwrap();
+    bytes.into()
+}
+
+/// What a leader sends for a member in its `SyncGroup`.
+pub(super) fn assignment(partitions: Partitions<'_>) -> Bytes {
+    let (partitions, mut bytes) = (by_topic(partitions), Vec::new());
+    let partitions = (&*partitions).into();
+    Assignment { version: 3, partitions, user_data: None }.encode(&mut bytes).unwrap();
+    bytes.into()
 }
 
 fn by_topic(partitions: Partitions<'_>) -> Vec<TopicPartitions<'_>> {

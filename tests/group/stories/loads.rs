@@ -1,6 +1,6 @@
 //! Logs that are damaged, or compacted while they are read.
 
-use super::host::{GROUP, Host, commit, joining};
+use super::host::{GROUP, Host, REQUEST, commit, joining};
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
@@ -131,4 +131,15 @@ fn a_load_resumes_the_rebalance_of_a_downgrade_only_if_it_was_not_over() {
         host.call(GroupCoordinator::loaded);
         assert_eq!(host.groups.describe(GROUP).unwrap().state(), state);
     }
+}
+
+#[test]
+fn a_deleted_group_stays_deleted_when_compaction_drops_only_its_own_tombstone() {
+    let mut host = Host::new(GroupConfig::default());
+    host.call(commit(GROUP, [0]));
+    host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
+    assert_eq!(host.log.len(), 3);
+    host.log.pop();
+    host.reload();
+    assert_eq!(host.listed(), 0);
 }

@@ -99,7 +99,7 @@ fn heartbeats_that_are_refused() {
         (ConsumerHeartbeat { member_epoch: -1, ..other }, E::UnknownMemberId),
         (ConsumerHeartbeat { member_id: "n", ..stays }, E::FencedInstanceId),
         (ConsumerHeartbeat { member_epoch: 3, expression, ..stays }, E::FencedMemberEpoch),
-        (joins, E::UnreleasedInstanceId),
+        (ConsumerHeartbeat { member_id: "n", ..joins }, E::UnreleasedInstanceId),
         (ConsumerHeartbeat { expression, ..stays }, E::InvalidRegularExpression),
         (ConsumerHeartbeat { expression, ..other }, E::InvalidRegularExpression),
         (ConsumerHeartbeat { expression, group_id: "h", ..other }, E::InvalidRegularExpression),

@@ -237,6 +237,12 @@ impl OffsetStore {
         self.find(group_id).is_some_and(|number| self.exists(number))
     }
 
+    /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
+    pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
+        let group = self.find(group_id).and_then(|number| self.groups.get(number));
+        group.is_some_and(|group| group.offsets > 0 || group.held > 0)
+    }
+
     /// The groups that are known, in no particular order.
     pub(in crate::group) fn known(&self) -> impl Iterator<Item = Text<'_>> {
         self.groups.iter().filter(|group| group.exists()).map(|group| Text::from(&*group.name))

@@ -8,8 +8,8 @@ use crate::mixed::client::{Client, SUBSCRIPTIONS, Speaks, matching};
 use crate::mixed::seen::{Record, Seen, compacted, compare, groups, offsets, replayed};
 use crate::mixed::watch;
 use kafka_coordination::group::{
-    ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-    GroupWrite, MigrationPolicy, ResolvedExpressions,
+    ClassicGroupError, ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
+    GroupEnv, GroupWrite, MigrationPolicy, ResolvedExpressions,
 };
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
@@ -290,13 +290,17 @@ impl World {
                 }
                 let is_fenced = matches!(answer, Err(ConsumerGroupError::Epoch { .. }));
                 let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
-                // A second lost answer may have taken something away. With that, the former epoch does not count.
+                // GN-12 covers the present epoch and the one before it, and only a client that owns
+                // nothing which a lost response has revoked. Kafka fences the others too.
                 let group = groups.get(group_of(number));
                 let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
                     !is_fenced || client.is_outcast || !is_known || client.holds().any(keeps),
                     "GN-12: {answer:?} {client:?}"
                 );
+                let is_member = group.is_some_and(|group| group.has(&client.member_id));
+                let is_in_use = matches!(answer, Err(ConsumerGroupError::InstanceInUse));
+                assert!(!is_in_use || !is_member, "GN-19: {client:?}");
                 client.heartbeat_answered(answer);
             }
             GroupAnswer::Join(answer) => {
@@ -317,6 +321,7 @@ impl World {
                 client.sync_answered(&answer.assignment, &self.image);
             }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
+                assert_ne!(error, ClassicGroupError::Protocols, "GM-17: {client:?}");
                 client.classic_error(error);
             }
             GroupAnswer::Heartbeat(Ok(()))
@@ -368,7 +373,7 @@ impl World {
             Op::Subscribe(number, to) => {
                 let client = &mut self.clients[client(number)];
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
-                (client.says_all, client.has_other_topics) = (true, true);
+                client.says_all = true;
             }
             Op::Commit(number, is_staged) => self.commit(client(number), is_staged),
             Op::Nonsense(number, kind) => self.nonsense(client(number), kind),

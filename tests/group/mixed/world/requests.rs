@@ -59,15 +59,13 @@ impl World {
         if client.speaks == Speaks::Eager {
             client.reads.clear();
         }
-        let topics = client.topics(&self.image);
-        client.has_other_topics |= client.said != topics;
-        client.said = topics;
-        let is_classic =
-            self.coordinator.inspect().classic().any(|it| it.group_id == group_of(number));
-        client.joins_twice = is_classic && client.has_other_topics && instance_of(number).is_some();
+        client.said = client.topics(&self.image);
         let client = client.clone();
         let metadata = client.classic_subscription(&self.image);
-        let protocols = [("sticky", &metadata), ("range", &metadata)];
+        let mut protocols = [("sticky", &metadata), ("range", &metadata)];
+        if client.speaks == Speaks::Eager {
+            protocols.reverse();
+        }
         let protocols = protocols.map(|(name, metadata)| GroupProtocol { name, metadata });
         let join = JoinGroup {
             version: JOIN_VERSIONS[number],
@@ -79,7 +77,7 @@ impl World {
             session_timeout_ms: SESSION_MS,
             rebalance_timeout_ms: REBALANCE_MS,
             protocol_type: "consumer",
-            protocols: &protocols[..if client.speaks == Speaks::Eager { 2 } else { 1 }],
+            protocols: &protocols,
         };
         self.call(|it, env| it.join(request, &join, env));
     }
@@ -111,7 +109,7 @@ impl World {
             instance_id: instance_of(number),
             generation: client.epoch,
             protocol_type: Some("consumer"),
-            protocol: None,
+            protocol: client.protocol.as_deref(),
             assignments: &assignments,
         };
         self.call(|it, env| it.sync(request, &sync, env));

@@ -1,0 +1,61 @@
+//! Recognises repairs that the vectors do not label, from the vector alone.
+
+use super::Replay;
+use crate::fields::{Fields, same};
+use crate::group_repairs::items;
+use crate::pins;
+use serde_json::Value;
+
+const UNRELEASED_INSTANCE_ID: i16 = 111;
+
+impl Replay {
+    /// Whether Kafka refuses the join of a static member because of that very member.
+    pub(super) fn is_refused_for_itself(&self, step: &Value) -> bool {
+        let request = &step["request"];
+        let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
+        let sender = || {
+            let group = self.groups.get(request["group_id"].as_str()?)?;
+            group["members"].get(request["member_id"].as_str()?)
+        };
+        expect["response"]["error"] == UNRELEASED_INSTANCE_ID
+            && sender().is_some_and(|member| member["instance_id"] == request["instance_id"])
+    }
+
+    /// Pins what a copy of the coordinator makes of such a join. The refusal has changed nothing
+    /// in Kafka, so the comparison goes on with the coordinator that never got the request.
+    pub(super) fn step_on_copy(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<(), String> {
+        pins::deviate("static_member_refused_for_itself");
+        let before = (self.coordinator.clone(), self.held.clone(), self.compared);
+        for (what, expected, actual) in self.step(op, step, expect)? {
+            if what == "response" && !pins::has_diverged() {
+                same("refused as in Kafka", &false, &(expected == actual))?;
+            }
+            pins::output(what, actual);
+        }
+        (self.coordinator, self.held, self.compared) = before;
+        Ok(())
+    }
+
+    /// The repair that may make a step diverge. To be called before that step is run.
+    pub(super) fn repair_in(&self, step: &Value) -> Option<&'static str> {
+        let group = self.groups.get(step["group_id"].as_str()?)?;
+        let members = group["members"].as_object()?;
+        let keeps_unmatched_target = |member: &Value| {
+            let regex = member["subscribed_topic_regex"].as_str().unwrap_or_default();
+            let Some(matches) = step["topics"].get(regex) else { return false };
+            let mut assigned = member["target_assignment"].as_object().into_iter().flatten();
+            assigned.any(|(topic, _)| {
+                items(matches).chain(items(&member["subscribed_topic_names"])).all(|it| it != topic)
+            })
+        };
+        let is_stale = step["op"] == "resolved"
+            && group["group_epoch"] == group["assignment_epoch"]
+            && members.values().any(keeps_unmatched_target);
+        is_stale.then_some("regex_matches_nothing")
+    }
+}

@@ -1,0 +1,134 @@
+//! Recognises repairs of classic groups that the vectors of `group_classic` and `group_moves` do
+//! not label. A rule reads the vector, and the state before the step, which is still Kafka's.
+
+use crate::group_driver::Driver;
+use crate::pins;
+use crate::transaction_records::bytes_of;
+use kafka_coordination::group::protocol::{
+    Assignment, Subscription, TopicPartitions, subscribed_topics,
+};
+use kafka_coordination::group::{ClassicGroupState, InspectedClassicMember};
+use kafka_coordination::group_record::List;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+impl Driver {
+    /// The repair that may show in the last of `steps`. To be called before that step is run.
+    pub(crate) fn repair_in(&mut self, steps: &[Value], timeout_ms: i64) -> Option<&'static str> {
+        let step = steps.last()?;
+        if rolls_back_received_id(steps, self.now, timeout_ms) {
+            return Some("received_member_id_rolled_back");
+        }
+        let inspect = self.coordinator.inspect();
+        let group = inspect.classic().find(|group| step["group_id"] == group.group_id)?;
+        if group.protocol_type != Some("consumer") {
+            return None;
+        }
+        if step["op"] == "consumer_heartbeat" && step["member_epoch"] == 0 {
+            let frees = group.members.iter().any(is_revoking);
+            return frees.then_some("upgrade_frees_partitions_being_revoked");
+        }
+        if !is_static_rejoin(step) || group.state != ClassicGroupState::Stable {
+            return None;
+        }
+        let instance_id = step["group_instance_id"].as_str();
+        let member = group.members.iter().find(|member| member.instance_id == instance_id)?;
+        let protocol =
+            items(&step["protocols"]).find(|it| it["name"].as_str() == group.protocol)?;
+        let subscription = bytes_of(protocol["metadata"].as_str()?).ok()?;
+        let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect::<BTreeSet<_>>());
+        if topics(member.subscription)? != topics(&subscription)? {
+            return Some("static_member_changes_topics");
+        }
+        is_revoking(member).then_some("static_member_restarts_while_revoking")
+    }
+}
+
+/// Whether a member has joined with a partition that its assignment lacks.
+fn is_revoking(member: &InspectedClassicMember<'_>) -> bool {
+    let partitions = |topics: List<'_, TopicPartitions<'_>>| {
+        let mut all = BTreeSet::new();
+        for topic in &topics {
+            all.extend(topic.partitions.iter().map(|index| (topic.topic.to_string(), index)));
+        }
+        all
+    };
+    let owned = Subscription::decode(member.subscription).map(|it| partitions(it.owned));
+    let assigned = Assignment::decode(member.assignment).map(|it| partitions(it.partitions));
+    !owned.unwrap_or_default().is_subset(&assigned.unwrap_or_default())
+}
+
+pub(crate) fn is_static_rejoin(step: &Value) -> bool {
+    step["op"] == "join" && step["member_id"] == "" && step["group_instance_id"].is_string()
+}
+
+/// The steps since the log has last committed all that it held.
+pub(crate) fn uncommitted(steps: &[Value]) -> &[Value] {
+    let ends = |step: &Value| step["op"] == "commit" || step["op"] == "unload";
+    steps.rsplit(ends).next().unwrap_or_default()
+}
+
+/// Whether the write of a static member's rejoin times out in the last step, which begins at
+/// `start_ms`, although the member has had another response to that request.
+fn rolls_back_received_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bool {
+    let end_ms = steps.last().and_then(|step| step["now_ms"].as_i64()).unwrap_or(start_ms);
+    let held = uncommitted(steps);
+    let responses = || held.iter().flat_map(|step| items(&expected(step)["answers"]));
+    held.iter().filter(|join| is_static_rejoin(join) && join["write"] == "held").any(|join| {
+        let deadline = join["now_ms"].as_i64().unwrap_or_default() + timeout_ms;
+        let mut own = responses().filter(|response| response["request"] == join["request"]);
+        items(&expected(join)["records"]).next().is_some()
+            && (start_ms + 1..=end_ms).contains(&deadline)
+            && own.any(|response| response["error"] != "COORDINATOR_NOT_AVAILABLE")
+    })
+}
+
+/// Clears the assignments that Kafka 4.4.0 describes for a classic group that is not stable.
+pub(crate) fn clear_stale_assignments(response: &mut Value) {
+    let groups = response.get_mut("groups").and_then(Value::as_array_mut).into_iter().flatten();
+    let is_rebalancing =
+        |state: &Value| state == "PreparingRebalance" || state == "CompletingRebalance";
+    for group in groups.filter(|group| is_rebalancing(&group["state"])) {
+        let members = group.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten();
+        for assignment in members.filter_map(|member| member.get_mut("assignment")) {
+            if *assignment != "" {
+                pins::deviate("describe_shows_last_generation");
+                *assignment = "".into();
+            }
+        }
+    }
+}
+
+/// What a step expects of an implementation with the labelled repairs.
+fn expected(step: &Value) -> &Value {
+    step.get("expect_fixed").unwrap_or_else(|| &step["expect"])
+}
+
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// One output of a step: its name, what the vector expects, and what the crate has.
+pub(crate) type Output = (&'static str, Value, Value);
+
+/// Compares the outputs of a step. If they differ and a `repair` explains that, the scenario
+/// diverges, and the crate's outputs are pinned from this step on.
+pub(crate) fn compare_or_pin<'a>(
+    outputs: &[Output],
+    repair: impl FnOnce() -> Option<&'a str>,
+) -> Result<(), String> {
+    if !pins::has_diverged()
+        && outputs.iter().any(|(_, expected, actual)| expected != actual)
+        && let Some(repair) = repair()
+    {
+        pins::diverge(repair);
+    }
+    for (what, expected, actual) in outputs {
+        if pins::has_diverged() {
+            pins::output(what, actual);
+        } else if expected != actual {
+            return Err(format!("{what}\n  expected {expected}\n  actual   {actual}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Static members that repeat a request, or restart.
+
+use super::classic_client::{Client, form, stall};
+use super::host::{GROUP, Host, Partitions, REQUEST, joining, subscription};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::{
+    ClassicGroupError, ClassicGroupState, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer,
+    GroupConfig,
+};
+
+const HALVES: [Partitions<'_>; 2] = [&[("a", &[0])], &[("a", &[1])]];
+const REBALANCING: Result<(), ClassicGroupError> = Err(ClassicGroupError::Rebalancing);
+
+const fn static_join(member_id: &str) -> ConsumerHeartbeat<'_> {
+    ConsumerHeartbeat { instance_id: Some("i"), ..joining(member_id, &["a"]) }
+}
+
+/// A stable classic group of a leader and a follower on the topic "a".
+fn classic_group() -> (Host, Client, Client) {
+    let mut host = Host::new(GroupConfig::default());
+    let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+    form(&mut host, [&mut leader, &mut follower], HALVES);
+    (host, leader, follower)
+}
+
+#[test]
+fn a_repeated_static_join_gets_the_same_response_and_a_rival_is_refused() {
+    let before: [fn(&mut Host); 3] = [
+        |_| {},
+        |host| {
+            host.beat(&static_join("former"));
+            host.beat(&ConsumerHeartbeat { member_epoch: -2, ..static_join("former") });
+        },
+        |host| {
+            host.join("i", &["a"], &[]);
+            host.pass(3_000);
+            host.sync("i", &[("a", &[0, 1])]);
+        },
+    ];
+    for before in before {
+        let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(1));
+        before(&mut host);
+        let first = host.beat(&static_join("m"));
+        let [GroupAnswer::ConsumerHeartbeat(Ok(joined))] = &*first else { panic!("{first:?}") };
+        assert_eq!(joined.assignment.as_deref().map(<[_]>::len), Some(2));
+        let records = host.log.len();
+        assert_eq!(host.beat(&static_join("m")), first);
+        host.reload();
+        assert_eq!(host.beat(&static_join("m")), first);
+        let refused = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::InstanceInUse));
+        assert_eq!((host.beat(&static_join("rival")), host.log.len()), (vec![refused], records));
+    }
+}
+
+#[test]
+fn a_static_member_with_a_fenced_epoch_can_join_again() {
+    let mut host = Host::new(GroupConfig::default());
+    let first = host.beat(&static_join("m"));
+    let fenced = ConsumerGroupError::Epoch { received: 9, current: 2 };
+    let responses = host.beat(&ConsumerHeartbeat { member_epoch: 9, ..static_join("m") });
+    assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(fenced))]);
+    assert_eq!(host.beat(&static_join("m")), first);
+}
+
+#[test]
+fn a_static_member_that_restarts_with_other_topics_starts_a_rebalance() {
+    for topics in [&["a", "b"][..], &["b"], &[]] {
+        for (restarts, is_loaded) in [("i", false), ("j", false), ("j", true)] {
+            let (mut host, leader, follower) = classic_group();
+            if is_loaded {
+                host.reload();
+            }
+            assert_eq!(Client::new(restarts, topics).join(&mut host), []);
+            let other = if restarts == "i" { follower } else { leader };
+            assert_eq!(other.heartbeat(&mut host), REBALANCING, "{restarts} {topics:?}");
+        }
+    }
+}
+
+#[test]
+fn a_static_member_that_restarts_with_the_same_topics_starts_no_rebalance() {
+    let mut host = Host::new(GroupConfig::default());
+    let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a", "b"]));
+    follower.metadata = subscription(&["a", "b"], &[("a", &[0, 1]), ("gone", &[0])]);
+    form(&mut host, [&mut leader, &mut follower], HALVES);
+    assert_eq!(Client::new("j", &["b", "a", "b"]).join(&mut host).len(), 1);
+    assert_eq!(leader.heartbeat(&mut host), Ok(()));
+}
+
+#[test]
+fn the_metadata_of_other_protocol_types_is_not_read_as_topics() {
+    let connect = |id, topics| {
+        let mut client = Client::new(id, topics);
+        client.protocol_type = "connect";
+        client
+    };
+    let mut host = Host::new(GroupConfig::default());
+    let [mut leader, mut follower] = ["i", "j"].map(|it| connect(it, &["a"]));
+    form(&mut host, [&mut leader, &mut follower], HALVES);
+    connect("j", &["b"]).join(&mut host);
+    assert_eq!(leader.heartbeat(&mut host), Ok(()));
+}
+
+#[test]
+fn a_static_member_that_restarts_while_it_revokes_starts_the_second_rebalance() {
+    let mut host = Host::new(GroupConfig::default());
+    let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+    follower.metadata = subscription(&["a"], &[("a", &[0, 1])]);
+    form(&mut host, [&mut leader, &mut follower], [&[], &[("a", &[1])]]);
+    Client::new("j", &["a"]).join(&mut host);
+    assert_eq!(leader.heartbeat(&mut host), REBALANCING);
+}
+
+#[test]
+fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
+    for is_refused in [true, false] {
+        let (mut host, mut leader, _) = classic_group();
+        let mut restarted = Client::new("j", &["a"]);
+        let write = stall(&mut host, |groups, env| restarted.send_join(groups, env));
+        restarted.take(&leader.join(&mut host));
+        assert!(restarted.member_id.starts_with("j-"));
+        if !is_refused {
+            host.pass(5_000);
+        }
+        let result = if is_refused { Err(ErrorCode::NotEnoughReplicas) } else { Ok(0) };
+        host.call(|groups, env| groups.appended(write, result, env));
+        leader.sync(&mut host, &[(&restarted, HALVES[1])]).unwrap();
+        assert_eq!(restarted.heartbeat(&mut host), Ok(()));
+        host.reload();
+        assert_eq!(restarted.heartbeat(&mut host), Ok(()));
+    }
+}
+
+#[test]
+fn a_member_id_that_was_not_received_is_rolled_back() {
+    let (mut host, _, follower) = classic_group();
+    host.max_bytes = 0;
+    Client::new("j", &["a"]).join(&mut host);
+    assert_eq!(follower.heartbeat(&mut host), Ok(()));
+}
+
+#[test]
+fn no_member_id_is_sent_before_the_downgrade_that_it_rests_on_is_committed() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&static_join("m"));
+    let mut restarted = Client::new("i", &["b"]);
+    let write = stall(&mut host, |groups, env| restarted.send_join(groups, env));
+    let refusal = Err(ErrorCode::NotEnoughReplicas);
+    let responses = host.call(|groups, env| groups.appended(write, refusal, env));
+    assert!(matches!(&*responses, [GroupAnswer::Join(it)] if it.result.is_err()), "{responses:?}");
+    restarted.join(&mut host);
+    restarted.sync(&mut host, &[]).unwrap();
+}
+
+#[test]
+fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&static_join("m"));
+    host.pass(1_000);
+    let leave = ConsumerHeartbeat { member_epoch: -1, ..static_join("m") };
+    let write = stall(&mut host, |groups, env| groups.consumer_heartbeat(REQUEST, &leave, env));
+    host.beat(&static_join("m"));
+    host.pass(30_000);
+    host.call(|groups, env| groups.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
+    host.pass(14_999);
+    assert_eq!(host.group().members.len(), 1);
+    host.pass(1);
+    assert_eq!(host.group().members.len(), 0);
+}
+
+#[test]
+fn a_classic_group_is_described_with_assignments_only_while_it_is_stable() {
+    let described = |host: &Host| {
+        let group = host.groups.describe(GROUP).unwrap();
+        (group.state(), group.members().filter(|it| !it.assignment.is_empty()).count())
+    };
+    let (mut host, mut leader, mut follower) = classic_group();
+    assert_eq!(described(&host), (ClassicGroupState::Stable, 2));
+    leader.join(&mut host);
+    assert_eq!(described(&host), (ClassicGroupState::PreparingRebalance, 0));
+    follower.join(&mut host);
+    assert_eq!(described(&host), (ClassicGroupState::CompletingRebalance, 0));
+}
