@@ -35,6 +35,8 @@ pub(crate) struct Seen {
     pub(crate) commits: u64,
     /// Milliseconds from the end of the faults to that of the run.
     pub(crate) recovery: i64,
+    /// Milliseconds from the end of the faults until a node was seen to lead.
+    pub(crate) election: Option<i64>,
     pub(crate) is_stuck: bool,
     pub(crate) coverage: Coverage,
 }
@@ -258,6 +260,9 @@ impl Cluster {
     /// When the faults are over, a leader is found in time.
     fn check_leader(&mut self) -> Result<(), String> {
         self.has_led_since |= self.leader().is_some();
+        if self.is_healed && self.has_led_since {
+            self.seen.election.get_or_insert(self.now - self.plan.healed_at);
+        }
         let is_late = self.now - self.plan.healed_at > ELECTION;
         if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
             let states = self.nodes.iter().map(|node| self.describe(node.place));

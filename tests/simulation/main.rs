@@ -5,7 +5,8 @@
 //! help of an [`operator`]. All seeds together have to come by everything that is listed in [`coverage`].
 //!
 //! - `SIMULATION_SEEDS=100000` runs so many seeds instead of the default.
-//! - `SIMULATION_FIRST_SEED=5000` starts at that seed instead of 0.
+//! - `SIMULATION_FIRST_SEED=5000` starts at that seed, instead of one that follows from
+//!   `PROPTEST_RNG_SEED`, or 0.
 //! - `SIMULATION_SEED=17` runs that one and prints its trace.
 //!
 //! A seed that fails does not end the run: each is named when it fails, and the first one is explained at the end.
@@ -40,6 +41,8 @@ mod network;
 mod node;
 mod operator;
 mod plan;
+#[path = "../support/seed.rs"]
+mod seed;
 mod stuck;
 mod transitions;
 mod world;
@@ -55,6 +58,14 @@ const SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 
 /// Seeds that come by everything; fewer may not.
 const SEEDS_TO_COVER: u64 = 2_000;
+
+/// At most so many of 1,000 clusters need an operator. About 40 do, and the bound is five
+/// standard deviations of a run of [`SEEDS_TO_COVER`] above that.
+const STUCK_PER_THOUSAND: u64 = 63;
+
+/// Milliseconds in which so many percent of the other clusters have a leader after the faults.
+/// They take about 1,500 and 3,800.
+const ELECTIONS: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
 
 /// Seeds among which a planted fault has to be found.
 const SEEDS_TO_FIND: u64 = 2_000;
@@ -100,9 +111,10 @@ fn clusters_keep_what_they_promise() {
         return;
     }
     let seeds = number("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let first = number("SIMULATION_FIRST_SEED").unwrap_or(0);
+    let first = number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(seeds).start);
     let (mut commits, mut stuck, mut recovery) = (0, 0, 0);
     let mut coverage = Coverage::default();
+    let mut elections = Vec::new();
     let mut failures = Vec::new();
     for seed in first..first + seeds {
         match run(seed, None, false).0 {
@@ -111,6 +123,7 @@ fn clusters_keep_what_they_promise() {
                 stuck += u64::from(seen.is_stuck);
                 if !seen.is_stuck {
                     recovery = recovery.max(seen.recovery);
+                    elections.extend(seen.election);
                 }
                 coverage.add(seen.coverage);
             }
@@ -132,8 +145,26 @@ fn clusters_keep_what_they_promise() {
         eprintln!("simulation: {times:>9} {item}");
     }
     assert!(commits > seeds, "next to nothing was committed");
-    let missed = coverage.missed();
-    assert!(seeds < SEEDS_TO_COVER || missed.is_empty(), "no seed has come by {missed:#?}");
+    // Fewer seeds say too little about shares.
+    if seeds >= SEEDS_TO_COVER {
+        check_elections(elections);
+        assert!(
+            stuck * 1_000 <= seeds * STUCK_PER_THOUSAND,
+            "{stuck} of {seeds} clusters were stuck"
+        );
+        // This checks the simulation, not the crate: other seeds may miss the rarest cases.
+        let missed = coverage.missed();
+        assert!(first != 0 || missed.is_empty(), "no seed has come by {missed:#?}");
+    }
+}
+
+fn check_elections(mut elections: Vec<i64>) {
+    elections.sort_unstable();
+    for (percent, bound) in ELECTIONS {
+        let time = elections[elections.len() * percent / 100];
+        eprintln!("simulation: {percent} % of the clusters have a leader after {time} ms");
+        assert!(time <= bound, "{percent} % of the elections take up to {time} ms, not {bound}");
+    }
 }
 
 #[test]
