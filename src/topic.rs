@@ -222,6 +222,7 @@ impl From<Arc<str>> for TopicName {
 /// A partition of a topic that is known by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: TopicName,
@@ -245,6 +246,7 @@ impl fmt::Display for TopicPartition {
 
 /// A partition of a topic that is known by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct TopicIdPartition {
     /// The topic's id.
     pub topic_id: TopicId,

@@ -11,6 +11,7 @@ use core::num::NonZeroU32;
 
 /// The identity of a replica, and its election and fetch timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct QuorumConfig {
     /// `node.id`, at least 0. `None` for a tool that only observes.
     pub local_id: Option<i32>,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 /// An election state to make durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Persist {
     /// The state.
     pub election: ElectionState,

@@ -21,6 +21,7 @@ pub struct ElectionState {
 /// A node id that has to name a node is negative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("node id {id} is negative")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct NegativeNodeId {
     /// The id.
     pub id: i32,

@@ -24,6 +24,7 @@ use bytes::Bytes;
 
 /// A node to connect to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Node {
     /// The node id; negative for a bootstrap server, of which only the address is known.
     pub id: i32,
@@ -42,6 +43,7 @@ impl Node {
 
 /// The fields that all requests have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RequestHeader<'a> {
     /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
     /// id, and a wrong one.
@@ -57,6 +59,7 @@ pub struct RequestHeader<'a> {
 
 /// `Vote`: the sender asks for the receiver's vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct VoteRequest {
     /// The replica that the request is meant for; `None` in version 0.
     pub voter: Option<ReplicaKey>,
@@ -72,6 +75,7 @@ pub struct VoteRequest {
 
 /// `BeginQuorumEpoch`: the sender leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct BeginQuorumEpochRequest {
     /// The replica that the request is meant for; `None` in version 0.
     pub voter: Option<ReplicaKey>,
@@ -85,6 +89,7 @@ pub struct BeginQuorumEpochRequest {
 
 /// `EndQuorumEpoch`: the sender has resigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct EndQuorumEpochRequest {
     /// The sender.
     pub leader_id: i32,
@@ -98,6 +103,7 @@ pub struct EndQuorumEpochRequest {
 
 /// The high watermark that a fetcher knows (KIP-1166).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum KnownHighWatermark {
     /// The request has no such field. A new high watermark alone does not end its wait.
     Unsupported,
@@ -109,6 +115,7 @@ pub enum KnownHighWatermark {
 
 /// `Fetch` of the metadata partition: the sender asks for the records after the end of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchRecordsRequest {
     /// The sender. A tool has a negative id, and is not tracked.
     pub replica: ReplicaKey,
@@ -126,6 +133,7 @@ pub struct FetchRecordsRequest {
 
 /// `FetchSnapshot`: the sender asks for a part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchSnapshotRequest {
     /// The sender.
     pub replica: ReplicaKey,
@@ -141,6 +149,7 @@ pub struct FetchSnapshotRequest {
 
 /// When the leader responds to an `AddRaftVoter` (KIP-1186).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Acknowledge {
     /// When the new voters are committed.
     #[default]
@@ -152,6 +161,7 @@ pub enum Acknowledge {
 
 /// `AddRaftVoter`, as a leader receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct AddVoter<'a> {
     /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
     /// id, and a wrong one.
@@ -166,6 +176,7 @@ pub struct AddVoter<'a> {
 
 /// `RemoveRaftVoter`, as a leader receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RemoveVoter<'a> {
     /// As in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
@@ -176,6 +187,7 @@ pub struct RemoveVoter<'a> {
 /// `UpdateRaftVoter`, as a leader receives it: a voter reports where it listens and which levels of
 /// `kraft.version` it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UpdateVoter<'a> {
     /// As in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
@@ -196,6 +208,7 @@ pub struct UpdateVoter<'a> {
 
 /// `AddRaftVoter`, as a replica sends it to become a voter (KIP-1186).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct AddVoterRequest {
     /// Milliseconds that the response may take.
     pub timeout_ms: i32,
@@ -207,6 +220,7 @@ pub struct AddVoterRequest {
 
 /// `UpdateRaftVoter`, as a voter sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UpdateVoterRequest {
     /// The sender's current leader epoch.
     pub leader_epoch: i32,
@@ -246,6 +260,7 @@ pub enum Request {
 /// The partition data of a response: the fields that all APIs have in common, and the API's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "PartitionData")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct PartitionAnswer<T> {
     /// The error of the partition.
     pub error: ErrorCode,
@@ -260,6 +275,7 @@ pub struct PartitionAnswer<T> {
 /// A response about the metadata partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "Response")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Answer<T> {
     /// The error of the whole response.
     pub error: ErrorCode,
@@ -279,6 +295,7 @@ impl<T> Answer<T> {
 
 /// The API-specific fields of a `Fetch` response; `R` is the type of the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchedRecords<R> {
     /// The leader's high watermark, if it knows one.
     pub high_watermark: Option<i64>,
@@ -294,6 +311,7 @@ pub struct FetchedRecords<R> {
 
 /// The API-specific fields of a `FetchSnapshot` response; `R` is the type of the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchedSnapshot<R> {
     /// The snapshot.
     pub snapshot: OffsetAndEpoch,
@@ -307,6 +325,7 @@ pub struct FetchedSnapshot<R> {
 
 /// A batch of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LogBatch {
     /// The offset of the first record.
     pub base_offset: i64,
@@ -320,6 +339,7 @@ pub struct LogBatch {
 
 /// The records of a [`LogBatch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum BatchContent {
     /// Records of the host's state machine, yet to be encoded: one value each.
     Records(Vec<Bytes>),

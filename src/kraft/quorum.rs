@@ -32,6 +32,7 @@ pub struct QuorumState {
 /// A transition that was made.
 #[derive(Debug)]
 #[must_use]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Entered {
     /// The state that was left.
     pub left: EpochState,
@@ -42,6 +43,7 @@ pub struct Entered {
 /// A replica in its first state.
 #[derive(Debug)]
 #[must_use]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Started {
     /// The replica.
     pub quorum: QuorumState,

@@ -105,6 +105,7 @@ mod ticket {
     /// A transition was decided in another state than the one it is to leave.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
     #[error("the transition was decided {behind} transitions ago")]
+    #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
     pub struct StaleTransition {
         /// Transitions made since then.
         pub behind: u64,

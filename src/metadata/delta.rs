@@ -76,6 +76,7 @@ impl ImageDelta {
 
 /// A topic that a delta created, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct ChangedTopic {
     /// The topic's id.
     pub id: TopicId,

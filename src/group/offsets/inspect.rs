@@ -10,6 +10,7 @@ use crate::time::Timestamp;
 
 /// All offsets of a partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct InspectOffsets {
     /// The groups that exist as far as their offsets say, in order.
     pub groups: Vec<Box<str>>,
@@ -21,6 +22,7 @@ pub struct InspectOffsets {
 
 /// A committed or staged offset.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct InspectedOffset {
     /// The group's id.
     pub group_id: Box<str>,

@@ -116,6 +116,7 @@ impl fmt::Debug for Topics<'_> {
 
 /// From when on the retention of an offset counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum ExpiryBase {
     /// Nothing of the group expires.
     Never,

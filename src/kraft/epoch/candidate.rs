@@ -8,6 +8,7 @@ use thiserror::Error;
 
 /// A voter's response to a `Vote` request. Kafka: `EpochElection.VoterState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum VoterAnswer {
     /// No response yet.
     Unrecorded,
@@ -31,6 +32,7 @@ pub struct VoteTally {
 /// The id is that of no voter of the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{id} is not a voter of this election")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UnknownVoter {
     /// The id.
     pub id: i32,

@@ -39,6 +39,7 @@ impl Unattached {
 /// A follower received a lower high watermark than it knows. Committed records stay committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("high watermark {new:?} does not follow on the known {known}")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct HighWatermarkRegression {
     /// The high watermark that the follower knows.
     pub known: i64,

@@ -42,6 +42,7 @@ pub enum InitialQuorum {
 
 /// A directory of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LogDirectory<'a> {
     /// Its path.
     pub path: &'a str,
@@ -51,6 +52,7 @@ pub struct LogDirectory<'a> {
 
 /// A request to format a node's storage.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FormatRequest<'a> {
     /// The node's configuration.
     pub node: &'a NodeConfig,
@@ -71,6 +73,7 @@ pub struct FormatRequest<'a> {
 
 /// What to do with directories that are formatted already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Formatted {
     /// There must not be any.
     #[default]

@@ -27,6 +27,7 @@ impl ProcessRoles {
 
 /// The properties of a node that concern the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct NodeConfig {
     /// `process.roles`; `None` if it is empty.
     pub roles: Option<ProcessRoles>,

@@ -20,6 +20,7 @@ pub(super) const NON_ROUTABLE: &str = "0.0.0.0";
 /// A host and a port. As a string `host:port`, with brackets around an IPv6 address or not; a
 /// scheme before it is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Address {
     /// The host.
     pub host: Host,

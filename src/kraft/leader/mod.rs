@@ -24,6 +24,7 @@ pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 
 /// The result of an election, from which a [`Leader`] starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Election {
     /// The replica's own entry among the voters, as it is configured.
     pub local: VoterNode,

@@ -47,6 +47,7 @@ pub struct ControlLog {
 
 /// The latest voters of a log, committed or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LogVoters<'a> {
     /// The voters.
     pub voters: &'a VoterSet,
@@ -68,6 +69,7 @@ impl<'a> From<&'a ControlLog> for LogVoters<'a> {
 
 /// What is to be read next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum NextRead {
     /// The snapshot with this id: its control records go to [`ControlLog::load_snapshot`].
     Snapshot(OffsetAndEpoch),
@@ -418,6 +420,7 @@ pub enum ControlLogError {
 /// The log is not read up to an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("offset {offset} is asked for, and the log is read up to {next_offset}")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct NotReadError {
     /// The offset.
     pub offset: i64,

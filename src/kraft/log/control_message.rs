@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 /// The leader of a new epoch, and the voters that elected it. Kafka: `LeaderChangeMessage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LeaderChangeMessage {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -92,6 +93,7 @@ impl LeaderChangeMessage {
 
 /// The level of `kraft.version`. Kafka: `KRaftVersionRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct KRaftVersionRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -123,6 +125,7 @@ impl KRaftVersionRecord {
 
 /// The start of a snapshot. Kafka: `SnapshotHeaderRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct SnapshotHeaderRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
@@ -154,6 +157,7 @@ impl SnapshotHeaderRecord {
 
 /// The end of a snapshot. Kafka: `SnapshotFooterRecord`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct SnapshotFooterRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,

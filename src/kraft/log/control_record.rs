@@ -95,6 +95,7 @@ pub enum ControlRecord {
 
 /// The leader of a new epoch, and the voters that elected it, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LeaderChange {
     /// The leader.
     pub leader_id: i32,
@@ -241,6 +242,7 @@ pub enum InvalidControlRecord {
 
 /// The first batch of a snapshot, with the state of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct SnapshotHeader {
     /// The timestamp of the last record of the log that the snapshot stands for.
     pub last_contained_log_timestamp: Timestamp,

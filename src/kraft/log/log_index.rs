@@ -11,6 +11,7 @@ use thiserror::Error;
 /// It is also the id of a snapshot of that part. Of two logs, the one with the greater end is
 /// ahead: ends are ordered by epoch, then by offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct OffsetAndEpoch {
     /// The offset, exclusive.
     pub offset: i64,
@@ -50,6 +51,7 @@ impl fmt::Display for OffsetAndEpoch {
 
 /// How a fetcher's log compares with this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum LogPosition {
     /// Both have the same records up to the fetcher's end.
     Valid,
@@ -62,6 +64,7 @@ pub enum LogPosition {
 /// A truncation would delete committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("truncation to {offset} is below the high watermark {high_watermark}")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct BelowHighWatermark {
     /// The new end.
     pub offset: i64,

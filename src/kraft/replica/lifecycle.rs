@@ -20,6 +20,7 @@ use thiserror::Error;
 
 /// What the host finds on the replica's disk.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Storage {
     /// The election state that was persisted last; `None` if there is none.
     pub election: Option<ElectionState>,

@@ -12,6 +12,7 @@ use crate::kraft::voters::{
 
 /// The replica that has received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Receiver<'a> {
     /// Its cluster id.
     pub cluster_id: &'a str,
@@ -25,6 +26,7 @@ pub struct Receiver<'a> {
 
 /// Whether a replica accepts requests to change voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum ReceiverRole {
     /// It leads.
     Leader,
@@ -124,6 +126,7 @@ const fn check_key(voter: ReplicaKey) -> Result<(), ChangeError> {
 
 /// The inputs of a decision on a voter change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Situation<'a> {
     /// Whether a change is in progress.
     pub pending: PendingChange,
@@ -137,6 +140,7 @@ pub struct Situation<'a> {
 
 /// Whether a change is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum PendingChange {
     /// No.
     No,
@@ -216,6 +220,7 @@ pub fn decide_add(
 
 /// Whether a new voter has caught up with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Progress {
     /// Yes.
     CaughtUp,
@@ -256,6 +261,7 @@ pub fn check_update<'a>(
 
 /// Where an updated voter set goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpdatedVoters {
     /// To the log.
     Write(VoterSet),
@@ -314,6 +320,7 @@ fn check_level(
 
 /// Whether an upgrade is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeMode {
     /// Yes.
     Apply,
@@ -323,6 +330,7 @@ pub enum UpgradeMode {
 
 /// What an upgrade does.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeDecision {
     /// Nothing: the level is in effect, or requested already.
     Nothing,

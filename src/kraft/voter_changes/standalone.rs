@@ -100,6 +100,7 @@ pub enum ChangeEffect {
 
 /// The outcome of a [`ChangeEffect::Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum ProbeOutcome {
     /// The request could not be sent now: the connection backs off, or has another request in
     /// flight.
@@ -116,6 +117,7 @@ pub enum ProbeOutcome {
 /// The state of a connection after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[must_use]
+#[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Connection {
     /// It is free.
     Free,

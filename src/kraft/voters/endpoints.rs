@@ -12,6 +12,7 @@ use thiserror::Error;
 
 /// The address of a listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Endpoint {
     /// The listener's name.
     pub listener: ListenerName,
@@ -217,6 +218,7 @@ impl ListenerName {
 /// A listener has no name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a listener's name is blank")]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct BlankListenerName;
 
 impl fmt::Debug for ListenerName {

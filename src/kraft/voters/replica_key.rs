@@ -15,6 +15,7 @@ use uuid::Uuid;
 /// Equality and order take both ids. [`matches`](Self::matches) checks whether a replica *is* the
 /// one that a voter set or a vote names; it is not symmetric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct ReplicaKey {
     /// The node id, from 0. -1 is no replica, and lower ids stand for bootstrap servers.
     pub id: i32,

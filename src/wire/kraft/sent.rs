@@ -23,6 +23,7 @@ use kafka_protocol::protocol::Encodable;
 
 /// The sender of a request, as every request names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RequestSender<'a> {
     /// The cluster.
     pub cluster_id: &'a str,
