@@ -1,6 +1,7 @@
 """What must be there before anything starts: installed programs, the project's own examples, and a limit of time."""
 
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -36,7 +37,9 @@ def run(*command, directory=None):
 
 
 def build(example):
-    """Builds an example of the project and returns the path of the program."""
+    """Builds an example of the project and returns the path of the program; or finds it in $BUILT_EXAMPLES."""
+    if directory := os.environ.get("BUILT_EXAMPLES"):
+        return Path(directory, example)
     command = ["cargo", "build", "--locked", "--release", "--example", example, "--features", "wire"]
     command.append("--message-format=json")
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)

@@ -95,7 +95,7 @@ def main():
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
         if guests and is_example:
 
-            def host(log):
+            def host(log, name=name, directory=directory):
                 return hosts.Host(build(name), log, *directory)
 
             play(f"host-{name}", hosts.exactly_once, guests, bool(directory), start=host)
@@ -107,7 +107,9 @@ def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description=__doc__)
     names = [kind.name for kind in KINDS]
     parser.add_argument("clients", nargs="*", default=names, metavar="CLIENT", help=f"of {', '.join(names)} (all)")
-    parser.add_argument("--kafka", action="store_true", help="one node of Apache Kafka in the place of the example broker")
+    parser.add_argument(
+        "--kafka", action="store_true", help="one node of Apache Kafka in the place of the example broker"
+    )
     parser.add_argument("--against", metavar="HOST:PORT", help="a broker that runs already, without its counters")
     parser.add_argument("--only", default="", metavar="NAME[,NAME]", help="scenarios whose names start so (all)")
     parser.add_argument(

@@ -76,7 +76,10 @@ def difference(records, *batches):
     for key in sorted(expected.keys() | seen.keys()):
         wanted, got = expected.get(key, []), seen.get(key, [])
         if wanted != got:
-            at = next((i for i, pair in enumerate(zip(wanted, got)) if pair[0] != pair[1]), min(len(wanted), len(got)))
+            at = next(
+                (i for i, pair in enumerate(zip(wanted, got, strict=False)) if pair[0] != pair[1]),
+                min(len(wanted), len(got)),
+            )
             return (
                 f"{key[0]}-{key[1]}: {len(got)} records instead of {len(wanted)}, the first difference at {at}: "
                 f"{got[at : at + 1]} instead of {wanted[at : at + 1]}"

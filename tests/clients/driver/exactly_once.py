@@ -19,14 +19,14 @@ def idempotent(report, broker, connect, kinds, count):
     clients = [connect(kind) for kind in kinds]
     batches = [Batch(f"idempotent-{kind.name}", PARTITIONS, 0, PARTITIONS * count, kind.name) for kind in kinds]
     halves = [halved(batch) for batch in batches]
-    for client, batch in zip(clients, batches):
+    for client, batch in zip(clients, batches, strict=True):
         client.do("create", batch.topic, batch.partitions)
         client.do("open", "-")
     together(clients, [("send", *first) for first, _ in halves])
     together(clients, [("flush",)] * len(clients))
-    for client, (_, second) in zip(clients, halves):
+    for client, (_, second) in zip(clients, halves, strict=True):
         client.begin("send", *second)
-    before = await_appended(broker, {kind: first.count for kind, (first, _) in zip(kinds, halves)})
+    before = await_appended(broker, {kind: first.count for kind, (first, _) in zip(kinds, halves, strict=True)})
     broker.crash()
     broker.start()
     for client in clients:
@@ -34,7 +34,7 @@ def idempotent(report, broker, connect, kinds, count):
     together(clients, [("flush",)] * len(clients))
     after = broker.stats()
 
-    for client, batch in zip(clients, batches):
+    for client, batch in zip(clients, batches, strict=True):
         client.do("assign", f"{batch.topic}:{PARTITIONS}")
         what = f"wrote {count} records to each of {PARTITIONS} partitions, each once and in order"
         consume(report, what, client, batch)
@@ -46,7 +46,8 @@ def idempotent(report, broker, connect, kinds, count):
         what = f"{kind.name}: {duplicates} of its batches came again, {lost} answers were lost"
         report.check(what, duplicates > 0 and lost > 0, seen)
     recovery = after["recovery"]
-    what = f"after the kill {recovery['snapshots_loaded']} snapshots were loaded, {recovery['batches_replayed']} batches read"
+    loaded, replayed = recovery["snapshots_loaded"], recovery["batches_replayed"]
+    what = f"after the kill {loaded} snapshots were loaded, {replayed} batches read"
     report.check(what, recovery["snapshots_loaded"] > 0 and recovery["batches_replayed"] > 0, recovery)
     for client in clients:
         client.quit()
@@ -59,7 +60,7 @@ def halved(batch):
 
 def together(clients, commands):
     """Each client obeys its command at the same time as the others."""
-    for client, command in zip(clients, commands):
+    for client, command in zip(clients, commands, strict=True):
         client.begin(*command)
     for client in clients:
         client.finish()
@@ -108,7 +109,9 @@ def transactions(report, broker, connect, kinds):
         client.do("assign", *assigned)
         total = sum(written.values())
         records = client.do("poll", 2000, total)
-        report.check(f"{kind.name}: reads all {total} records while it does not mind", len(records) == total, len(records))
+        report.check(
+            f"{kind.name}: reads all {total} records while it does not mind", len(records) == total, len(records)
+        )
         client.do("committed")
         client.do("assign", *assigned)
         read_committed(report, kind, client, topics, committed, "of ended transactions")

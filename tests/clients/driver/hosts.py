@@ -42,7 +42,7 @@ class Host:
 
 
 class Lossy:
-    """Passes on what clients and a host say to each other, but for some answers to Produce: it closes the connection instead."""
+    """A proxy between clients and a host. In place of some Produce responses it closes the connection."""
 
     def __init__(self, port):
         self.lost = self.incremental = self.full = self._answers = 0

@@ -44,12 +44,13 @@ def killed(report, broker, stage, kinds):
     protocols = [(kind, "classic") for kind in kinds]
     protocols += [(kind, "consumer") for kind in kinds if kind.name in NEXT_GENERATION and kind != JAVA]
     groups = {
-        f"{kind.name} ({protocol})": stage.group(kind, f"{kind.name}-{protocol}", protocol) for kind, protocol in protocols
+        f"{kind.name} ({protocol})": stage.group(kind, f"{kind.name}-{protocol}", protocol)
+        for kind, protocol in protocols
     }
     for group in groups.values():
         group.join(first.topic)
     for name, group in groups.items():
-        report.check(f"{name}: consumes", group.until(lambda: has(group, first)), len(group.records))
+        report.check(f"{name}: consumes", group.until(lambda group=group: has(group, first)), len(group.records))
 
     broker.crash()
     broker.start()
@@ -58,7 +59,7 @@ def killed(report, broker, stage, kinds):
     console.prints(second)
     report.check("the console consumer goes on after the broker was killed", True)
     for name, group in groups.items():
-        goes_on = group.until(lambda: has(group, second))
+        goes_on = group.until(lambda group=group: has(group, second))
         report.check(f"{name}: goes on after the broker was killed", goes_on, len(group.records))
         group.leave(group.members[0])
     console.end()

@@ -1,10 +1,10 @@
 """The clients: how each is installed at its pinned version, and what it does with fetch sessions."""
 
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Callable
 
 from programs import run
 
@@ -56,7 +56,16 @@ def _go():
     program = WORK / "go" / "client"
     run("go", "build", "-mod=readonly", "-o", str(program), ".", directory=HERE / "go")
     run("go", "build", "-mod=readonly", "-o", str(program.with_name("member")), "./member", directory=HERE / "go")
-    run("go", "test", "-mod=readonly", "-c", "-o", str(OWN_TESTS), "github.com/twmb/franz-go/pkg/kgo", directory=HERE / "go")
+    run(
+        "go",
+        "test",
+        "-mod=readonly",
+        "-c",
+        "-o",
+        str(OWN_TESTS),
+        "github.com/twmb/franz-go/pkg/kgo",
+        directory=HERE / "go",
+    )
     return [str(program)]
 
 

@@ -91,13 +91,13 @@ class Group:
     def shown(self):
         """What the members have, for a report."""
         counts = [defaultdict(int) for _ in self.members]
-        for count, member in zip(counts, self.members):
+        for count, member in zip(counts, self.members, strict=True):
             for topic, _ in member.assignment():
                 count[topic] += 1
         return ", ".join(str(dict(count)) for count in counts)
 
     def consumes(self, *batches):
-        """Polls until as many records have come as the batches have, and a little longer; where they differ, or empty."""
+        """Polls until all records of the batches have come, and a little longer; where they differ, or empty."""
         self.until(lambda: len(self.records) >= sum(batch.count for batch in batches))
         for _ in range(5):
             self.poll()

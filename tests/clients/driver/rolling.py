@@ -54,7 +54,7 @@ def rolling(report, broker, stage, kind):
 def handed_over(report, name, group, written):
     """Each record came to one member of all that there were, and each of them took its part."""
     readers = defaultdict(list)
-    for record, reader in zip(group.records, group.readers):
+    for record, reader in zip(group.records, group.readers, strict=True):
         readers[record.partition, record.offset, record.value].append(reader)
     wanted = {
         (partition, offset, value)

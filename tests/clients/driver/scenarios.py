@@ -121,7 +121,7 @@ def together(report, broker, connect, kinds):
     """All clients at once, each consuming what every one of them produced."""
     clients = [connect(kind) for kind in kinds]
     batches = [Batch(f"from-{kind.name}", 12, 0, 1200, kind.name) for kind in kinds]
-    for client, batch in zip(clients, batches):
+    for client, batch in zip(clients, batches, strict=True):
         client.do("create", batch.topic, batch.partitions)
         batch.produced_by(client)
     for client in clients:

@@ -24,7 +24,9 @@ class Stage:
 
         def start(protocol):
             log = self.log(f"member-{next(self._numbers)}")
-            return Member(kind, self._commands[kind], name, protocol, self.address, log, (settings or {}).get(protocol, ()))
+            return Member(
+                kind, self._commands[kind], name, protocol, self.address, log, (settings or {}).get(protocol, ())
+            )
 
         return Group(start, protocol)
 

@@ -27,7 +27,9 @@ def main():
     parser = argparse.ArgumentParser(prog="tests/clients/throughput", description=__doc__)
     parser.add_argument("--records", type=int, default=2_000_000, metavar="N", help="of one round (2000000)")
     parser.add_argument("--size", type=int, default=100, metavar="BYTES", help="of a record (100)")
-    parser.add_argument("--rounds", type=int, default=3, metavar="N", help="of which the median counts, after one more (3)")
+    parser.add_argument(
+        "--rounds", type=int, default=3, metavar="N", help="of which the median counts, after one more (3)"
+    )
     parser.add_argument("--stored", action="store_true", help="have the example broker keep its records in files too")
     options = parser.parse_args()
     limit(RUN_SECONDS)
@@ -61,7 +63,7 @@ def main():
                 clients[name].do("delete", topic)
         for what in ("produce", "consume"):
             (rate, used), (theirs, they_used) = (
-                [median(values) for values in zip(*measured[name, what])] for name in ("example", "kafka")
+                [median(values) for values in zip(*measured[name, what], strict=True)] for name in ("example", "kafka")
             )
             print(f"{partitions:10}  {what}   {rate / theirs:16.2f}  {used / they_used:14.2f}", flush=True)
             print(f"{'':22}{rate:,.0f} and {theirs:,.0f} a second, {used:.2f} and {they_used:.2f} s", flush=True)

@@ -3,9 +3,8 @@
 import logging
 import sys
 
-from kafka import KafkaConsumer
-
 import member
+from kafka import KafkaConsumer
 
 
 class Member:

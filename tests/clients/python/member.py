@@ -1,4 +1,4 @@
-"""A member of a consumer group: reads the driver's commands, described in ../README.md, and lets a consumer obey them."""
+"""A member of a consumer group: executes the driver's commands, which ../README.md describes."""
 
 import sys
 

@@ -74,7 +74,7 @@ def main():
             known = contact(places[:others] if contact is bootstrap else places)
             nodes = [
                 kind(cluster, seat, directory / f"node-{seat.id}", known)
-                for kind, seat in zip([first] * others + list(more), places)
+                for kind, seat in zip([first] * others + list(more), places, strict=True)
             ]
             steps(report, Cluster(directory, nodes[:others]), *nodes[others:])
 

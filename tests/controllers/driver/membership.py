@@ -183,7 +183,9 @@ def agree(report, cluster, leader, epoch, voters):
     for node in nodes:
         wait(
             f"node {node.id} says what the leader says: {leader} {epoch} {sorted(voters)}",
-            lambda: (own := node.status()) and (own.leader, own.epoch, own.voters) == (leader, epoch, sorted(voters)),
+            lambda node=node: (
+                (own := node.status()) and (own.leader, own.epoch, own.voters) == (leader, epoch, sorted(voters))
+            ),
         )
     if nodes:
         report.check("the nodes themselves say so", True)

@@ -61,7 +61,7 @@ def static(seats):
 def seats(ids):
     """New seats, each with a directory id and a port of its own."""
     ports = free_ports(len(ids))
-    return [Seat(id, new_uuid(), port) for id, port in zip(ids, ports)]
+    return [Seat(id, new_uuid(), port) for id, port in zip(ids, ports, strict=True)]
 
 
 def new_uuid():
