@@ -44,9 +44,9 @@ impl VoteTally {
         let vote = |id| {
             if id == local_id { VoterAnswer::Granted } else { VoterAnswer::Unrecorded }
         };
-        let votes: Vec<_> = voters.keys().map(|key| (key, vote(key.id))).collect();
-        let granted = votes.iter().filter(|(key, _)| key.id == local_id).count();
-        Self { votes: votes, granted, rejected: 0 }
+        let tally: Vec<_> = voters.keys().map(|key| (key, vote(key.id))).collect();
+        let granted = tally.iter().filter(|(key, _)| key.id == local_id).count();
+        Self { votes: tally, granted, rejected: 0 }
     }
 
     fn index(&self, id: i32) -> Result<usize, UnknownVoter> {
