@@ -46,9 +46,11 @@
 //!    method returns it.
 //!
 //! A call that is rejected changes nothing. No input from a peer, a file or metadata causes a panic or an
-//! overflow, or takes more memory than a fixed multiple of its bytes. Fetch sessions take up to 12 times the
+//! overflow, or takes memory without a bound. Fetch sessions take up to 12 times the
 //! bytes of the requests that list their partitions;
-//! [`fetch::CacheConfig::with_cached_bytes_max`] limits them in bytes.
+//! [`fetch::CacheConfig::with_cached_bytes_max`] limits them in bytes. A consumer group takes about
+//! 100 bytes for each partition of its topics, however short the request that subscribes to them;
+//! [`group::GroupConfig::with_bytes_max`] limits groups and offsets in bytes.
 //!
 //! # State that is kept elsewhere
 //!

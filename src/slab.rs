@@ -365,6 +365,23 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         self.things.slots.len() - self.things.free.len()
     }
 
+    /// The memory of the table, without what its entries keep on the heap. O(1).
+    pub(crate) const fn table_bytes(&self) -> usize {
+        self.things.slots.capacity() * size_of::<Option<T>>()
+            + self.things.free.capacity() * size_of::<u32>()
+            + self.index.places.capacity() * size_of::<Place>()
+    }
+
+    /// The part of [`table_bytes`](Self::table_bytes) that its entries use.
+    pub(crate) const fn used_bytes(&self) -> usize {
+        self.len() * size_of::<Option<T>>()
+    }
+
+    /// The rest, which later entries will use.
+    pub(crate) const fn spare_bytes(&self) -> usize {
+        self.table_bytes() - self.used_bytes()
+    }
+
     const fn is_indexed(&self) -> bool {
         self.things.numbers() > FEW
     }

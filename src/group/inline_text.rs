@@ -5,6 +5,8 @@ use arrayvec::ArrayString;
 use core::fmt;
 use core::ops::Deref;
 
+use super::heap::{self, HeapSize};
+
 /// What a client calls itself.
 pub(super) type ClientId = InlineText<40>;
 
@@ -37,6 +39,15 @@ impl<const N: usize> Deref for InlineText<N> {
         match &self.0 {
             Place::Inline(text) => text,
             Place::Heap(text) => text,
+        }
+    }
+}
+
+impl<const N: usize> HeapSize for InlineText<N> {
+    fn heap_size(&self) -> usize {
+        match &self.0 {
+            Place::Inline(_) => 0,
+            Place::Heap(string) => heap::allocation(string.len()),
         }
     }
 }

@@ -1,35 +1,41 @@
-//! What is on its way to the log of groups: writes, what they have changed already, and who waits for them.
+//! The writes to a partition of `__consumer_offsets` that are not committed, what they have changed
+//! in memory, and the requests that wait for them.
 //!
-//! Changes take effect when they are decided, before the log has them. Each leaves an entry that can take it back. An entry is
-//! kept until the log has replicated the write that it belongs to; if the log refuses the write, it is taken back with all that
-//! was decided after it, the newest first. The store of offsets keeps such entries itself: a write has their range.
+//! An operation changes state at once, before the log has its records, and each change leaves an
+//! undo entry. The entry is kept until its write is committed. If the log refuses a write, that
+//! write and all later ones are rolled back, newest first.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::mem;
 use thiserror::Error;
 
-use super::offsets::OffsetChanges;
-use super::queue::Enqueue as _;
+use super::heap::{self, HeapSize};
 use super::timers::Due;
-use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records};
+use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records, RecordsSize};
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 
-/// Why what a request has written does not count, or is not known to.
+/// Why the records of a request are not committed, or are not known to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 pub(crate) enum WriteFailure {
     #[error("the log refused the write with {0:?}")]
     Refused(ErrorCode),
     #[error("the log refused another request's records in the same write, or before it")]
     RefusedWithOthers,
-    #[error("the write is not replicated in time")]
+    #[error("the write is not committed in time")]
     TimedOut,
     #[error("this broker does not coordinate the group any more")]
     Closed,
 }
 
 impl WriteFailure {
-    /// The code that the request is answered.
+    /// Whether the log has refused the request's own records for their size.
+    pub(crate) const fn is_too_large(self) -> bool {
+        matches!(self, Self::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+    }
+
+    /// The error code of the response.
     pub(crate) const fn code(self) -> ErrorCode {
         match self {
             Self::RefusedWithOthers | Self::TimedOut => ErrorCode::CoordinatorNotAvailable,
@@ -51,460 +57,474 @@ impl WriteFailure {
     }
 }
 
-/// A write that is not replicated.
-#[derive(Clone, Debug)]
-struct Pending {
-    number: u64,
-    kind: GroupWriteKind,
-    timestamp: Timestamp,
-    records: Records,
-    /// The offset behind its last record: counted from 0 until the log has said where the first one is.
-    end: i64,
-    /// How many decisions have records in it.
-    decisions: u32,
-    /// How many entries of `undo` belong to it.
-    changes: usize,
-    offsets: Option<OffsetChanges>,
+/// State that keeps its own undo entries, numbered in the order of their changes. The journal
+/// notes the position at the end of each operation, so callers need not report these changes.
+pub(crate) trait UndoLog {
+    /// The position after the last change. Positions wrap around.
+    fn position(&self) -> u32;
+    /// Drops the entries before a position.
+    fn commit_to(&mut self, position: u32);
+    /// Rolls back the changes from a position on.
+    fn roll_back_to(&mut self, position: u32);
+    /// The memory of its entries.
+    fn undo_bytes(&self) -> usize;
 }
 
-impl Pending {
-    fn add_changes(&mut self, changes: usize, offsets: Option<OffsetChanges>) {
-        self.changes += changes;
-        self.offsets = OffsetChanges::join(self.offsets, offsets);
+/// A write that is not committed.
+#[derive(Clone, Debug)]
+struct PendingWrite {
+    id: u64,
+    kind: GroupWriteKind,
+    timestamp: Timestamp,
+    /// Empty once the host has them.
+    records: Records,
+    /// The offset after its last record, counted from 0 until it is appended.
+    end_offset: i64,
+    /// How many operations have records in it.
+    operations: u32,
+    /// It is larger than a batch may be, because one operation could not be split.
+    is_oversized: bool,
+    undo: UndoSpan,
+    /// The memory of its records.
+    record_bytes: usize,
+}
+
+/// Consecutive undo entries.
+#[derive(Clone, Copy, Debug, Default)]
+struct UndoSpan {
+    /// How many of the journal's entries.
+    entries: usize,
+    /// The memory that those keep alive.
+    bytes: usize,
+    /// The store's positions before and after.
+    store_start: u32,
+    store_end: u32,
+}
+
+impl UndoSpan {
+    const fn extend(&mut self, later: Self) {
+        self.entries += later.entries;
+        self.bytes += later.bytes;
+        self.store_end = later.store_end;
     }
 }
 
-/// What has to be taken back before anything else is done.
-#[derive(Debug)]
-pub(crate) struct Undone<U> {
-    /// The newest first.
-    pub(crate) changes: Vec<U>,
-    pub(crate) offsets: Option<OffsetChanges>,
+/// How far the current operation has come.
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    records: RecordsSize,
+    /// From the start of the operation.
+    undo: UndoSpan,
 }
 
-/// A decision that has just ended.
+impl Mark {
+    const fn undo_since(&self, earlier: &Self) -> UndoSpan {
+        UndoSpan {
+            entries: self.undo.entries - earlier.undo.entries,
+            bytes: self.undo.bytes - earlier.undo.bytes,
+            store_start: earlier.undo.store_end,
+            store_end: self.undo.store_end,
+        }
+    }
+}
+
+/// The writes of an operation that has just ended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Decision {
-    /// The last write that it rests on.
-    write: u64,
-    /// Whether it has written anything. If not, it may be replicated already.
-    pub(crate) has_records: bool,
+pub(crate) struct Operation {
+    /// The first write with records of it; `None` if it has none.
+    first_write: Option<u64>,
+    /// The last write that it depends on.
+    last_write: u64,
 }
 
-/// Who waits for a write and all before it.
+/// An event that waits until a write, and all before it, are committed.
 #[derive(Clone, Debug)]
-struct Waiting<T> {
-    write: u64,
-    has_records: bool,
+struct Deferred<T> {
+    operation: Operation,
     due: Due,
-    then: T,
+    event: T,
 }
 
-/// The writes of one partition. `U` takes one change back, `T` says what follows when a decision is replicated or has failed.
+/// What the log's refusal of a write has undone.
+#[derive(Debug)]
+pub(crate) struct Refusal<U> {
+    /// The entries to roll back, newest first. The store is rolled back already.
+    pub(crate) undo: Vec<U>,
+    /// The write was larger than a batch may be, so the same write would be refused again.
+    pub(crate) is_oversized: bool,
+}
+
+/// The uncommitted writes of one partition. `U` is an undo entry, `T` a deferred event, and `S`
+/// state with an [`UndoLog`] of its own.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal<U, T> {
+pub(crate) struct Journal<U, T, S> {
+    pub(crate) store: S,
     max_batch_bytes: usize,
-    /// The records of the decision that is being made, how many entries of `undo` are its own, and its changes of offsets.
+    /// The records of the current operation.
     draft: Records,
-    draft_changes: usize,
-    draft_offsets: Option<OffsetChanges>,
-    /// First those that the log has, then the one that is out, then those that are gathered.
-    writes: VecDeque<Pending>,
-    /// How many of `writes` the log has.
-    in_log: usize,
-    /// The next one is handed out, and the log has not said what became of it.
-    is_out: bool,
-    /// The number of the last write that was begun, and that of the last one that is replicated.
-    begun: u64,
-    finished: u64,
+    draft_undo: UndoSpan,
+    /// Where the current operation will be split, and its last [split point](Self::split_point).
+    splits: Vec<Mark>,
+    last_split_point: Mark,
+    /// First those that are appended, then the one in flight, then those that wait for it.
+    writes: VecDeque<PendingWrite>,
+    /// How many of `writes` are appended.
+    appended: usize,
+    /// The host has the next write, and has not reported its result.
+    is_in_flight: bool,
+    /// The ids of the last write that was begun, and of the last one that is committed.
+    last_begun: u64,
+    last_committed: u64,
+    high_watermark: i64,
+    /// The memory of the records and undo entries of `writes`.
+    write_bytes: usize,
     undo: VecDeque<U>,
-    waiting: VecDeque<Waiting<T>>,
+    deferred: VecDeque<Deferred<T>>,
     failed: VecDeque<(T, WriteFailure)>,
-    replicated: i64,
 }
 
-impl<U, T> Journal<U, T> {
-    /// Writes of several decisions are gathered up to `max_batch_bytes`; those of one stay together whatever their size.
-    pub(crate) fn new(max_batch_bytes: usize) -> Self {
+impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
+    /// Operations share a write up to `max_batch_bytes`. A larger one is split at its
+    /// [split points](Self::split_point), and otherwise written as it is.
+    pub(crate) fn new(store: S, max_batch_bytes: usize) -> Self {
         Self {
+            store,
             max_batch_bytes,
             draft: Records::default(),
-            draft_changes: 0,
-            draft_offsets: None,
+            draft_undo: UndoSpan::default(),
+            splits: Vec::new(),
+            last_split_point: Mark::default(),
             writes: VecDeque::new(),
-            in_log: 0,
-            is_out: false,
-            begun: 0,
-            finished: 0,
+            appended: 0,
+            is_in_flight: false,
+            last_begun: 0,
+            last_committed: 0,
+            high_watermark: 0,
+            write_bytes: 0,
             undo: VecDeque::new(),
-            waiting: VecDeque::new(),
+            deferred: VecDeque::new(),
             failed: VecDeque::new(),
-            replicated: 0,
         }
     }
 
-    /// The records of the decision that is being made.
+    /// The records of the current operation.
     pub(crate) const fn records(&mut self) -> &mut Records {
         &mut self.draft
     }
 
-    /// Notes a change of the decision that is being made. It has taken effect, and `undo` takes it back.
-    #[inline]
+    /// The store, and the records of the current operation.
+    pub(crate) const fn store_and_records(&mut self) -> (&mut S, &mut Records) {
+        (&mut self.store, &mut self.draft)
+    }
+
+    /// Adds the undo entry of a change that the current operation has made.
     pub(crate) fn changed(&mut self, undo: U) {
-        self.undo.enqueue(undo);
-        self.draft_changes += 1;
+        self.draft_undo.entries += 1;
+        self.draft_undo.bytes += undo.heap_size();
+        self.undo.push_back(undo);
     }
 
-    /// The same for changes of offsets.
-    #[inline]
-    pub(crate) fn offsets_changed(&mut self, changes: Option<OffsetChanges>) {
-        self.draft_offsets = OffsetChanges::join(self.draft_offsets, changes);
+    /// Whether records of this size fit into one batch.
+    pub(crate) const fn fits_batch(&self, records: RecordsSize) -> bool {
+        records.batch_bytes() <= self.max_batch_bytes
     }
 
-    /// Ends a decision. Its records go to the log.
-    #[inline(always)]
-    pub(crate) fn decided(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Decision {
-        let has_records = !self.draft.is_empty() || matches!(kind, GroupWriteKind::Marker { .. });
-        let write = if has_records { self.gather(kind, timestamp) } else { self.end_unwritten() };
-        Decision { write, has_records }
+    /// The log may end here: the records of the current operation so far are safe to load without
+    /// the rest. An operation that does not fit into one batch is split at such points.
+    pub(crate) fn split_point(&mut self) {
+        let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
+        let here = Mark { records: self.draft.size(), undo };
+        let start = self.splits.last().map(|split| split.records).unwrap_or_default();
+        let previous = mem::replace(&mut self.last_split_point, here);
+        let is_between = start != previous.records && previous.records != here.records;
+        if is_between && !self.fits_batch(here.records.minus(start)) {
+            self.splits.push(previous);
+        }
     }
 
-    /// `then` comes out of [`poll_replicated`](Self::poll_replicated) when all that was written up to the decision is replicated, at
-    /// once if nothing is on its way, or else out of [`poll_failed`](Self::poll_failed). `due` is when it has taken too long.
-    #[inline(always)]
-    pub(crate) fn wait(&mut self, Decision { write, has_records }: Decision, due: Due, then: T) {
-        self.waiting.enqueue(Waiting { write, has_records, due, then });
+    /// Ends the current operation. Its records go to the log.
+    pub(crate) fn finish(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Operation {
+        if self.draft.is_empty() && !matches!(kind, GroupWriteKind::Marker { .. }) {
+            return self.finish_without_records();
+        }
+        self.split_point();
+        let (end, splits) = (self.last_split_point, mem::take(&mut self.splits));
+        let mut draft = mem::take(&mut self.draft);
+        let store_end = self.start_operation().store_start;
+        let mut start =
+            Mark { undo: UndoSpan { store_end, ..UndoSpan::default() }, ..Mark::default() };
+        let mut first_write = None;
+        for split in splits {
+            let mut part = draft.slice(start.records, split.records);
+            let id = self.enqueue(kind, timestamp, &mut part, split.undo_since(&start));
+            first_write.get_or_insert(id);
+            start = split;
+        }
+        if first_write.is_some() {
+            draft = draft.slice(start.records, end.records);
+        }
+        let last_write = self.enqueue(kind, timestamp, &mut draft, end.undo_since(&start));
+        self.draft = draft;
+        Operation { first_write: first_write.or(Some(last_write)), last_write }
     }
 
-    #[inline]
-    fn take_changes(&mut self) -> (usize, Option<OffsetChanges>) {
-        (core::mem::take(&mut self.draft_changes), self.draft_offsets.take())
+    /// Begins the next operation. Returns the undo entries of the one before.
+    fn start_operation(&mut self) -> UndoSpan {
+        let position = self.store.position();
+        self.splits.clear();
+        self.last_split_point = Mark::default();
+        let next = UndoSpan { store_start: position, ..UndoSpan::default() };
+        UndoSpan { store_end: position, ..mem::replace(&mut self.draft_undo, next) }
     }
 
-    /// Moves the draft into the last write if that has room, else into a new one. Returns the number of the write.
-    #[inline(always)]
-    fn gather(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> u64 {
-        let (changes, offsets) = self.take_changes();
-        let length = i64::try_from(self.draft.len()).unwrap_or(i64::MAX).max(1);
-        if self.writes.len() > self.in_log + usize::from(self.is_out)
+    /// Moves records into the last write if that has room, else into a new one. Returns its id.
+    fn enqueue(
+        &mut self,
+        kind: GroupWriteKind,
+        timestamp: Timestamp,
+        records: &mut Records,
+        undo: UndoSpan,
+    ) -> u64 {
+        let size = records.size();
+        // A marker has no records, and takes one offset.
+        let offsets = i64::try_from(size.count).unwrap_or(i64::MAX).max(1);
+        if self.writes.len() > self.appended + usize::from(self.is_in_flight)
             && let Some(last) = self.writes.back_mut()
             && (kind, last.kind) == (GroupWriteKind::Plain, GroupWriteKind::Plain)
-            && last.records.batch_bytes_with(&self.draft) <= self.max_batch_bytes
+            && last.records.size().plus(size).batch_bytes() <= self.max_batch_bytes
         {
-            last.records.append(&mut self.draft);
-            last.end += length;
-            last.decisions += 1;
-            last.add_changes(changes, offsets);
-            return last.number;
+            last.records.append(records);
+            last.end_offset += offsets;
+            last.operations += 1;
+            last.undo.extend(undo);
+            let before = mem::replace(&mut last.record_bytes, last.records.heap_size());
+            self.write_bytes += last.record_bytes - before + undo.bytes;
+            return last.id;
         }
-        self.begun += 1;
-        let (number, records) = (self.begun, core::mem::take(&mut self.draft));
-        self.writes.enqueue(Pending {
-            number,
+        self.last_begun += 1;
+        let record_bytes = records.heap_size();
+        self.write_bytes += record_bytes + undo.bytes;
+        self.writes.push_back(PendingWrite {
+            id: self.last_begun,
             kind,
             timestamp,
-            records,
-            end: length,
-            decisions: 1,
-            changes,
-            offsets,
+            records: mem::take(records),
+            end_offset: offsets,
+            operations: 1,
+            is_oversized: !self.fits_batch(size),
+            undo,
+            record_bytes,
         });
-        number
+        self.last_begun
     }
 
-    /// Ends a decision without records. Its changes go with the last write that may still fail, and stay if there is none. Returns
-    /// the number of the write that it waits for.
-    #[inline(never)]
-    fn end_unwritten(&mut self) -> u64 {
-        let (changes, offsets) = self.take_changes();
-        let may_fail = self.writes.len() > self.in_log;
-        match self.writes.back_mut() {
-            Some(last) if may_fail => last.add_changes(changes, offsets),
-            _ => self.undo.truncate(self.undo.len() - changes),
+    /// The changes of an operation without records are rolled back with the last write that may
+    /// still be refused, and are final if there is none.
+    fn finish_without_records(&mut self) -> Operation {
+        let mut undo = self.start_operation();
+        if self.writes.len() == self.appended {
+            self.undo.truncate(self.undo.len() - undo.entries);
+            (undo.entries, undo.bytes) = (0, 0);
         }
-        self.writes.back().map_or(self.finished, |last| last.number)
+        let Some(last) = self.writes.back_mut() else {
+            self.store.commit_to(undo.store_end);
+            return Operation { first_write: None, last_write: self.last_committed };
+        };
+        last.undo.extend(undo);
+        self.write_bytes += undo.bytes;
+        Operation { first_write: None, last_write: last.id }
     }
 
-    /// What takes back the changes of the decision that is being made, in the order of the changes.
+    /// Defers an event until all that was written up to an operation is committed: then it comes
+    /// out of [`poll_committed`](Self::poll_committed), and otherwise out of
+    /// [`poll_failed`](Self::poll_failed). `due` is when it times out.
+    pub(crate) fn defer(&mut self, operation: Operation, due: Due, event: T) {
+        self.deferred.push_back(Deferred { operation, due, event });
+    }
+
+    /// The undo entries of the current operation, oldest first.
     pub(crate) fn draft(&mut self) -> impl Iterator<Item = &mut U> {
-        let others = self.undo.len() - self.draft_changes;
+        let others = self.undo.len() - self.draft_undo.entries;
         self.undo.range_mut(others..)
     }
 
-    /// Drops what the decision that is being made has written.
-    pub(crate) fn abandon(&mut self) -> Undone<U> {
+    /// Drops the records of the current operation, and rolls the store back. Returns the undo
+    /// entries to roll back, newest first.
+    pub(crate) fn abandon(&mut self) -> Vec<U> {
         self.draft.clear();
-        let (changes, offsets) = self.take_changes();
-        self.undo_last(changes, offsets)
+        self.roll_back(self.draft_undo)
+    }
+
+    /// Rolls back the last undo entries.
+    fn roll_back(&mut self, undo: UndoSpan) -> Vec<U> {
+        self.store.roll_back_to(undo.store_start);
+        self.start_operation();
+        self.undo.drain(self.undo.len() - undo.entries..).rev().collect()
     }
 
     /// The last write that was begun.
     pub(crate) const fn last_write(&self) -> GroupWriteId {
-        GroupWriteId(self.begun)
+        GroupWriteId(self.last_begun)
     }
 
-    /// Whether [`poll_write`](Self::poll_write) returns something.
-    #[inline]
-    pub(crate) fn has_write(&self) -> bool {
-        self.in_log < self.writes.len() && !self.is_out
+    /// Whether a write, or one before it, is neither committed nor refused.
+    pub(crate) fn is_pending(&self, id: GroupWriteId) -> bool {
+        self.writes.front().is_some_and(|first| first.id <= id.0)
     }
 
-    /// The next write for the log. There is none while the log has not said what became of the one before.
-    #[inline]
+    /// The next write for the log. There is none while one is in flight.
     pub(crate) fn poll_write(&mut self) -> Option<GroupWrite> {
-        let next = self.writes.get_mut(self.in_log).filter(|_| !self.is_out)?;
-        self.is_out = true;
+        let next = self.writes.get_mut(self.appended).filter(|_| !self.is_in_flight)?;
+        self.is_in_flight = true;
         Some(GroupWrite {
-            id: GroupWriteId(next.number),
+            id: GroupWriteId(next.id),
             kind: next.kind,
             timestamp: next.timestamp,
-            records: core::mem::take(&mut next.records),
+            records: mem::take(&mut next.records),
         })
     }
 
-    /// The log has a write, from this offset on. It may be [replicated](Self::can_finish) already.
-    #[inline]
-    pub(crate) fn written(&mut self, write: GroupWriteId, first_offset: i64) {
-        if let Some(write) = self.come_back(write) {
-            write.end = first_offset.saturating_add(write.end);
-            self.in_log += 1;
+    /// Takes the result of the write that is in flight: its first offset, or the log's error. The
+    /// result of any other write is ignored.
+    pub(crate) fn appended(
+        &mut self,
+        id: GroupWriteId,
+        result: Result<i64, ErrorCode>,
+    ) -> Option<Refusal<U>> {
+        let write = self.writes.get_mut(self.appended);
+        let write = write.filter(|write| self.is_in_flight && write.id == id.0)?;
+        self.is_in_flight = false;
+        let code = match result {
+            Ok(first_offset) => {
+                write.end_offset = first_offset.saturating_add(write.end_offset);
+                self.appended += 1;
+                self.committed(self.high_watermark);
+                return None;
+            }
+            Err(code) => code,
+        };
+        let (is_shared, is_oversized) = (write.operations > 1, write.is_oversized);
+        let mut undo = UndoSpan { store_start: write.undo.store_start, ..UndoSpan::default() };
+        for write in self.writes.drain(self.appended..) {
+            self.write_bytes -= write.record_bytes + write.undo.bytes;
+            undo.extend(write.undo);
         }
-    }
-
-    /// The log has refused a write.
-    pub(crate) fn refused(&mut self, write: GroupWriteId, code: ErrorCode) -> Undone<U> {
-        let Some(refused) = self.come_back(write) else { return self.undo_last(0, None) };
-        let (number, decisions) = (refused.number, refused.decisions);
-        let offsets = self
-            .writes
-            .range(self.in_log..)
-            .map(|write| write.offsets)
-            .fold(None, OffsetChanges::join);
-        let changes: usize = self.writes.drain(self.in_log..).map(|write| write.changes).sum();
-        let from = self.waiting.partition_point(|waiting| waiting.write < number);
-        self.failed.extend(self.waiting.drain(from..).map(|waiting| {
-            let is_alone = waiting.write == number && waiting.has_records && decisions == 1;
-            let failure = if is_alone {
+        let from = self.deferred.partition_point(|it| it.operation.last_write < id.0);
+        self.failed.extend(self.deferred.drain(from..).map(|deferred| {
+            let is_own = deferred.operation.first_write.is_some_and(|first| first <= id.0);
+            let failure = if is_own && !is_shared {
                 WriteFailure::Refused(code)
             } else {
                 WriteFailure::RefusedWithOthers
             };
-            (waiting.then, failure)
+            (deferred.event, failure)
         }));
-        self.undo_last(changes, offsets)
+        Some(Refusal { undo: self.roll_back(undo), is_oversized })
     }
 
-    fn undo_last(&mut self, changes: usize, offsets: Option<OffsetChanges>) -> Undone<U> {
-        Undone { changes: self.undo.drain(self.undo.len() - changes..).rev().collect(), offsets }
-    }
-
-    /// Takes the result of the write that is out. `None` for any other id.
-    #[inline]
-    fn come_back(&mut self, write: GroupWriteId) -> Option<&mut Pending> {
-        let out =
-            self.writes.get_mut(self.in_log).filter(|it| self.is_out && it.number == write.0)?;
-        self.is_out = false;
-        Some(out)
-    }
-
-    /// The log is replicated up to this offset, or as far as was said before.
-    #[inline]
-    pub(crate) fn replicated(&mut self, offset: i64) {
-        self.replicated = self.replicated.max(offset);
-    }
-
-    /// Whether the oldest write is replicated, and has to be [finished](Self::finish).
-    #[inline]
-    pub(crate) fn can_finish(&self) -> bool {
-        self.in_log > 0 && self.writes.front().is_some_and(|write| write.end <= self.replicated)
-    }
-
-    /// Lets go of the oldest write, which is replicated: its changes are final. Returns those of offsets.
-    #[inline]
-    pub(crate) fn finish(&mut self) -> Option<OffsetChanges> {
-        let Pending { number, changes, offsets, .. } = self.writes.pop_front()?;
-        self.in_log -= 1;
-        self.finished = number;
-        if changes > 0 {
-            self.undo.drain(..changes);
+    /// Takes the high watermark, which never goes back, and drops the undo entries below it.
+    pub(crate) fn committed(&mut self, high_watermark: i64) {
+        self.high_watermark = self.high_watermark.max(high_watermark);
+        while self.appended > 0
+            && self.writes.front().is_some_and(|write| write.end_offset <= self.high_watermark)
+            && let Some(write) = self.writes.pop_front()
+        {
+            self.appended -= 1;
+            self.last_committed = write.id;
+            self.write_bytes -= write.record_bytes + write.undo.bytes;
+            self.undo.drain(..write.undo.entries);
+            self.store.commit_to(write.undo.store_end);
         }
-        offsets
+        heap::trim(&mut self.writes);
+        heap::trim(&mut self.undo);
+        heap::trim(&mut self.deferred);
+        heap::trim(&mut self.failed);
     }
 
-    /// When somebody will have waited for too long.
-    #[inline]
+    /// When the oldest deferred event times out.
     pub(crate) fn next_due(&self) -> Option<Due> {
-        self.waiting.front().map(|waiting| waiting.due)
+        self.deferred.front().map(|deferred| deferred.due)
     }
 
-    /// Whoever waits for the longest time has waited for too long. Nothing is taken back: the records may still count.
+    /// Fails the oldest deferred event. Nothing is rolled back: its records may still be committed.
     pub(crate) fn time_out(&mut self) {
-        if let Some(waiting) = self.waiting.pop_front() {
-            self.failed.push_back((waiting.then, WriteFailure::TimedOut));
+        if let Some(deferred) = self.deferred.pop_front() {
+            self.failed.push_back((deferred.event, WriteFailure::TimedOut));
         }
     }
 
-    /// The partition is coordinated elsewhere from now on: all who wait hear of it.
+    /// The partition is coordinated elsewhere from now on: fails all deferred events.
     pub(crate) fn close(&mut self) {
         self.writes.clear();
-        (self.in_log, self.is_out) = (0, false);
+        (self.appended, self.is_in_flight, self.write_bytes) = (0, false, 0);
         self.undo.clear();
-        self.failed
-            .extend(self.waiting.drain(..).map(|waiting| (waiting.then, WriteFailure::Closed)));
+        self.start_operation();
+        self.failed.extend(self.deferred.drain(..).map(|it| (it.event, WriteFailure::Closed)));
     }
 
-    /// The records that no write for the log has taken up, in order.
-    pub(crate) fn gathered(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.writes.iter().flat_map(|write| write.records.iter())
+    /// The next deferred event whose writes are committed.
+    pub(crate) fn poll_committed(&mut self) -> Option<T> {
+        self.deferred.front().filter(|first| first.operation.last_write <= self.last_committed)?;
+        self.deferred.pop_front().map(|first| first.event)
     }
 
-    /// What waits for replication, in the order of its decisions.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
-        self.waiting.iter().map(|waiting| &waiting.then)
-    }
-
-    /// Whether nothing is on its way that could fail, the present decision included.
-    #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
-        self.writes.is_empty()
-            && self.draft.is_empty()
-            && self.draft_changes == 0
-            && self.draft_offsets.is_none()
-            && self.waiting.is_empty()
-            && self.failed.is_empty()
-    }
-
-    /// What follows on the next decision that is replicated.
-    #[inline]
-    pub(crate) fn poll_replicated(&mut self) -> Option<T> {
-        if !self.has_replicated() {
-            return None;
-        }
-        self.waiting.pop_front().map(|first| first.then)
-    }
-
-    /// Whether [`poll_replicated`](Self::poll_replicated) returns something.
-    #[inline]
-    pub(crate) fn has_replicated(&self) -> bool {
-        self.waiting.front().is_some_and(|first| first.write <= self.finished)
-    }
-
-    /// What follows on the next decision that has failed. To be called until there is none after a refusal, a time-out or the close.
+    /// The next deferred event that has failed. Call it until there is none after a refusal, a
+    /// timeout or the close.
     pub(crate) fn poll_failed(&mut self) -> Option<(T, WriteFailure)> {
         self.failed.pop_front()
     }
 
-    /// The changes that are not replicated, the oldest first. State without them is what is replicated.
+    /// The records that the host has not been given yet, in order.
+    pub(crate) fn gathered(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.writes.iter().flat_map(|write| write.records.iter())
+    }
+
+    /// The deferred events, in the order of their operations.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
+        self.deferred.iter().map(|deferred| &deferred.event)
+    }
+
+    /// Whether there is nothing that could still fail, in the current operation or an earlier one.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.writes.is_empty()
+            && self.draft.is_empty()
+            && self.draft_undo.entries == 0
+            && self.draft_undo.store_start == self.store.position()
+            && self.deferred.is_empty()
+            && self.failed.is_empty()
+    }
+
+    /// The undo entries, oldest first. Live state without their changes is the committed state.
     pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &U> {
         self.undo.iter()
     }
 
-    /// The same, to keep up to date what a refusal would put back.
+    /// The same, to update what a rollback would restore.
     pub(crate) fn changes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
         self.undo.iter_mut()
+    }
+
+    /// The memory of the uncommitted writes: 0 if there are none. O(1).
+    pub(crate) fn pending_bytes(&self) -> usize {
+        if self.writes.is_empty() {
+            return 0;
+        }
+        self.write_bytes
+            + heap::queue::<PendingWrite>(self.writes.len())
+            + heap::queue::<U>(self.undo.len() - self.draft_undo.entries)
+            + heap::queue::<Deferred<T>>(self.deferred.len())
+            + self.store.undo_bytes()
+    }
+
+    /// The memory that its empty buffers keep for the next writes. O(1).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.draft.heap_size()
+            + heap::spare(&self.writes)
+            + heap::spare(&self.undo)
+            + heap::spare(&self.deferred)
+            + heap::spare(&self.failed)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::time::Monotonic;
-
-    type Texts = Journal<&'static str, &'static str>;
-
-    fn decide(journal: &mut Texts, name: &'static str, has_record: bool) {
-        if has_record {
-            journal.records().put(|key| key.extend(name.bytes()), |value| value.push(1));
-        }
-        journal.changed(name);
-        let due = Due::new(Monotonic::from_millis(5), 0);
-        let decision = journal.decided(GroupWriteKind::Plain, Timestamp::from_millis(1));
-        journal.wait(decision, due, name);
-    }
-
-    fn ended(journal: &mut Texts) -> Vec<(&'static str, Result<(), WriteFailure>)> {
-        let next = || {
-            let failed = journal.poll_failed().map(|(then, failure)| (then, Err(failure)));
-            failed.or_else(|| Some((journal.poll_replicated()?, Ok(()))))
-        };
-        core::iter::from_fn(next).collect()
-    }
-
-    #[test]
-    fn decisions_gather_while_a_write_is_out_and_wait_for_replication() {
-        let mut journal = Texts::new(1_000);
-        decide(&mut journal, "a", true);
-        let first = journal.poll_write().unwrap();
-        decide(&mut journal, "b", true);
-        decide(&mut journal, "c", true);
-        assert_eq!(journal.poll_write(), None);
-        journal.written(first.id(), 7);
-        let second = journal.poll_write().unwrap();
-        let keys: Vec<_> = second.records().map(|(key, _)| key).collect();
-        assert_eq!(keys, [b"b", b"c"]);
-
-        journal.replicated(7);
-        assert_eq!((ended(&mut journal), journal.can_finish()), (Vec::new(), false));
-        journal.replicated(8);
-        assert!(journal.can_finish());
-        journal.finish();
-        assert_eq!(ended(&mut journal), [("a", Ok(()))]);
-        assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["b", "c"]);
-    }
-
-    #[test]
-    fn a_refused_write_takes_back_what_came_after_it() {
-        let mut journal = Texts::new(1_000);
-        decide(&mut journal, "a", true);
-        let first = journal.poll_write().unwrap();
-        journal.written(first.id(), 0);
-        decide(&mut journal, "b", true);
-        let second = journal.poll_write().unwrap();
-        decide(&mut journal, "c", false);
-        decide(&mut journal, "d", true);
-        assert_eq!(
-            journal.refused(second.id(), ErrorCode::MessageTooLarge).changes,
-            ["d", "c", "b"]
-        );
-        let others = Err(WriteFailure::RefusedWithOthers);
-        let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
-        assert_eq!(ended(&mut journal), [("b", alone), ("c", others), ("d", others)]);
-        assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a"]);
-        journal.written(second.id(), 1);
-        assert_eq!(journal.poll_write(), None);
-    }
-
-    #[test]
-    fn a_decision_that_is_abandoned_leaves_nothing() {
-        let mut journal = Texts::new(1_000);
-        decide(&mut journal, "a", true);
-        for change in ["b", "c"] {
-            journal.records().put(|key| key.push(7), |_| {});
-            journal.changed(change);
-        }
-        assert_eq!(journal.abandon().changes, ["c", "b"]);
-        decide(&mut journal, "d", true);
-        let write = journal.poll_write().unwrap();
-        let keys: Vec<_> = write.records().map(|(key, _)| key).collect();
-        assert_eq!(keys, [b"a", b"d"]);
-        assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a", "d"]);
-    }
-
-    #[test]
-    fn nothing_is_waited_for_if_nothing_is_on_its_way() {
-        let mut journal = Texts::new(1_000);
-        decide(&mut journal, "a", false);
-        assert_eq!(ended(&mut journal), [("a", Ok(()))]);
-        assert_eq!(journal.changes().count(), 0);
-    }
-
-    #[test]
-    fn who_waits_for_too_long_hears_of_it_and_nothing_is_taken_back() {
-        let mut journal = Texts::new(1_000);
-        decide(&mut journal, "a", true);
-        assert_eq!(journal.next_due().map(Due::at), Some(Monotonic::from_millis(5)));
-        journal.time_out();
-        assert_eq!(ended(&mut journal), [("a", Err(WriteFailure::TimedOut))]);
-        assert_eq!((journal.next_due(), journal.changes().count()), (None, 1));
-    }
-}
+mod tests;

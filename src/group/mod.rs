@@ -117,7 +117,7 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded`](GroupCoordinator::loaded). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
+//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded_at`](GroupCoordinator::loaded_at) ([`loaded`](GroupCoordinator::loaded) if the log has no other replicas). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
 //! | a group has settings of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
 //! | a classic member speaks | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
 //! | a consumer of the next generation (KIP-848) speaks | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
@@ -127,7 +127,7 @@
 //! | topics were looked up for a [`Resolve`](GroupEffect::Resolve) effect | [`resolved`](GroupCoordinator::resolved) |
 //! | after each call | carry out the [effects](GroupEffect), in order |
 //! | the log has answered a write | [`appended`](GroupCoordinator::appended) |
-//! | the high watermark has moved | [`committed`](GroupCoordinator::committed) |
+//! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
 //! | [`next_deadline`](GroupCoordinator::next_deadline) has come | [`handle_timeout`](GroupCoordinator::handle_timeout) |
 //! | an administrator asks | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
@@ -135,6 +135,11 @@
 //!
 //! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing. The coordinator does not check
 //! the epochs of a producer or of a transaction's coordinator: the log does, and refuses the write.
+//!
+//! Batches of this log may be compressed (Kafka's `offsets.topic.compression.codec`). The host
+//! decompresses them before it replays their records.
+//!
+//! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!
 //! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both kinds can share a group, which changes its
 //! type while they go on. [`MigrationPolicy`] says whether it may; the host has nothing to do for it.
@@ -241,18 +246,20 @@ pub mod offsets;
 pub mod protocol;
 
 mod classic;
+mod config_error;
 mod consumer;
 mod coordinator;
 mod counts;
 #[cfg(feature = "std")]
 mod draft_hash;
 mod group_metadata;
+mod heap;
 mod inline_text;
 mod journal;
+mod limits;
 mod member_id;
 mod moves;
 mod name_order;
-mod queue;
 mod racks;
 mod regex;
 mod shared_list;
@@ -268,6 +275,7 @@ pub use classic::{
 };
 #[doc(hidden)]
 pub use classic::{InspectedClassicGroup, InspectedClassicMember};
+pub use config_error::GroupConfigError;
 #[doc(hidden)]
 pub use consumer::InspectedConsumerMember;
 pub use consumer::{
@@ -288,6 +296,7 @@ pub use group_metadata::{
 };
 #[cfg(feature = "wire")]
 pub(crate) use journal::WriteFailure;
+pub use limits::GroupLimit;
 pub use regex::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
 pub use shared_list::SharedList;
 pub use subscriptions::{GroupSubscription, Subscriptions, SubscriptionsError};

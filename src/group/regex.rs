@@ -4,7 +4,7 @@ use crate::time::Timestamp;
 use thiserror::Error;
 
 /// A group's regular expressions are resolved once in so many milliseconds at most.
-const LEAST_INTERVAL_MS: i64 = 10_000;
+pub(super) const LEAST_INTERVAL_MS: i64 = 10_000;
 
 /// The offset of the last image with new topics, one value for each shard of a group coordinator.
 /// Regular expressions that were resolved against an older image are out of date.
@@ -84,6 +84,9 @@ impl RegexRefresh {
     /// current image: some have no resolution, there are new topics, or the interval is over. At
     /// most one resolution runs at a time, and one begins at most every 10000 ms. If the clock goes
     /// back, the next one comes later. O(1).
+    ///
+    /// The 10000 ms count from `last_resolution`. After a resolution that has failed, or that the
+    /// log has refused, the caller has to wait as long itself.
     pub fn is_due(self, group: GroupRegexes, topics: NewTopics, now: Timestamp) -> bool {
         if group.subscribed == 0 || group.is_running {
             return false;

@@ -56,6 +56,12 @@ struct Group {
     metadata_hash: Option<MetadataHash>,
 }
 
+impl Group {
+    fn new(id: &str) -> Self {
+        Self { id: id.into(), topics: Vec::new(), update: 0, metadata_hash: None }
+    }
+}
+
 impl Named for Group {
     fn name(&self) -> &str {
         &self.id
@@ -128,7 +134,7 @@ impl Named for Topic {
 
 /// What becomes of a hash whose topic no group is subscribed to any more.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Unused {
+pub(super) enum Unused {
     Dropped,
     Kept,
 }
@@ -367,7 +373,58 @@ impl Subscriptions {
         self.computed
     }
 
-    fn replace<T: AsRef<str>>(
+    /// Adds one topic to a group, or removes it. O(log topics) comparisons.
+    pub(super) fn set_topic(
+        &mut self,
+        group: &str,
+        name: &str,
+        is_subscribed: bool,
+        unused: Unused,
+    ) {
+        let key = self.groups.find_or_insert(group, || Group::new(group));
+        let Self { groups, topics, .. } = self;
+        let Some(entry) = groups.get_mut(key) else { return };
+        let name_of = |topic| topics.get(topic).map_or("", Named::name);
+        let mut left = None;
+        match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
+            Err(index) if is_subscribed => {
+                let topic = topics.find_or_insert(name, || Topic::new(name));
+                if let Some(topic) = topics.get_mut(topic) {
+                    topic.groups.insert(key);
+                }
+                entry.topics.insert(index, topic);
+                entry.metadata_hash = None;
+            }
+            Ok(index) if !is_subscribed => {
+                left = Some(entry.topics.remove(index));
+                entry.metadata_hash = None;
+                if entry.topics.len() < entry.topics.capacity() / 4 {
+                    entry.topics.shrink_to_fit();
+                }
+            }
+            Ok(_) | Err(_) => {}
+        }
+        if entry.topics.is_empty() {
+            groups.remove(key);
+        }
+        if let Some(topic) = left {
+            self.leave(key, topic, unused);
+        }
+    }
+
+    /// The memory of the entries of its tables, without names and sets. O(1).
+    pub(super) const fn used_bytes(&self) -> usize {
+        self.topics.used_bytes() + self.groups.used_bytes()
+    }
+
+    /// The memory of its buffers, and of the rest of its tables. O(1).
+    pub(super) const fn spare_bytes(&self) -> usize {
+        let keys = self.wanted.capacity() + self.affected.capacity();
+        let buffers = self.bytes.capacity() + keys * size_of::<u32>();
+        self.topics.spare_bytes() + self.groups.spare_bytes() + buffers
+    }
+
+    pub(super) fn replace<T: AsRef<str>>(
         &mut self,
         group: &str,
         topics: impl IntoIterator<Item = T>,
@@ -393,9 +450,7 @@ impl Subscriptions {
         if wanted.is_empty() && self.groups.find(group).is_none() {
             return;
         }
-        let make =
-            || Group { id: group.into(), topics: Vec::new(), update: 0, metadata_hash: None };
-        let number = self.groups.find_or_insert(group, make);
+        let number = self.groups.find_or_insert(group, || Group::new(group));
         let Some(entry) = self.groups.get_mut(number) else { return };
         if entry.topics == wanted {
             return;

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use super::heap::{self, HeapSize};
 use crate::time::Monotonic;
 
 /// A deadline. Of two at the same time, the one that was set first comes first.
@@ -123,6 +124,12 @@ impl<K: Copy> Timers<K> {
 
     pub(crate) fn clear(&mut self) {
         self.queue.clear();
+    }
+}
+
+impl<K> HeapSize for Timers<K> {
+    fn heap_size(&self) -> usize {
+        heap::tree::<(Due, K)>(self.queue.len())
     }
 }
 

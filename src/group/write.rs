@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::heap::{self, HeapSize};
 use crate::codec::HEADER as BATCH_HEADER;
 use crate::group_record::{
     GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, TextTooLong,
@@ -44,6 +45,42 @@ pub enum GroupWriteKind {
 pub(crate) struct Records {
     bytes: Vec<u8>,
     count: usize,
+}
+
+/// How many records there are, and their bytes in [`Records`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecordsSize {
+    pub(super) count: usize,
+    bytes: usize,
+}
+
+impl RecordsSize {
+    /// One record whose key and value have so many bytes.
+    pub(super) const fn record(bytes: usize) -> Self {
+        Self { count: 1, bytes: HEADER + bytes }
+    }
+
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self { count: self.count + other.count, bytes: self.bytes + other.bytes }
+    }
+
+    pub(super) const fn minus(self, other: Self) -> Self {
+        Self { count: self.count - other.count, bytes: self.bytes - other.bytes }
+    }
+
+    /// At most how many bytes a record batch with these records has.
+    pub(super) const fn batch_bytes(self) -> usize {
+        // Three lengths and an offset as varints, and a byte each for attributes, timestamp and
+        // headers.
+        const FRAMING: usize = 4 * 5 + 3;
+        BATCH_HEADER + self.bytes + self.count * (FRAMING - HEADER)
+    }
+}
+
+impl HeapSize for Records {
+    fn heap_size(&self) -> usize {
+        heap::allocation(self.bytes.capacity())
+    }
 }
 
 /// The length of a value that a tombstone does not have.
@@ -161,22 +198,14 @@ impl Records {
         }
     }
 
-    /// How many records there are.
-    pub(super) const fn len(&self) -> usize {
-        self.count
+    pub(super) const fn size(&self) -> RecordsSize {
+        RecordsSize { count: self.count, bytes: self.bytes.len() }
     }
 
-    /// At most how many bytes a record batch has with these records and others.
-    pub(super) const fn batch_bytes_with(&self, others: &Self) -> usize {
-        // Three lengths and an offset as varints, and a byte each for attributes, timestamp and headers.
-        const FRAMING: usize = 4 * 5 + 3;
-        let count = self.count + others.count;
-        BATCH_HEADER + self.bytes() + others.bytes() + count * (FRAMING - HEADER)
-    }
-
-    /// How many bytes they have.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes.len()
+    /// A copy of the records that were added between two of its sizes.
+    pub(super) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
+        let bytes = self.bytes.get(from.bytes..to.bytes).unwrap_or_default().into();
+        Self { bytes, count: to.count - from.count }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -202,6 +231,7 @@ impl Records {
 
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
+        self.bytes.shrink_to(MAX_RESERVED);
         self.count = 0;
     }
 }

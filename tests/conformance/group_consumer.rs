@@ -407,7 +407,13 @@ impl Replay {
         };
         request.all_read()?;
         let id = RequestId(self.requests);
-        self.with(|coordinator, env| coordinator.consumer_heartbeat(id, &heartbeat, env));
+        self.with(|coordinator, env| {
+            // Kafka repeats a failed resolution at once. Without the wait all else is comparable.
+            if coordinator.inspect().end_resolution_backoff(heartbeat.group_id, env) {
+                pins::deviate("resolution_backoff");
+            }
+            coordinator.consumer_heartbeat(id, &heartbeat, env);
+        });
         Ok(())
     }
 

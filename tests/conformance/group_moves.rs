@@ -258,7 +258,12 @@ impl Replay {
             client_host: "/10.0.0.1",
             version: step.integer("version")?,
         };
-        self.driver.with(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
+        self.driver.with(|it, env| {
+            if it.inspect().end_resolution_backoff(heartbeat.group_id, env) {
+                pins::deviate("resolution_backoff");
+            }
+            it.consumer_heartbeat(request, &heartbeat, env);
+        });
         Ok(())
     }
 

@@ -6,6 +6,7 @@ mod state;
 
 use crate::fields::{Fields, same};
 use crate::group_views::with_view;
+use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::offsets::{
@@ -86,7 +87,9 @@ impl<'a> Replay<'a> {
             .with_retention_ms(settings.integer::<i64>("offsets.retention.minutes")? * 60_000)
             .with_metadata_max(settings.integer("offset.metadata.max.bytes")?);
         settings.all_read()?;
-        let has_windows = !scenario.list("known_windows")?.is_empty();
+        let windows = scenario.list("known_windows")?;
+        windows.iter().filter_map(Value::as_str).for_each(pins::deviate);
+        let has_windows = !windows.is_empty();
         scenario.find("deviation_from_step");
         let mut machine = Offsets::new(config.clone());
         machine.loaded();
@@ -181,10 +184,13 @@ impl<'a> Replay<'a> {
             }
             "group" => {
                 let group_id = fields.text("group")?;
-                let view = fields.value("view")?;
+                let view = input("view");
+                // The offsets are those of Kafka's log, which may be shorter or longer by now.
+                let shift = input("log_end").as_i64().ok_or("no end of the log")?
+                    - fields.integer::<i64>("log_end")?;
                 for record in fields.list("records")? {
                     let (offset, entry) = record_of(record, None)?;
-                    self.log.insert(offset, entry);
+                    self.log.insert(offset + shift, entry);
                 }
                 self.groups.insert(group_id, Group { id: group_id, view, is_ours: true });
                 self.tell_if_empty(group_id);

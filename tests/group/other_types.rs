@@ -45,3 +45,29 @@ fn a_deleted_streams_group_is_gone_for_the_next_coordinator_too() {
     next.loaded(env);
     assert_eq!(listed(&next), Vec::<String>::new());
 }
+
+#[test]
+fn all_records_of_share_and_streams_groups_are_valid_and_reserve_the_id() {
+    let of_groups = [(12, "share"), (15, "share"), (20, "streams"), (23, "streams")];
+    let of_members = [(13, "share"), (14, "share"), (21, "streams"), (22, "streams")];
+    let keys = of_groups
+        .map(|it| (it, &b""[..]))
+        .into_iter()
+        .chain(of_members.map(|it| (it, &b"\0\x01m"[..])));
+    for ((key_type, group_type), member) in keys {
+        let key = [&[0, key_type, 0, 1, b'a'], member].concat();
+        let mut groups = GroupCoordinator::new(GroupConfig::default());
+        groups.replay(&key, None).unwrap();
+        assert_eq!(groups.stats().all_groups, 0);
+        groups.replay(&key, Some(b"\0\0")).unwrap();
+        assert_eq!(groups.stats().skipped_records, 0);
+        groups.replay(&key[..key.len() - 1], None).unwrap_err();
+        groups.loaded(&mut GroupEnv {
+            now: Monotonic::from_millis(0),
+            time: Timestamp::from_millis(0),
+            image: &ClusterImage::new(),
+            random: &mut SeededRandom::new(1),
+        });
+        assert_eq!(listed(&groups), [format!("a: {group_type}")]);
+    }
+}

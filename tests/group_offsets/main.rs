@@ -28,6 +28,7 @@ mod decisions;
 mod faults;
 mod host;
 mod invariants;
+mod limits;
 mod model;
 mod operation;
 mod sweeps;

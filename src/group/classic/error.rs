@@ -3,6 +3,7 @@
 use thiserror::Error;
 
 use crate::error_code::ErrorCode;
+use crate::group::limits::GroupLimit;
 
 /// Why a request of a classic member is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -65,6 +66,10 @@ pub enum ClassicGroupError {
         /// Kafka's `group.max.size`.
         max: usize,
     },
+    /// The request would exceed a limit of the coordinator: `GROUP_MAX_SIZE_REACHED`, or
+    /// `COORDINATOR_NOT_AVAILABLE` for a backlog of writes.
+    #[error(transparent)]
+    Limit(#[from] GroupLimit),
     /// A member was given its id as a dynamic member, and comes back as a static one.
     #[error("an instance id with the id of a dynamic member that has not joined")]
     NotStatic,
@@ -92,6 +97,7 @@ impl ClassicGroupError {
             Self::Rebalancing => ErrorCode::RebalanceInProgress,
             Self::MemberIdRequired => ErrorCode::MemberIdRequired,
             Self::Full { .. } => ErrorCode::GroupMaxSizeReached,
+            Self::Limit(limit) => limit.code(ErrorCode::GroupMaxSizeReached),
             Self::NoSuchGroup | Self::NotClassic => ErrorCode::GroupIdNotFound,
             Self::NotStatic | Self::TextTooLong { .. } => ErrorCode::UnknownServerError,
             Self::Superseded => ErrorCode::NotCoordinator,

@@ -9,10 +9,9 @@ use core::fmt;
 use super::members::Members;
 use super::then::ClassicThen;
 use crate::group::coordinator::{
-    Group, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupKey, Kind, Then, TimerKey,
-    Undo,
+    Group, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupJournal, GroupKey, Kind,
+    Then, TimerKey,
 };
-use crate::group::journal::Journal;
 use crate::group::timers::{Timer, Timers};
 use crate::slab::is_same_name;
 use crate::time::{Monotonic, Timestamp};
@@ -93,6 +92,8 @@ pub(in crate::group) struct ClassicGroup {
     /// Members of the consumer protocol whose removal made this a classic group, in order. They
     /// have not left by themselves, so they may still send heartbeats.
     pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
+    /// The memory of `topics` and of the assignments, when they last [changed](Self::recount).
+    pub(super) generation_bytes: usize,
 }
 
 /// A classic group that still has the generation which it took over from a consumer group.
@@ -122,6 +123,7 @@ impl ClassicGroup {
             is_assigning: false,
             downgrade: None,
             fenced_consumers: Box::default(),
+            generation_bytes: 0,
         }
     }
 
@@ -198,7 +200,7 @@ pub(in crate::group) struct Turn<'c> {
     pub(super) id: &'c str,
     pub(in crate::group) group: &'c mut ClassicGroup,
     pub(super) config: &'c GroupConfig,
-    pub(super) journal: &'c mut Journal<Undo, Then>,
+    pub(super) journal: &'c mut GroupJournal,
     pub(super) effects: &'c mut VecDeque<GroupEffect>,
     timers: &'c mut Timers<TimerKey>,
     vacated: &'c mut Vec<u32>,
@@ -272,7 +274,7 @@ impl<'c> Turn<'c> {
         group: &'c mut Group,
         config: &'c GroupConfig,
         (journal, effects, timers, vacated): (
-            &'c mut Journal<Undo, Then>,
+            &'c mut GroupJournal,
             &'c mut VecDeque<GroupEffect>,
             &'c mut Timers<TimerKey>,
             &'c mut Vec<u32>,

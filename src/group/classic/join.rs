@@ -51,6 +51,7 @@ impl GroupCoordinator {
     /// joined, or the time for it is over.
     ///
     /// O(protocols of the request); for the last one to join, O(protocols of all members).
+    /// So is the rejoin of a static member in a stable group, which writes the whole group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let refused = |error| JoinAnswer::refused(error, None);
         let named = |error| {
@@ -65,6 +66,9 @@ impl GroupCoordinator {
             }
             (Ok(()), Ok(())) => self.addressed(join.group_id),
         };
+        if let Err(limit) = self.check_join_limits(addressed, join) {
+            return self.reply(request, GroupAnswer::Join(named(limit.into())));
+        }
         let group = match addressed {
             Addressed::Classic(number) => Ok(number),
             Addressed::Mixed(number) => {

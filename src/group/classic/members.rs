@@ -12,6 +12,7 @@ use super::error::ClassicGroupError;
 use super::longest::Longest;
 use super::protocols::{Protocol, ProtocolCounts, is_same_list};
 use super::request::{GroupProtocol, JoinGroup};
+use crate::group::heap::{self, HeapSize};
 use crate::group::inline_text::{ClientHost, ClientId};
 use crate::group::timers::Timer;
 use crate::request_id::RequestId;
@@ -183,6 +184,17 @@ pub(in crate::group) struct Members {
     longest: Longest,
     joining: usize,
     owing_sync: usize,
+    /// The memory of ids and members, without assignments.
+    bytes: usize,
+}
+
+impl HeapSize for Members {
+    fn heap_size(&self) -> usize {
+        self.bytes
+            + heap::allocation(self.seats.table_bytes())
+            + heap::allocation(self.instances.allocation_size())
+            + self.protocols.table_bytes()
+    }
 }
 
 impl Members {
@@ -197,6 +209,7 @@ impl Members {
             longest: Longest::default(),
             joining: 0,
             owing_sync: 0,
+            bytes: 0,
         }
     }
 
@@ -355,6 +368,7 @@ impl Members {
             }
             return number;
         }
+        self.bytes += heap::allocation(id.len());
         let seat = Seat {
             id: id.clone(),
             session: None,
@@ -395,6 +409,7 @@ impl Members {
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), number);
         }
+        self.bytes += member.metadata_bytes();
         self.longest.add(member.rebalance_timeout_ms);
         self.joining += usize::from(member.join.is_some());
         self.owing_sync += usize::from(member.owes_sync);
@@ -413,6 +428,7 @@ impl Members {
         }
         self.joining -= usize::from(member.join.is_some());
         self.owing_sync -= usize::from(member.owes_sync);
+        self.bytes -= member.metadata_bytes();
         self.longest.remove(member.rebalance_timeout_ms);
         Some(member)
     }
@@ -427,8 +443,12 @@ impl Members {
             }
             None => {}
         }
-        self.seats.remove(number);
+        self.remove_seat(number);
         member
+    }
+
+    fn remove_seat(&mut self, number: u32) {
+        self.bytes -= self.seats.remove(number).map_or(0, |seat| heap::allocation(seat.id.len()));
     }
 
     /// Gives a member another id, with which it stands last. Its former id is unknown from now on; the timer of that has to be
@@ -436,7 +456,7 @@ impl Members {
     pub(in crate::group) fn rename(&mut self, number: u32, id: &Arc<str>) -> Option<u32> {
         let session_timeout_ms = self.seats.get(number)?.session_timeout_ms;
         let member = self.unseat(number)?;
-        self.seats.remove(number);
+        self.remove_seat(number);
         let number = self.take_seat(id, session_timeout_ms);
         self.seat_member(number, member);
         Some(number)
@@ -449,12 +469,14 @@ impl Members {
         join: &JoinGroup<'_>,
         parked: Parked,
     ) -> Option<Parked> {
-        let Self { seats, protocols, joining, .. } = self;
+        let Self { seats, protocols, joining, bytes, .. } = self;
         let seat = seats.get_mut(number)?;
         seat.session_timeout_ms = join.session_timeout_ms;
         let member = seat.member.as_deref_mut()?;
         member.told = None;
+        *bytes -= member.metadata_bytes();
         protocols.replace(&mut member.protocols, join.protocols);
+        *bytes += member.metadata_bytes();
         let former = member.join.replace(parked);
         *joining += usize::from(former.is_none());
         if member.rebalance_timeout_ms != join.rebalance_timeout() {
@@ -472,7 +494,9 @@ impl Members {
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
             if former.iter().any(|protocol| self.protocols.is_listed_by(&protocol.name, others)) {
+                self.bytes -= member.metadata_bytes();
                 member.protocols = former;
+                self.bytes += member.metadata_bytes();
             }
             self.protocols.add(&member.protocols);
         }

@@ -52,6 +52,7 @@ mod session;
 mod sync;
 mod then;
 mod topics;
+mod usage;
 
 pub use describe::{ClassicGroupView, ClassicMemberView};
 #[doc(hidden)]
@@ -68,6 +69,6 @@ pub use request::{
 pub(super) use group::{ClassicGroup, ClassicTimer, Downgrade, Turn};
 pub(super) use join::SKIP_ASSIGNMENT;
 pub(super) use members::{Member, Parked};
-pub(super) use protocols::{Protocol, ProtocolCounts};
+pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
 pub(super) use request::rebalance_timeout;
 pub(super) use then::ClassicThen;

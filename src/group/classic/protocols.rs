@@ -10,6 +10,7 @@ use hashbrown::HashMap;
 
 use super::request::GroupProtocol;
 use crate::coordinator::java_hash;
+use crate::group::heap;
 use crate::slab::is_same_name;
 
 /// A protocol that a member supports, with what it says about itself.
@@ -17,6 +18,24 @@ use crate::slab::is_same_name;
 pub(in crate::group) struct Protocol {
     pub(in crate::group) name: Arc<str>,
     pub(in crate::group) metadata: Bytes,
+}
+
+impl Protocol {
+    /// Copies the metadata: a slice of the request would keep all of its buffer alive.
+    pub(in crate::group) fn new(name: Arc<str>, metadata: &[u8]) -> Self {
+        Self { name, metadata: Bytes::copy_from_slice(metadata) }
+    }
+
+    pub(in crate::group) fn lengths(&self) -> (usize, usize) {
+        (self.name.len(), self.metadata.len())
+    }
+}
+
+/// The memory of a member's protocols, from the lengths of their names and metadata.
+pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, usize)>) -> usize {
+    const ENTRY: usize = heap::array::<Protocol>(1);
+    // The counts may keep another copy of the name.
+    lengths.map(|(name, metadata)| ENTRY + 2 * heap::allocation(name) + heap::bytes(metadata)).sum()
 }
 
 /// Whether a member lists what it listed before: the same names and metadata, in the same order.
@@ -55,6 +74,11 @@ impl ProtocolCounts {
         Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), lists: 0 }
     }
 
+    /// The memory of the table.
+    pub(in crate::group) fn table_bytes(&self) -> usize {
+        heap::allocation(self.counts.allocation_size())
+    }
+
     /// Whether that many members list the name. O(1).
     pub(in crate::group) fn is_listed_by(&self, name: &str, members: usize) -> bool {
         self.counts.get(name).map_or(0, |count| count.members) == members
@@ -64,7 +88,7 @@ impl ProtocolCounts {
     pub(in crate::group) fn hold(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
         let held = listed.iter().map(|&GroupProtocol { name, metadata }| {
             let known = self.counts.get_key_value(name).map(|(name, _)| name.clone());
-            Protocol { name: known.unwrap_or_else(|| name.into()), metadata: metadata.clone() }
+            Protocol::new(known.unwrap_or_else(|| name.into()), metadata)
         });
         held.collect()
     }
@@ -97,6 +121,9 @@ impl ProtocolCounts {
                 self.counts.remove(name);
             }
         }
+        if self.counts.len() < self.counts.capacity() / 8 {
+            self.counts.shrink_to_fit();
+        }
     }
 
     /// Takes what a member lists now for what it has listed. O(protocols).
@@ -108,7 +135,7 @@ impl ProtocolCounts {
         if have_same_names(held, listed) {
             for (held, listed) in held.iter_mut().zip(listed) {
                 if held.metadata != listed.metadata {
-                    held.metadata = listed.metadata.clone();
+                    held.metadata = Bytes::copy_from_slice(listed.metadata);
                 }
             }
         } else {

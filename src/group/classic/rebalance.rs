@@ -9,7 +9,6 @@ use super::members::{Member, Parked};
 use super::protocols::elect;
 use super::request::{JoinAnswer, JoinedMember};
 use crate::group::coordinator::{GroupAnswer, GroupEffect, Undo};
-use crate::group::queue::Enqueue as _;
 
 impl ClassicGroup {
     /// The protocol that the members would select now. O(protocols of all members).
@@ -77,14 +76,14 @@ impl Turn<'_> {
     pub(super) fn answer_join(&mut self, parked: Parked, answer: JoinAnswer) {
         if !parked.is_answered {
             let answer = GroupAnswer::Join(answer);
-            self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
+            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
         }
     }
 
     pub(super) fn answer_sync(&mut self, parked: Parked, error: ClassicGroupError) {
         if !parked.is_answered {
             let answer = GroupAnswer::Sync(Err(error));
-            self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
+            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
         }
     }
 

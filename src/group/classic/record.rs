@@ -70,14 +70,14 @@ impl Turn<'_> {
 }
 
 impl GroupCoordinator {
-    /// Takes up a classic group as its record says it is, or that it is gone. `bytes` are those of the record's value.
+    /// Takes up a classic group as its record says it is, or that it is gone.
     pub(in crate::group) fn replay_classic(
         &mut self,
         group_id: &str,
-        record: Option<(&GroupMetadataValue<'_>, &Bytes)>,
+        record: Option<&GroupMetadataValue<'_>>,
     ) {
-        if let Some((record, bytes)) = record {
-            let group = load(record, bytes, self.config.offsets.hash_seed);
+        if let Some(record) = record {
+            let group = load(record, self.config.offsets.hash_seed);
             self.put_group(group_id, Kind::Classic(group));
         } else if let Some(number) = self.groups.find(group_id) {
             self.remove_group(number);
@@ -122,9 +122,8 @@ impl GroupCoordinator {
 
 /// The group that a record describes. What Kafka never writes, a damaged log may hold: of two members with one id, or one instance
 /// id, the last stays.
-fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGroup {
+fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
     let text = |text: Text<'_>| -> Arc<str> { text.to_str_lossy().into() };
-    let share = |part: &[u8]| bytes.slice_ref(part);
     let protocol = record.protocol.map(text);
     let mut members = Members::new(seed);
     // Without a protocol nobody could join them any more.
@@ -136,14 +135,14 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
             members.remove(seat);
         }
         let protocols = { protocol.iter().cloned() }
-            .map(|name| Protocol { name, metadata: share(member.subscription) });
+            .map(|name| Protocol { name, metadata: Bytes::copy_from_slice(member.subscription) });
         let session_ms = member.session_timeout_ms;
         let member = Member::idle(
             instance_id,
             (&*text(member.client_id), &*text(member.client_host)),
             rebalance_timeout(member.rebalance_timeout_ms, session_ms),
             protocols.collect(),
-            share(member.assignment),
+            Bytes::copy_from_slice(member.assignment),
         );
         members.insert(&id, session_ms, member);
     }
@@ -166,6 +165,7 @@ fn load(record: &GroupMetadataValue<'_>, bytes: &Bytes, seed: u64) -> ClassicGro
         is_assigning: false,
         downgrade: None,
         fenced_consumers: Box::default(),
+        generation_bytes: 0,
     };
     group.read_topics();
     group

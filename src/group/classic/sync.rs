@@ -1,5 +1,7 @@
 //! `SyncGroup`: the leader's assignments go to the log, and from there to the members.
 
+use bytes::Bytes;
+
 use super::error::ClassicGroupError;
 use super::group::{Addressed, ClassicGroupState, Turn};
 use super::members::Parked;
@@ -7,7 +9,6 @@ use super::request::{SyncAnswer, SyncGroup};
 use super::then::ClassicThen;
 use crate::error_code::ErrorCode;
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv};
-use crate::group::queue::Enqueue as _;
 use crate::request_id::RequestId;
 
 impl GroupCoordinator {
@@ -20,8 +21,9 @@ impl GroupCoordinator {
         let outcome = match addressed {
             Err(error) => Err(error),
             Ok(Addressed::Classic(number)) => {
+                let checked = self.check_sync_limits(number, sync).map_err(Into::into);
                 let turn = self.classic(number, env).ok_or(ClassicGroupError::UnknownMember);
-                turn.and_then(|mut turn| turn.sync(request, sync))
+                checked.and(turn).and_then(|mut turn| turn.sync(request, sync))
             }
             Ok(Addressed::Mixed(number)) => {
                 return self.sync_with_consumer_group(request, number, sync, env);
@@ -127,7 +129,7 @@ impl Turn<'_> {
             protocol: self.group.protocol.clone(),
             assignment: member.assignment.clone(),
         }));
-        self.effects.enqueue(GroupEffect::Answer { request: parked.request, answer });
+        self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
     }
 
     /// Writes what the leader assigns. Members that it leaves out have nothing to do.
@@ -136,9 +138,15 @@ impl Turn<'_> {
             let members = &mut self.group.members;
             let seat = members.find(assigned.member_id);
             if let Some(member) = seat.and_then(|seat| members.member_mut(seat)) {
-                member.next_assignment = assigned.assignment.clone();
+                // A slice of the request would keep all of its buffer alive.
+                member.next_assignment = if member.assignment == assigned.assignment {
+                    member.assignment.clone()
+                } else {
+                    Bytes::copy_from_slice(assigned.assignment)
+                };
             }
         }
+        self.group.recount();
         self.group.is_assigning = true;
         self.write_assignments();
         ClassicThen::Assigned { group: self.key, generation: self.group.generation }
@@ -163,6 +171,7 @@ impl Turn<'_> {
             turn.tell(seat, parked);
             turn.renew_session(seat);
         });
+        self.group.recount();
         self.enter(ClassicGroupState::Stable);
         true
     }

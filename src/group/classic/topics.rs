@@ -42,6 +42,7 @@ impl ClassicGroup {
                 });
             }
         }
+        self.recount();
     }
 
     /// Whether a static member that has rejoined needs a rebalance. `former` are the protocols that

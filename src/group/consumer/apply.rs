@@ -3,9 +3,11 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::describe::ConsumerGroupState;
 use super::group::{Change, ConsumerGroup, Former};
 use super::timers::DroppedTimers;
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Undo};
+use crate::group::subscriptions::Unused;
 use crate::group_record::{GroupRecord, GroupRecordError};
 use crate::time::Monotonic;
 
@@ -14,6 +16,8 @@ use crate::time::Monotonic;
 pub(in crate::group) struct ConsumerUndo {
     pub(in crate::group) group: u32,
     pub(in crate::group) former: Former,
+    /// The state of the group before the change.
+    pub(in crate::group) state: ConsumerGroupState,
 }
 
 /// What a change that is taken back concerns.
@@ -29,7 +33,7 @@ impl From<&Undo> for TakenBack {
     fn from(undo: &Undo) -> Self {
         match undo {
             Undo::Group { number, .. } => Self { group: *number, member: None, is_whole: true },
-            Undo::Consumer(ConsumerUndo { group, former }) => {
+            Undo::Consumer(ConsumerUndo { group, former, .. }) => {
                 let member = match former {
                     Former::Member(member, _) | Former::LastOfMember(member, ..) => Some(*member),
                     _ => None,
@@ -64,9 +68,9 @@ impl GroupCoordinator {
             return;
         };
         change.put(id, self.journal.records());
-        let had_members = !entry.is_empty();
+        let (had_members, state) = (!entry.is_empty(), entry.state());
         if let Some(former) = entry.apply(change) {
-            self.journal.changed(Undo::Consumer(ConsumerUndo { group, former }));
+            self.journal.changed(Undo::Consumer(ConsumerUndo { group, former, state }));
         }
         if had_members && entry.is_empty() {
             self.vacated.push(group);
@@ -113,7 +117,7 @@ impl GroupCoordinator {
         self.new_topics.on_image(env.image.offset(), 0);
         // Nobody subscribes to anything yet: this says which image counts.
         _ = self.subscriptions.refresh_all(env.image);
-        let mut groups: Vec<(Box<str>, u32)> = { self.groups.iter_mut() }
+        let mut groups: Vec<(Box<str>, u32)> = { self.groups.numbered() }
             .filter(|(_, group)| matches!(group.kind, Kind::Consumer(_)))
             .map(|(number, group)| (Box::<str>::from(&*group.id), number))
             .collect();
@@ -130,7 +134,7 @@ impl GroupCoordinator {
         undo: ConsumerUndo,
         dropped: &mut Vec<DroppedTimers>,
     ) {
-        let ConsumerUndo { group: number, former } = undo;
+        let ConsumerUndo { group: number, former, .. } = undo;
         let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
         else {
             return;
@@ -175,7 +179,7 @@ impl GroupCoordinator {
             }
             if group.is_empty() {
                 // A sweep may have found a member in it, and stopped watching it.
-                self.offsets.watch((**id).into(), None);
+                self.journal.store.watch((**id).into(), None);
             }
             let members = if changes.iter().any(|change| change.is_whole) {
                 group.members().map(|(member, _)| member).collect()
@@ -186,20 +190,27 @@ impl GroupCoordinator {
         }
     }
 
-    /// Lets changes of the cluster's topics find the group by what it subscribes to now. O(topics of the group) if they are others, so
-    /// this is done once for a request and not for each record.
+    /// Lets changes of the cluster's topics find the group by what it subscribes to now. O(log
+    /// topics) and a move of memory for each topic that came or went.
     pub(super) fn follow_topics(&mut self, number: u32) {
-        if self.consumer_group_mut(number).is_some_and(ConsumerGroup::takes_other_topics) {
-            self.follow_subscription(number);
-        }
+        self.update_subscription(number, Unused::Dropped);
     }
 
     /// The same after changes were taken back.
     pub(in crate::group) fn roll_back_topics(&mut self, number: u32) {
-        if let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
-            && group.takes_other_topics()
-        {
-            self.subscriptions.roll_back(id, group.topics());
+        self.update_subscription(number, Unused::Kept);
+    }
+
+    fn update_subscription(&mut self, number: u32, unused: Unused) {
+        let Some(Group { id, kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number)
+        else {
+            return;
+        };
+        let Some(changed) = group.take_changed_topics() else {
+            return self.subscriptions.replace(id, group.topics(), unused);
+        };
+        for topic in changed {
+            self.subscriptions.set_topic(id, &topic, group.is_subscribed_to(&topic), unused);
         }
     }
 

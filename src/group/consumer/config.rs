@@ -8,6 +8,7 @@ use core::fmt;
 
 use super::group::ConsumerGroup;
 use crate::group::assignor::{Assignor, RangeAssignor, UniformAssignor};
+use crate::group::config_error::GroupConfigError;
 use crate::group::coordinator::{GroupConfig, GroupCoordinator};
 use crate::group::regex::RegexRefresh;
 
@@ -25,6 +26,18 @@ impl Bounded {
     fn of(self, own: Option<i32>) -> i32 {
         let (least, most) = self.bounds;
         own.map_or(self.value, |own| own.min(most).max(least))
+    }
+
+    /// Checks that `lowest` ≤ minimum ≤ value ≤ maximum, which have these names.
+    fn validate(
+        self,
+        lowest: i64,
+        [min_name, name, max_name]: [&'static str; 3],
+    ) -> Result<(), GroupConfigError> {
+        let (min, max) = self.bounds;
+        GroupConfigError::at_least(min_name, min, lowest)?;
+        GroupConfigError::at_most((min_name, min), (name, self.value))?;
+        GroupConfigError::at_most((name, self.value), (max_name, max))
     }
 }
 
@@ -81,6 +94,44 @@ impl Default for ConsumerConfig {
 }
 
 impl ConsumerConfig {
+    pub(in crate::group) fn validate(&self) -> Result<(), GroupConfigError> {
+        const SESSION: &str = "group.consumer.session.timeout.ms";
+        const HEARTBEAT: &str = "group.consumer.heartbeat.interval.ms";
+        GroupConfigError::less_than(
+            (HEARTBEAT, self.heartbeat_interval_ms.value),
+            (SESSION, self.session_timeout_ms.value),
+        )?;
+        self.session_timeout_ms.validate(
+            1,
+            [
+                "group.consumer.min.session.timeout.ms",
+                SESSION,
+                "group.consumer.max.session.timeout.ms",
+            ],
+        )?;
+        self.heartbeat_interval_ms.validate(
+            1,
+            [
+                "group.consumer.min.heartbeat.interval.ms",
+                HEARTBEAT,
+                "group.consumer.max.heartbeat.interval.ms",
+            ],
+        )?;
+        self.assignment_interval_ms.validate(
+            0,
+            [
+                "group.consumer.min.assignment.interval.ms",
+                "group.consumer.assignment.interval.ms",
+                "group.consumer.max.assignment.interval.ms",
+            ],
+        )?;
+        let is_repeated = |name| self.names().filter(|&other| other == name).count() > 1;
+        if self.assignors.is_empty() || self.names().any(is_repeated) {
+            return Err(GroupConfigError::Assignors);
+        }
+        Ok(())
+    }
+
     fn names(&self) -> impl Iterator<Item = &str> {
         self.assignors.iter().map(|assignor| assignor.name())
     }

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use tracing::warn;
 
 use super::group::{Change, ConsumerGroup};
 use super::index::Resolution;
@@ -9,6 +10,7 @@ use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
 use crate::group::coordinator::{GroupCoordinator, GroupEffect, GroupEnv};
 use crate::group::regex::GroupRegexes;
+use crate::group::write::RecordsSize;
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicName;
@@ -110,7 +112,7 @@ impl GroupCoordinator {
     ) {
         let Some(group) = self.groups.get(number) else { return };
         let Some(entry) = self.consumer_group(number) else { return };
-        if entry.used_expressions() == 0 {
+        if entry.used_expressions() == 0 || !group.backoff.may_resolve(env.now) {
             return;
         }
         let expressions = GroupRegexes {
@@ -132,7 +134,8 @@ impl GroupCoordinator {
     }
 
     /// What became of a [look-up](GroupEffect::Resolve) of topics: which topics match each expression; `None` if that is not known.
-    /// Members hear of it with their next heartbeats.
+    /// Members get the result with their next heartbeats. After a failure, here or in the log, the
+    /// group asks again in 10 seconds at the earliest.
     ///
     /// O(topics found), and O(names log names) for those that are new.
     pub fn resolved(
@@ -145,13 +148,18 @@ impl GroupCoordinator {
         if self.serve().is_err() {
             return;
         }
-        let number = self.groups.find(group_id);
-        if let (Some(number), Some(resolved)) = (number, resolved) {
-            if self.take_up_topics(number, resolved, env).is_err() {
-                self.abandon();
-            }
-            self.decided(None, env);
+        let Some(number) = self.groups.find(group_id) else { return };
+        let result = resolved.map(|resolved| self.take_up_topics(number, resolved, env));
+        if matches!(result, Some(Err(_))) {
+            self.abandon();
         }
+        let has_failed = result != Some(Ok(())) || resolved.is_some_and(|it| it.topics.is_empty());
+        if let Some(group) = self.groups.get_mut(number).filter(|_| has_failed) {
+            let error = result.and_then(Result::err).map(tracing::field::display);
+            warn!(group = group_id, error, "regular expressions were not resolved");
+            group.backoff.resolution_failed(env.now);
+        }
+        self.decided(None, env);
     }
 
     fn take_up_topics(
@@ -162,18 +170,32 @@ impl GroupCoordinator {
     ) -> Result<(), ConsumerGroupError> {
         let mut found: Vec<&(&str, &[&str])> = resolved.topics.iter().collect();
         found.sort_unstable_by_key(|&&(expression, _)| expression);
-        let mut has_other_topics = false;
+        let Some(group) = self.consumer_group(number) else { return Ok(()) };
+        let group_id = self.groups.get(number).map_or(0, |group| group.id.len());
+        let (mut has_other_topics, mut size) = (false, RecordsSize::record(32 + group_id));
+        let mut resolutions = Vec::new();
         for &&(text, topics) in &found {
-            let Some(group) = self.consumer_group(number) else { return Ok(()) };
             let Some(expression) = group.expression(text).filter(|it| it.subscribers > 0) else {
                 continue;
             };
             let topics = sorted_topics(topics.iter().copied().map(TopicName::from).collect());
             let before = expression.resolution.as_ref().map(|resolution| &resolution.topics);
             has_other_topics |= before.map_or(!topics.is_empty(), |before| *before != topics);
+            let names = topics.iter().map(|topic| 3 + topic.len()).sum::<usize>();
+            size = size.plus(RecordsSize::record(32 + group_id + text.len() + names));
             let (version, time) = (resolved.image_offset, resolved.started);
-            let resolution = Resolution { topics, version, time };
+            resolutions.push((text, Resolution { topics, version, time }));
+        }
+        if has_other_topics && !self.journal.fits_batch(size) {
+            // The write will be split, and a log that ends within it needs the new epoch too.
+            self.refresh_after_resolution(number, true, env)?;
+        }
+        for (text, resolution) in resolutions {
+            let growth =
+                self.consumer_group(number).map(|it| it.resolution_growth(text, &resolution));
+            self.quota().check(growth.unwrap_or_default())?;
             self.write(number, Change::Expression(text, Some(resolution)));
+            self.journal.split_point();
         }
         self.refresh_after_resolution(number, has_other_topics, env)
     }

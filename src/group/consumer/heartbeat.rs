@@ -1,12 +1,13 @@
 //! A heartbeat from its arrival to its answer.
 
 use super::assignment::{CurrentAssignment, MemberState, OwnedReport, may_hold};
-use super::group::{Change, Member};
+use super::group::{AWAY, Change, Member};
 use super::members::Sender;
 use super::reconcile::{MemberTarget, reconcile};
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, JOIN};
 use super::timers::{Lapse, MemberTimer};
 use crate::group::coordinator::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
+use crate::group::limits::Usage;
 use crate::group::member_id::draw_uuid;
 use crate::id_text;
 use crate::metadata::TopicView;
@@ -118,6 +119,10 @@ impl GroupCoordinator {
         if heartbeat.assignor.is_some_and(|name| !self.config.consumer.has_assignor(name)) {
             return Err(ConsumerGroupError::Assignor);
         }
+        if matches!(heartbeat.member_epoch, JOIN | AWAY) {
+            // These write each time that they are repeated.
+            self.quota().check(Usage::NONE)?;
+        }
         if heartbeat.member_epoch < JOIN {
             return self.hear_farewell(heartbeat, env);
         }
@@ -142,7 +147,7 @@ impl GroupCoordinator {
 
         let update = self.update_member(request, number, sender, member_id, heartbeat, env)?;
         self.raise_epoch(number, update.bumps || is_unfinished, env)?;
-        self.assign(number, update.without_target(), env)?;
+        self.assign(number, &update, env)?;
         let member = update.member;
         let has_other_assignment = self.reconcile_member(
             number,
@@ -192,6 +197,7 @@ impl GroupCoordinator {
                 self.upgrade(number, env).map(|upgraded| (upgraded.number, upgraded.is_unfinished))
             }
             (None, _) | (_, None) => {
+                self.quota().check(Group::new_usage(id))?;
                 let group = Kind::Consumer(self.new_consumer_group());
                 let (number, undo) = self.put_group(id, group);
                 self.journal.changed(undo);

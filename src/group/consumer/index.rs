@@ -2,13 +2,16 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::assignment::CurrentAssignment;
 use super::group::MemberMetadata;
+use super::usage::{expression_bytes, topic_bytes};
 use crate::group::classic::ProtocolCounts;
 use crate::group::counts::Counts;
+use crate::group::heap::{self, HeapSize};
 use crate::group::shared_list::SharedList;
 use crate::time::Timestamp;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -54,14 +57,49 @@ pub(super) struct Index {
     /// old record, and its next one is still to come. Deviation: Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
     topics: BTreeMap<TopicName, Subscribers>,
-    /// A name was added to `topics` or taken away.
-    pub(super) has_other_topics: bool,
+    /// The names that came to `topics` or went, since `Subscriptions` was told. `None` if they are
+    /// too many to be told one by one.
+    pub(super) changed_topics: Option<Vec<TopicName>>,
     pub(super) expressions: BTreeMap<Box<str>, Expression>,
     /// On which image and when expressions were resolved: all at once, unless a write has failed.
     pub(super) resolutions: Counts<(i64, Timestamp)>,
+    /// The memory of members' metadata, of `topics` and of `expressions`.
+    bytes: usize,
+    /// How many partitions are in the members' targets, and how many they own.
+    target_partitions: usize,
+    owned_partitions: usize,
+    /// The most that either has been since the group had none. Memory is counted for this many, so
+    /// that partitions can move between members at the limit.
+    pub(super) peak_partitions: usize,
 }
 
+/// So many changed topics are updated one by one.
+const CHANGED_TOPICS_MAX: usize = 1024;
+
 impl Index {
+    /// Its memory and that of the members' metadata, without partitions.
+    pub(super) fn bytes(&self) -> usize {
+        const ROOTS: usize = heap::tree::<(Box<str>, u32)>(0)
+            + heap::tree::<(TopicName, Subscribers)>(0)
+            + heap::tree::<(Box<str>, Expression)>(0);
+        ROOTS + self.bytes + self.protocols.table_bytes()
+    }
+
+    /// A member's target had `before` partitions, and has `now`.
+    pub(super) fn target_changed(&mut self, before: usize, now: usize) {
+        self.target_partitions = self.target_partitions + now - before;
+        self.update_peak();
+    }
+
+    fn update_peak(&mut self) {
+        let partitions = self.target_partitions.max(self.owned_partitions);
+        self.peak_partitions = self.peak_partitions.max(partitions);
+        if partitions == 0 {
+            self.peak_partitions = 0;
+            self.owners.shrink_to_fit();
+        }
+    }
+
     pub(super) fn new(hash_seed: u64) -> Self {
         Self {
             instances: BTreeMap::new(),
@@ -70,7 +108,11 @@ impl Index {
             protocols: ProtocolCounts::new(hash_seed),
             owners: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
             topics: BTreeMap::new(),
-            has_other_topics: false,
+            changed_topics: Some(Vec::new()),
+            bytes: 0,
+            target_partitions: 0,
+            owned_partitions: 0,
+            peak_partitions: 0,
             expressions: BTreeMap::new(),
             used_expressions: 0,
             resolutions: Counts::default(),
@@ -96,6 +138,7 @@ impl Index {
         before: &MemberMetadata,
         now: &MemberMetadata,
     ) {
+        self.bytes = self.bytes + now.heap_size() - before.heap_size();
         if before.instance_id != now.instance_id
             && let Some(instance_id) = &before.instance_id
             && self.instances.get(instance_id) == Some(&member)
@@ -162,6 +205,9 @@ impl Index {
                 _ => _ = self.owners.remove(&owned.partition),
             }
         }
+        self.owned_partitions += now.assigned.len() + now.pending.len();
+        self.owned_partitions -= before.assigned.len() + before.pending.len();
+        self.update_peak();
     }
 
     /// Replaces the topics that an expression matches, and returns what they were.
@@ -174,6 +220,7 @@ impl Index {
             self.count_topic(topic, |subscribers| subscribers.by_expression += 1);
         }
         if let Some(now) = &resolution {
+            self.bytes += now.heap_size();
             self.resolutions.add((now.version, now.time));
         }
         let mut former = None;
@@ -181,6 +228,7 @@ impl Index {
             former = core::mem::replace(&mut expression.resolution, resolution);
         });
         if let Some(former) = &former {
+            self.bytes -= former.heap_size();
             self.resolutions.remove(&(former.version, former.time));
         }
         for topic in former.iter().flat_map(|former| &former.topics) {
@@ -191,6 +239,7 @@ impl Index {
 
     fn change_expression(&mut self, text: &str, change: impl FnOnce(&mut Expression)) {
         if !self.expressions.contains_key(text) {
+            self.bytes += expression_bytes(text);
             self.expressions.insert(text.into(), Expression::default());
         }
         let Some(expression) = self.expressions.get_mut(text) else { return };
@@ -198,6 +247,7 @@ impl Index {
         change(expression);
         self.used_expressions += usize::from(expression.subscribers > 0);
         if expression.subscribers == 0 && expression.resolution.is_none() {
+            self.bytes -= expression_bytes(text);
             self.expressions.remove(text);
         }
     }
@@ -210,6 +260,14 @@ impl Index {
         if is_unused {
             self.topics.remove(topic);
         }
-        self.has_other_topics |= (before == Subscribers::default()) != is_unused;
+        match (before == Subscribers::default(), is_unused) {
+            (true, false) => self.bytes += topic_bytes(topic),
+            (false, true) => self.bytes -= topic_bytes(topic),
+            _ => return,
+        }
+        match &mut self.changed_topics {
+            Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
+            changed => *changed = None,
+        }
     }
 }

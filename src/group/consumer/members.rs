@@ -27,8 +27,11 @@ pub(in crate::group) enum Sender {
 
 /// What a request has changed of its member.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::group) struct Update {
     pub(in crate::group) member: u32,
+    /// The request has added it to the group.
+    pub(in crate::group) is_new: bool,
     /// Its topics or its regular expression are others than before.
     pub(in crate::group) has_new_subscription: bool,
     /// Nobody in the group had its regular expression.
@@ -298,6 +301,9 @@ impl GroupCoordinator {
             if !metadata.fits_record() {
                 return Err(ConsumerGroupError::Failed);
             }
+            let growth = group.metadata_growth(member_id, &metadata);
+            self.quota().check(growth)?;
+            update.is_new = growth.members > 0;
             let before = group.find(member_id).and_then(|member| group.member(member));
             let unknown = MemberMetadata::new();
             let before = before.map_or(&unknown, Member::metadata);

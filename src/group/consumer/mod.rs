@@ -18,6 +18,7 @@ mod records;
 mod request;
 mod target;
 mod timers;
+mod usage;
 
 pub use assignment::{CurrentAssignment, MemberState, OwnedPartition, OwnedReport};
 pub(super) use commit::assignment_epoch;
@@ -40,3 +41,4 @@ pub(super) use leave::Removal;
 pub(super) use members::{Replaced, Sender, Update};
 pub(super) use records::sorted_topics;
 pub(super) use timers::{ConsumerThen, DroppedTimers, Lapse, MemberTimer};
+pub(super) use usage::PARTITION_BYTES;

@@ -6,6 +6,7 @@ use thiserror::Error;
 use super::assignment::{OwnedPartition, OwnedReport};
 use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
+use crate::group::limits::GroupLimit;
 use crate::group::shared_list::SharedList;
 
 /// The epoch of a member that joins, in a request.
@@ -100,6 +101,13 @@ pub enum ConsumerGroupError {
         /// How many members it may have.
         max_size: usize,
     },
+    /// The request would exceed a limit of the coordinator: `GROUP_MAX_SIZE_REACHED`, or
+    /// `COORDINATOR_NOT_AVAILABLE` for a backlog of writes.
+    #[error(transparent)]
+    Limit(#[from] GroupLimit),
+    /// The change needs a write that is larger than a batch of the log, and cannot be split.
+    #[error("the group is too large for this change: its records exceed one batch of the log")]
+    TooLarge,
     /// Another member has the instance id now.
     #[error("another member has taken over the instance id")]
     Fenced,
@@ -142,11 +150,12 @@ impl ConsumerGroupError {
             Self::NoGroup | Self::NotConsumer => ErrorCode::GroupIdNotFound,
             Self::NoMember => ErrorCode::UnknownMemberId,
             Self::Full { .. } => ErrorCode::GroupMaxSizeReached,
+            Self::Limit(limit) => limit.code(ErrorCode::GroupMaxSizeReached),
             Self::Fenced => ErrorCode::FencedInstanceId,
             Self::InstanceInUse => ErrorCode::UnreleasedInstanceId,
             Self::Epoch { .. } | Self::UnknownState => ErrorCode::FencedMemberEpoch,
             Self::Expression => ErrorCode::InvalidRegularExpression,
-            Self::Failed => ErrorCode::UnknownServerError,
+            Self::Failed | Self::TooLarge => ErrorCode::UnknownServerError,
             Self::Unavailable { code } => code,
         }
     }

@@ -6,16 +6,29 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::group::{Change, ConsumerGroup, Member};
+use super::members::Update;
 use super::request::ConsumerGroupError;
+use super::usage::PARTITION_BYTES;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
+use crate::group::limits::Usage;
 use crate::group::shared_list::SharedList;
+use crate::group::write::RecordsSize;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use tracing::warn;
+
+/// The partitions that a member shall own, in order.
+type Target = SharedList<TopicIdPartition>;
+
+/// At most the size of the record of a target, whose key has ids of this length.
+fn record_size(ids: usize, target: &[TopicIdPartition]) -> RecordsSize {
+    let topics = target.chunk_by(|one, next| one.topic_id == next.topic_id).count();
+    RecordsSize::record(32 + ids + 22 * topics + 4 * target.len())
+}
 
 impl GroupCoordinator {
     /// The place of the assignor that most members vote for.
@@ -24,28 +37,53 @@ impl GroupCoordinator {
     }
 
     /// Makes the target assignment of a group anew if it is out of date, and old enough. Only targets that change are written, and that
-    /// of the member `without_target`.
+    /// of a member that `update` has left without one.
+    ///
+    /// If the assignment exceeds the limits, a request that subscribes is refused. Other requests
+    /// go on with the old assignment, and the group backs off.
     ///
     /// # Errors
-    /// `Failed`, if the assignor fails.
+    /// `Limit`; `Failed`, if the assignor fails.
     pub(in crate::group) fn assign(
         &mut self,
         number: u32,
-        without_target: Option<u32>,
+        update: &Update,
         env: &GroupEnv<'_>,
     ) -> Result<(), ConsumerGroupError> {
         let Some(group) = self.consumer_group(number) else { return Ok(()) };
         if !group.needs_target() || self.is_assigned_recently(number, env.time) {
             return Ok(());
         }
-        let epoch = group.epoch();
+        if self.groups.get(number).is_some_and(|it| it.backoff.may_rebalance(env.now).is_err()) {
+            return Ok(());
+        }
+        let (epoch, without_target) = (group.epoch(), update.without_target());
         let assignor = self.config.consumer.preferred(group).ok_or(ConsumerGroupError::Failed)?;
         let input = Input::new(group, env.image);
+        let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
+        let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
+        let added = partitions.saturating_sub(group.peak_partitions());
+        let mut growth = Usage::bytes(added.saturating_mul(PARTITION_BYTES));
+        let mut quota = self.quota();
+        if update.is_new {
+            // A new member may not use the reserve. It is counted already.
+            (growth.members, quota.used.members) = (1, quota.used.members - 1);
+        }
+        if let Err(limit) = quota.check(growth) {
+            if update.is_new || update.has_new_subscription {
+                return Err(limit.into());
+            }
+            if let Some(group) = self.groups.get_mut(number) {
+                warn!(group = &*group.id, %limit, "a consumer group keeps its old assignment");
+                group.backoff.rebalance_failed(env.now, false);
+            }
+            return Ok(());
+        }
         let assignment = input.assign(&**assignor).map_err(|error| {
             warn!(assignor = assignor.name(), %error, "a consumer group cannot be assigned");
             ConsumerGroupError::Failed
         })?;
-        let changed: Vec<(Box<str>, SharedList<TopicIdPartition>)> = { group.members() }
+        let changed: Vec<(Box<str>, Target)> = { group.members() }
             .enumerate()
             .filter_map(|(place, (seat, member))| {
                 let now = || input.partitions(&assignment, place);
@@ -54,11 +92,41 @@ impl GroupCoordinator {
                 (!is_same).then(|| (member.id().into(), now().collect()))
             })
             .collect();
-        for (id, target) in changed {
-            self.write(number, Change::Target(&id, Some(target)));
-        }
+        self.write_targets(number, changed);
         self.write(number, Change::Assigned(Some((epoch, env.time))));
+        self.journal.split_point();
         Ok(())
+    }
+
+    /// Writes the targets that have changed.
+    ///
+    /// Deviation: if they exceed one batch, they are split; in Kafka such a group is never assigned
+    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last, so
+    /// the group is assigned anew. And members first lose partitions and only then gain others, so
+    /// no partition is in two targets.
+    fn write_targets(&mut self, number: u32, mut targets: Vec<(Box<str>, Target)>) {
+        let group_id = self.groups.get(number).map_or(0, |group| group.id.len());
+        let sizes = targets.iter().map(|(id, target)| record_size(group_id + id.len(), target));
+        let size = sizes.fold(record_size(group_id, &[]), RecordsSize::plus);
+        let is_split = !self.journal.fits_batch(size);
+        if is_split && let Some(group) = self.consumer_group(number) {
+            let reduced = targets.iter().filter_map(|(id, target)| {
+                let before = group.member(group.find(id)?)?.target();
+                let kept = before.iter().filter(|it| target.binary_search(it).is_ok());
+                let kept: Target = kept.copied().collect();
+                (kept.len() < before.len()).then(|| (id.clone(), kept))
+            });
+            let reduced: BTreeMap<Box<str>, Target> = reduced.collect();
+            targets.retain(|(id, target)| reduced.get(id) != Some(target));
+            targets.splice(..0, reduced);
+        }
+        self.journal.split_point();
+        for (id, target) in targets {
+            self.write(number, Change::Target(&id, Some(target)));
+            if is_split {
+                self.journal.split_point();
+            }
+        }
     }
 
     /// Whether the present target assignment is to be kept for a while.

@@ -1,9 +1,51 @@
 //! How a group coordinator behaves.
 
+use crate::group::config_error::GroupConfigError;
 use crate::group::consumer::ConsumerConfig;
 use crate::group::offsets::OffsetsConfig;
 
-/// How a [`GroupCoordinator`](super::GroupCoordinator) behaves. The defaults are Kafka's.
+/// How a [`GroupCoordinator`](super::GroupCoordinator) behaves. The defaults are Kafka's, apart
+/// from the limits below. Call [`validate`](Self::validate) on a config that an operator has set.
+///
+/// # Limits
+///
+/// Each holds for one coordinator, which is one partition of `__consumer_offsets`.
+///
+/// | limit | default | refuses |
+/// | --- | --- | --- |
+/// | [groups](Self::with_groups_max) | 1,000,000 | a join or commit that creates a group |
+/// | [members](Self::with_members_max) | 1,000,000 | a new member, or a new member id |
+/// | [offsets](Self::with_offsets_max) | 20,000,000 | a commit for a partition without an offset |
+/// | [bytes](Self::with_bytes_max) | 1 GiB | all of these |
+/// | [pending bytes](Self::with_pending_bytes_max) | 64 MiB | joins and commits, until the log has caught up |
+///
+/// A refused request changes nothing, and its error has the [`GroupLimit`](crate::group::GroupLimit).
+/// Joins get `GROUP_MAX_SIZE_REACHED` and commits `POLICY_VIOLATION`; for pending bytes both get
+/// `COORDINATOR_NOT_AVAILABLE`, on which clients retry. Leaving, deleting and ending a transaction
+/// always work, and a load drops nothing.
+///
+/// ```
+/// use kafka_coordination::group::GroupConfig;
+///
+/// // About 80 MiB at most: the limit, an eighth of it as a reserve, and the pending writes.
+/// let config = GroupConfig::default().with_bytes_max(64 << 20).with_pending_bytes_max(8 << 20);
+/// config.validate()?;
+/// # Ok::<(), kafka_coordination::group::GroupConfigError>(())
+/// ```
+///
+/// # The size of a group
+///
+/// A target assignment, the topics of regular expressions and a deletion are split into several
+/// [batches](Self::with_batch_max_bytes). What must be atomic is one batch whatever its size, and
+/// the log may refuse it. With the default of 1 MiB:
+///
+/// | one batch holds | about | beyond that |
+/// | --- | --- | --- |
+/// | the assignment of one member | 130,000 partitions | its heartbeat fails |
+/// | the topics of one regular expression | 1 MiB of names | it stays unresolved |
+/// | a classic group | 5,000 members | the leader's `SyncGroup` fails |
+/// | an upgrade to a consumer group | 2,500 members | the new consumer's heartbeat fails, and the group stays classic |
+/// | a downgrade to a classic group | 2,500 members | the group stays a consumer group |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// What groups and offsets have in common: how they are written, and how long they are kept.
@@ -107,5 +149,62 @@ impl GroupConfig {
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
         self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
         self
+    }
+
+    /// The most groups of all types, also those that have nothing but offsets. By default 1000000.
+    #[must_use]
+    pub const fn with_groups_max(mut self, groups: usize) -> Self {
+        self.offsets.limits.max.groups = groups;
+        self
+    }
+
+    /// The most members of all groups together, with pending member ids. By default 1000000.
+    #[must_use]
+    pub const fn with_members_max(mut self, members: usize) -> Self {
+        self.offsets.limits.max.members = members;
+        self
+    }
+
+    /// The most offsets of all groups, with those of open transactions. By default 20000000.
+    #[must_use]
+    pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
+        self.offsets.limits.max.offsets = offsets;
+        self
+    }
+
+    /// The memory beyond which no group, member or offset is added, as
+    /// [`GroupStats::bytes`](super::GroupStats::bytes) estimates it. By default 1 GiB.
+    ///
+    /// Those that exist may grow by another eighth, of this or of what was loaded if that is more,
+    /// so that they go on rebalancing and committing in transactions. A consumer group whose topics
+    /// outgrow that too keeps its assignment.
+    #[must_use]
+    pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
+        self.offsets.limits.max.bytes = bytes;
+        self
+    }
+
+    /// The memory of uncommitted writes beyond which joins and commits are refused, for as long as
+    /// the log is behind. By default 64 MiB.
+    #[must_use]
+    pub const fn with_pending_bytes_max(mut self, pending_bytes: usize) -> Self {
+        self.offsets.limits.pending_bytes_max = pending_bytes;
+        self
+    }
+
+    /// Checks what Kafka checks when it starts, and that no limit is 0. With an invalid config the
+    /// coordinator does not panic, but members may be refused or removed for nothing.
+    ///
+    /// # Errors
+    /// The first [`GroupConfigError`].
+    pub fn validate(&self) -> Result<(), GroupConfigError> {
+        self.offsets.validate()?;
+        let (min, max) = self.session_timeouts_ms;
+        GroupConfigError::at_least("group.min.session.timeout.ms", min, 0)?;
+        GroupConfigError::at_most(
+            ("group.min.session.timeout.ms", min),
+            ("group.max.session.timeout.ms", max),
+        )?;
+        self.consumer.validate()
     }
 }

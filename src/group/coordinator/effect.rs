@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::existence::DeleteGroupError;
-use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, LeaveAnswer, SyncAnswer};
 use crate::group::consumer::{ConsumerGroupError, ConsumerHeartbeatAnswer};
+use crate::group::journal::WriteFailure;
 use crate::group::offsets::{OffsetsAnswer, OffsetsError};
 use crate::group::write::GroupWrite;
 use crate::request_id::RequestId;
@@ -59,13 +59,17 @@ pub enum GroupAnswer {
 
 impl GroupAnswer {
     /// The answer of the same kind that says that the request has failed.
-    pub(in crate::group) fn refused(self, code: ErrorCode) -> Self {
+    pub(in crate::group) fn refused(self, failure: WriteFailure) -> Self {
+        let code = failure.code();
         let classic = ClassicGroupError::Coordinator { code };
         match self {
             Self::Join(_) => Self::Join(JoinAnswer::refused(classic, None)),
             Self::Sync(_) => Self::Sync(Err(classic)),
             Self::Heartbeat(_) => Self::Heartbeat(Err(classic)),
             Self::Leave(_) => Self::Leave(Err(classic)),
+            Self::ConsumerHeartbeat(_) if failure.is_too_large() => {
+                Self::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge))
+            }
             Self::ConsumerHeartbeat(_) => {
                 Self::ConsumerHeartbeat(Err(ConsumerGroupError::Unavailable { code }))
             }

@@ -46,26 +46,6 @@ impl GroupFilter<'_> {
     }
 }
 
-/// How large the groups of a partition are, and what has happened in them since the coordinator was made.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupStats {
-    /// Classic and consumer groups that have members.
-    pub groups: u64,
-    /// Their members.
-    pub members: u64,
-    /// Committed offsets of all groups.
-    pub offsets: u64,
-    /// Generations that leaders of classic groups have assigned.
-    pub generations: u64,
-    /// How often the epoch of a consumer group was raised.
-    pub epochs: u64,
-    /// How often the topics of a consumer group were compared with those that it was assigned.
-    pub comparisons: u64,
-    /// Records of the log that could not be read, and were left out.
-    pub skipped_records: u64,
-}
-
 /// Why a group is not deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -108,7 +88,7 @@ impl<'a> ReplicatedGroup<'a> {
             Kind::Consumer(consumer) => ListedGroup {
                 group_id,
                 protocol_type: "consumer",
-                state: consumer.before(&self.later).state().name(),
+                state: self.state.unwrap_or_else(|| consumer.state()).name(),
                 group_type: "consumer",
             },
             Kind::Foreign(foreign) => ListedGroup {
@@ -123,7 +103,7 @@ impl<'a> ReplicatedGroup<'a> {
 
 impl GroupCoordinator {
     /// `ListGroups`: each group that passes. What has just changed is shown so when that is replicated. O(groups + filter), and
-    /// O(changes that are not replicated and the size of their groups).
+    /// O(changes that are not committed).
     ///
     /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
     ///
@@ -140,21 +120,6 @@ impl GroupCoordinator {
         Ok(self.replicated_groups().map(|group| group.listed()).filter(move |group| {
             *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))
         }))
-    }
-
-    /// How large the groups are, replicated or not, and what has happened in them. O(groups).
-    pub fn stats(&self) -> GroupStats {
-        let members = self.groups.iter().map(|group| match &group.kind {
-            Kind::Classic(classic) => classic.members.len(),
-            Kind::Consumer(consumer) => consumer.len(),
-            Kind::Foreign(_) => 0,
-        });
-        let stats = GroupStats { offsets: self.offsets.committed(), ..self.stats };
-        members.filter(|&members| members > 0).fold(stats, |stats, members| GroupStats {
-            groups: stats.groups + 1,
-            members: stats.members + members as u64,
-            ..stats
-        })
     }
 
     /// `DeleteGroups`: forgets groups without members. Each id is answered once, when that is
@@ -182,7 +147,7 @@ impl GroupCoordinator {
             if result.is_ok()
                 && let Some(number) = self.groups.find(id)
             {
-                self.bury_offsets_of(id, env);
+                self.delete_offsets_of(id);
                 self.bury(number);
             }
         }

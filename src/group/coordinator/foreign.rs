@@ -5,6 +5,7 @@ use alloc::collections::BTreeSet;
 
 use super::{Group, GroupCoordinator, Kind};
 use crate::codec::Reader;
+use crate::group::heap::{self, HeapSize};
 use crate::group_record::{GroupRecordError, Text};
 
 /// What kind of group it is.
@@ -22,14 +23,30 @@ impl ForeignKind {
         }
     }
 
-    /// The kind whose member has a record with a key of this type.
-    const fn of_member_key(key_type: i16) -> Option<Self> {
+    /// The type of group that has records with this key type, other than the record of the group
+    /// itself, and what they describe.
+    const fn of_key(key_type: i16) -> Option<(Self, Subject)> {
         match key_type {
-            10 => Some(Self::Share),
-            19 => Some(Self::Streams),
+            10 => Some((Self::Share, Subject::Member)),
+            9 | 12 | 15 => Some((Self::Share, Subject::Group)),
+            13 | 14 => Some((Self::Share, Subject::Assignment)),
+            19 => Some((Self::Streams, Subject::Member)),
+            18 | 20 | 23 => Some((Self::Streams, Subject::Group)),
+            21 | 22 => Some((Self::Streams, Subject::Assignment)),
             _ => None,
         }
     }
+}
+
+/// What a record describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Subject {
+    /// The topology, partitions or assignment epoch of a group. The key has no member id.
+    Group,
+    /// A member's metadata.
+    Member,
+    /// A member's target or current assignment.
+    Assignment,
 }
 
 /// A group that this coordinator does not serve.
@@ -38,6 +55,14 @@ pub(in crate::group) struct ForeignGroup {
     pub(in crate::group) kind: ForeignKind,
     /// The ids of its members.
     members: BTreeSet<Box<[u8]>>,
+    /// The memory of those ids.
+    id_bytes: usize,
+}
+
+impl HeapSize for ForeignGroup {
+    fn heap_size(&self) -> usize {
+        heap::tree::<Box<[u8]>>(self.members.len()) + self.id_bytes
+    }
 }
 
 impl ForeignGroup {
@@ -70,18 +95,18 @@ impl GroupCoordinator {
         match found {
             Some(number) if !is_present && is_it => _ = self.remove_group(number),
             _ if is_present && !is_it => {
-                let group = ForeignGroup { kind, members: BTreeSet::new() };
+                let group = ForeignGroup { kind, members: BTreeSet::new(), id_bytes: 0 };
                 self.put_group(id, Kind::Foreign(group));
             }
             _ => {}
         }
     }
 
-    /// Takes up the record of a member of such a group, or that it is gone.
+    /// Replays any other record of such a group. Only its key is read.
     ///
     /// # Errors
-    /// The `error` of the record, if it is not that of a member.
-    pub(super) fn replay_foreign_member(
+    /// The `error` of the record, if its key type is unknown.
+    pub(super) fn replay_foreign_record(
         &mut self,
         key: &[u8],
         is_present: bool,
@@ -89,24 +114,27 @@ impl GroupCoordinator {
     ) -> Result<(), GroupRecordError> {
         let mut reader = Reader::new(key);
         let key_type = reader.int16("type")?;
-        let Some(kind) = ForeignKind::of_member_key(key_type) else {
-            // Tombstones that the end of a group leaves.
-            let is_own = !is_present && STREAMS_KEYS.contains(&key_type);
-            return if is_own { Ok(()) } else { Err(error) };
-        };
+        let (kind, subject) = ForeignKind::of_key(key_type).ok_or(error)?;
         let id = Text::read(&mut reader, false, "group id")?;
-        let member = Text::read(&mut reader, false, "member id")?.as_bytes();
+        let has_member = subject != Subject::Group;
+        let member = has_member.then(|| Text::read(&mut reader, false, "member id")).transpose()?;
+        if let bytes @ 1.. = reader.len() {
+            return Err(GroupRecordError::Trailing { bytes });
+        }
         let id = id.as_str().ok_or(GroupRecordError::Text)?;
         if is_present {
             self.replay_foreign(id, kind, true);
         }
         let number = self.groups.find(id).filter(|&number| self.is_foreign(number, kind));
         let group = number.and_then(|number| self.groups.get_mut(number));
-        if let Some(Group { kind: Kind::Foreign(group), .. }) = group {
-            if is_present {
-                group.members.insert(member.into());
-            } else {
-                group.members.remove(member);
+        if let Some(Group { kind: Kind::Foreign(group), .. }) = group
+            && let Some(member) = member.filter(|_| subject == Subject::Member)
+        {
+            let member = member.as_bytes();
+            if is_present && group.members.insert(member.into()) {
+                group.id_bytes += heap::allocation(member.len());
+            } else if !is_present && group.members.remove(member) {
+                group.id_bytes -= heap::allocation(member.len());
             }
         }
         Ok(())

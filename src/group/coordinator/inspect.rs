@@ -26,11 +26,21 @@ impl InspectGroups<'_> {
     /// Sweeps at once.
     pub fn sweep(&mut self, env: &mut GroupEnv<'_>) {
         self.0.sweep(env);
+        while self.0.sweep_cursor.is_some() {
+            self.0.sweep(env);
+        }
+    }
+
+    /// Lets a group resolve its regular expressions at once, as Kafka does after a failure. Returns
+    /// whether it was backing off.
+    pub fn end_resolution_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
+        let group = self.0.groups.find_mut(group_id);
+        group.is_some_and(|(_, group)| group.backoff.end_for_resolution(env.now))
     }
 
     /// All offsets that are kept.
     pub fn offsets(&self) -> InspectOffsets {
-        self.0.offsets.inspect()
+        self.0.journal.store.inspect()
     }
 
     /// Takes a record of another coordinator, also if this one is loaded.

@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use bytes::Bytes;
 
 use super::{ForeignKind, GroupCoordinator, GroupEnv, Kind, Status};
 use crate::group_record::{GroupRecord, GroupRecordError};
@@ -34,7 +33,7 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), GroupRecordError> {
-        if !self.is_loading() {
+        if !self.is_replaying() {
             return Ok(());
         }
         self.loading.offset = offset;
@@ -49,7 +48,7 @@ impl GroupCoordinator {
         let record = match GroupRecord::decode(key, value) {
             Ok(record) => record,
             Err(error @ GroupRecordError::KeyType { .. }) => {
-                return self.replay_foreign_member(key, value.is_some(), error);
+                return self.replay_foreign_record(key, value.is_some(), error);
             }
             Err(error) => return Err(error),
         };
@@ -59,15 +58,8 @@ impl GroupCoordinator {
         }
         let id = record.group_id().as_str().ok_or(GroupRecordError::Text)?;
         match &record {
-            GroupRecord::GroupMetadata { .. } => {
-                // Members share the bytes of their record, so it is read again from a copy.
-                let value = value.map(Bytes::copy_from_slice);
-                let GroupRecord::GroupMetadata { value: group, .. } =
-                    GroupRecord::decode(key, value.as_deref())?
-                else {
-                    return Ok(());
-                };
-                let group = group.as_ref().zip(value.as_ref());
+            GroupRecord::GroupMetadata { value, .. } => {
+                let group = value.as_ref();
                 // Deviation: the tombstone of a classic group removes a group of any type in Kafka.
                 let is_other = { self.groups.find(id).and_then(|number| self.groups.get(number)) }
                     .is_some_and(|group| !matches!(group.kind, Kind::Classic(_)));
@@ -75,7 +67,7 @@ impl GroupCoordinator {
                     self.replay_classic(id, group);
                 }
                 self.loading
-                    .classic_record(id, group.is_some_and(|(group, _)| !group.members.is_empty()));
+                    .classic_record(id, group.is_some_and(|group| !group.members.is_empty()));
             }
             GroupRecord::ShareGroupMetadata { is_present, .. } => {
                 self.replay_foreign(id, ForeignKind::Share, *is_present);
@@ -92,7 +84,32 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// The partition was read to its end: requests are served from now on. O(groups and members).
+    /// Whether records of the log are still taken.
+    pub(super) const fn is_replaying(&self) -> bool {
+        self.is_loading() && self.loading.end_offset.is_none()
+    }
+
+    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`.
+    /// Further records are ignored.
+    ///
+    /// A new leader's high watermark is often behind the end of its log, and a second failover can
+    /// still lose the records in between. So the coordinator stays in `COORDINATOR_LOAD_IN_PROGRESS`,
+    /// and no session runs, until [`committed`](Self::committed) has reached `log_end_offset`. That
+    /// call, or this one, then costs as much as [`loaded`](Self::loaded).
+    ///
+    /// Deviation: Kafka serves at once, and holds each response back that depends on those records.
+    pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64, env: &mut GroupEnv<'_>) {
+        if self.is_replaying() {
+            self.loading.end_offset = Some(log_end_offset);
+            self.committed(high_watermark, env);
+        }
+    }
+
+    /// The partition was read to its end, and all of it is committed: requests are served from now
+    /// on. O(groups and members).
+    ///
+    /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead. Otherwise a
+    /// response can show a record that a failover loses, and a partition can get two owners.
     pub fn loaded(&mut self, env: &mut GroupEnv<'_>) {
         if self.status != Status::Loading {
             return;
@@ -107,7 +124,10 @@ impl GroupCoordinator {
                 turn.resume_downgrade();
             }
         }
+        self.loaded_bytes = self.quota().used.bytes;
         self.decided(None, env);
+        let deleted = core::mem::take(&mut self.deleted_topics);
+        self.delete_topics(&deleted, env);
     }
 }
 
@@ -119,6 +139,8 @@ impl GroupCoordinator {
 pub(super) struct Loading {
     /// The offset of the record that is being read.
     offset: i64,
+    /// The end of the log, once it is read.
+    end_offset: Option<i64>,
     /// The consumer group that has ended last, and the offset after its last tombstone.
     ended: Option<(Box<str>, i64)>,
     /// Groups whose last record is that of a downgrade.
@@ -126,6 +148,11 @@ pub(super) struct Loading {
 }
 
 impl Loading {
+    /// Whether the log is read, and this high watermark covers all of it.
+    pub(super) fn is_committed_at(&self, high_watermark: i64) -> bool {
+        self.end_offset.is_some_and(|end| end <= high_watermark)
+    }
+
     fn consumer_record(&mut self, id: &str, is_tombstone: bool) {
         self.downgraded.remove(id);
         if is_tombstone {

@@ -1,5 +1,6 @@
 //! One partition of `__consumer_offsets`: requests in, writes and answers out.
 
+mod backoff;
 mod config;
 mod effect;
 mod env;
@@ -9,6 +10,8 @@ mod inspect;
 mod load;
 mod offsets;
 mod replicated;
+mod stats;
+mod table;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -19,30 +22,34 @@ use hashbrown::HashMap;
 pub use config::GroupConfig;
 pub use effect::{GroupAnswer, GroupEffect};
 pub use env::GroupEnv;
-pub use existence::{DeleteGroupError, GroupFilter, GroupStats, ListedGroup};
+pub use existence::{DeleteGroupError, GroupFilter, ListedGroup};
 pub(super) use foreign::{ForeignGroup, ForeignKind};
 #[doc(hidden)]
 pub use inspect::InspectGroups;
 pub(super) use replicated::ReplicatedGroup;
+pub use stats::GroupStats;
 
+use backoff::Backoff;
 use load::Loading;
+use table::GroupTable;
 
 use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
 use super::consumer::{
     ConsumerGroup, ConsumerThen, ConsumerUndo, DroppedTimers, GroupSettings, MemberTimer, TakenBack,
 };
+use super::heap;
 use super::inline_text::InlineText;
-use super::journal::{Decision, Journal, Undone};
-use super::offsets::OffsetStore;
+use super::journal::{Journal, Operation, Refusal};
+use super::offsets::{DueCursor, OffsetStore};
 use super::regex::NewTopics;
 use super::subscriptions::Subscriptions;
 use super::timers::{Due, Timer, Timers};
 use super::write::{GroupWriteId, GroupWriteKind};
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
-use crate::group::queue::Enqueue as _;
+use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
-use crate::slab::{Named, Registry};
+use crate::slab::Named;
 use crate::time::Monotonic;
 
 /// A group, whatever its kind. What a heartbeat reads of it lies together, right in the table: the id, and the start of `kind`.
@@ -52,9 +59,8 @@ pub(super) struct Group {
     pub(super) id: InlineText<40>,
     /// Tells it from a later group of the same name: results of writes are for the one that asked for them.
     pub(super) born: u64,
-    /// The number that its offsets had in their store at its last commit. It saves a look-up, and is checked before each use.
-    offsets_hint: u32,
     pub(super) kind: Kind,
+    pub(super) backoff: Backoff,
 }
 
 /// Names a group for as long as it is here, and no other one afterwards.
@@ -129,6 +135,9 @@ pub(super) enum Then {
     Classic(ClassicThen),
     Consumer(ConsumerThen),
 }
+
+/// The uncommitted writes of a coordinator, with its offsets.
+pub(super) type GroupJournal = Journal<Undo, Then, OffsetStore>;
 
 /// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator epoch.
 ///
@@ -219,10 +228,10 @@ pub(super) enum Then {
 pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     status: Status,
-    pub(super) groups: Registry<Group>,
+    pub(super) groups: GroupTable,
     /// How many groups there have been.
     born: u64,
-    pub(super) journal: Journal<Undo, Then>,
+    pub(super) journal: GroupJournal,
     pub(super) timers: Timers<TimerKey>,
     pub(super) effects: VecDeque<GroupEffect>,
     /// Groups that a refused write has taken back, until those who wait in them are answered.
@@ -237,10 +246,18 @@ pub struct GroupCoordinator {
     /// The groups whose regular expressions the host looks up.
     pub(super) resolving: BTreeSet<Box<str>>,
     loading: Loading,
-    pub(super) offsets: OffsetStore,
+    /// The memory in use after the load.
+    loaded_bytes: usize,
+    /// Deleted topics whose offsets may still be there: their tombstones are not known to be
+    /// committed, or the partition is being loaded.
+    deleted_topics: Vec<ChangedTopic>,
+    /// The last write with such tombstones.
+    last_topic_deletion: GroupWriteId,
     /// Groups that may have lost their last member, or that are new.
     pub(super) vacated: Vec<u32>,
     next_sweep: Option<Due>,
+    /// Where the sweep goes on that is under way.
+    sweep_cursor: Option<DueCursor>,
     /// What has happened; the rest is counted when it is asked for.
     pub(super) stats: GroupStats,
 }
@@ -250,9 +267,9 @@ impl GroupCoordinator {
     pub fn new(config: GroupConfig) -> Self {
         let offsets = OffsetStore::new(&config.offsets);
         Self {
-            groups: Registry::new(config.offsets.hash_seed),
+            groups: GroupTable::new(config.offsets.hash_seed),
             born: 0,
-            journal: Journal::new(config.offsets.batch_max_bytes),
+            journal: Journal::new(offsets, config.offsets.batch_max_bytes),
             own_settings: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
             subscriptions: Subscriptions::new(config.offsets.hash_seed),
             new_topics: NewTopics::new(),
@@ -264,9 +281,12 @@ impl GroupCoordinator {
             effects: VecDeque::new(),
             lost: Vec::new(),
             loading: Loading::default(),
-            offsets,
+            loaded_bytes: 0,
+            deleted_topics: Vec::new(),
+            last_topic_deletion: GroupWriteId(0),
             vacated: Vec::new(),
             next_sweep: None,
+            sweep_cursor: None,
             stats: GroupStats::default(),
         }
     }
@@ -298,20 +318,8 @@ impl GroupCoordinator {
     }
 
     /// The next thing to do; they must take effect in this order. O(1).
-    #[inline]
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {
-        if !self.effects.is_empty() {
-            self.effects.pop_front()
-        } else if self.journal.has_write() {
-            self.poll_append()
-        } else {
-            None
-        }
-    }
-
-    #[inline(never)]
-    fn poll_append(&mut self) -> Option<GroupEffect> {
-        self.journal.poll_write().map(GroupEffect::Append)
+        self.effects.pop_front().or_else(|| self.journal.poll_write().map(GroupEffect::Append))
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is
@@ -326,43 +334,36 @@ impl GroupCoordinator {
         result: Result<i64, ErrorCode>,
         env: &mut GroupEnv<'_>,
     ) {
-        match result {
-            Ok(first_offset) => {
-                self.journal.written(write, first_offset);
-                if self.journal.can_finish() {
-                    self.finish_writes(env);
-                }
-            }
-            Err(code) => self.refused(write, code, env),
+        match self.journal.appended(write, result) {
+            Some(refusal) => self.refused(write, refusal, env),
+            None => self.follow_up(env),
         }
     }
 
-    #[cold]
-    fn refused(&mut self, write: GroupWriteId, code: ErrorCode, env: &mut GroupEnv<'_>) {
-        let refused = self.journal.refused(write, code);
-        let changed = refused.changes.iter().map(TakenBack::from).collect();
-        let dropped = self.take_back_all(refused);
+    fn refused(&mut self, write: GroupWriteId, refusal: Refusal<Undo>, env: &mut GroupEnv<'_>) {
+        let changed = refusal.undo.iter().map(TakenBack::from).collect();
+        let wasted = self.wasted_work(&refusal);
+        let dropped = self.take_back_all(refusal.undo);
         self.inherit_timers(dropped);
+        self.back_off(wasted, refusal.is_oversized, env.now);
         self.follow_failures(env);
         self.lost.clear();
         self.mend_groups(changed, write <= self.last_write_before_image, env.now);
     }
 
-    /// The partition is replicated up to this offset, exclusive: its high watermark. Answers wait for it. A host without replication
-    /// calls this after each [result](Self::appended), with the end of its log.
+    /// The partition is committed up to this offset, exclusive: its high watermark. Responses wait
+    /// for it. A host without replication calls this after each [result](Self::appended), with the
+    /// end of its log.
+    ///
+    /// Only a high watermark of the coordinator's own leader epoch counts. A broker that has become
+    /// a follower truncates its log, and its high watermark then passes offsets that hold the new
+    /// leader's records. Reporting that would acknowledge lost writes: [close](Self::close) first.
     pub fn committed(&mut self, offset: i64, env: &mut GroupEnv<'_>) {
-        self.journal.replicated(offset);
-        self.finish_writes(env);
-    }
-
-    /// Makes final what is replicated, and goes on with what has waited for it.
-    #[inline]
-    fn finish_writes(&mut self, env: &mut GroupEnv<'_>) {
-        while self.journal.can_finish() {
-            if let Some(changes) = self.journal.finish() {
-                self.offsets.keep(changes);
-            }
+        self.journal.committed(offset);
+        if self.loading.is_committed_at(offset) {
+            self.loaded(env);
         }
+        heap::trim(&mut self.effects);
         self.follow_up(env);
     }
 
@@ -376,35 +377,28 @@ impl GroupCoordinator {
     pub(super) fn note(&mut self, then: Option<Then>, env: &GroupEnv<'_>) {
         let (decision, due) = self.end_decision(GroupWriteKind::Plain, env);
         if let Some(then) = then {
-            self.journal.wait(decision, due, then);
+            self.journal.defer(decision, due, then);
         }
     }
 
     /// Ends a decision whose records are in a batch of this kind. Returns also until when a request may wait for it.
     #[inline(always)]
-    fn end_decision(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Decision, Due) {
+    fn end_decision(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Operation, Due) {
         if !self.vacated.is_empty() {
             self.watch_vacated(env);
         }
         let at = env.now.saturating_add(self.config.offsets.commit_timeout_ms.into());
-        (self.journal.decided(kind, env.time), self.timers.due(at))
+        (self.journal.finish(kind, env.time), self.timers.due(at))
     }
 
     /// Goes on with the decisions that are replicated.
-    #[inline]
     fn follow_up(&mut self, env: &mut GroupEnv<'_>) {
-        while self.journal.has_replicated() {
-            self.follow_next(env);
-        }
-    }
-
-    #[inline(never)]
-    fn follow_next(&mut self, env: &mut GroupEnv<'_>) {
-        match self.journal.poll_replicated() {
-            Some(Then::Answer { request, answer }) => self.reply(request, answer),
-            Some(Then::Classic(then)) => self.follow_classic(then, Ok(()), env),
-            Some(Then::Consumer(then)) => self.follow_consumer(then, Ok(()), env),
-            None => {}
+        while let Some(then) = self.journal.poll_committed() {
+            match then {
+                Then::Answer { request, answer } => self.reply(request, answer),
+                Then::Classic(then) => self.follow_classic(then, Ok(()), env),
+                Then::Consumer(then) => self.follow_consumer(then, Ok(()), env),
+            }
         }
     }
 
@@ -413,7 +407,7 @@ impl GroupCoordinator {
         while let Some((then, failure)) = self.journal.poll_failed() {
             match then {
                 Then::Answer { request, answer } => {
-                    self.reply(request, answer.refused(failure.code()));
+                    self.reply(request, answer.refused(failure));
                 }
                 Then::Classic(then) => self.follow_classic(then, Err(failure), env),
                 Then::Consumer(then) => self.follow_consumer(then, Err(failure), env),
@@ -440,7 +434,7 @@ impl GroupCoordinator {
     /// Answers a request at once.
     #[inline(always)]
     pub(super) fn reply(&mut self, request: RequestId, answer: GroupAnswer) {
-        self.effects.enqueue(GroupEffect::Answer { request, answer });
+        self.effects.push_back(GroupEffect::Answer { request, answer });
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due, or earlier. O(1).
@@ -488,12 +482,12 @@ impl GroupCoordinator {
     /// change hands it to the [journal](Journal::changed), a load drops it.
     pub(super) fn put_group(&mut self, id: &str, kind: Kind) -> (u32, Undo) {
         self.born += 1;
-        let group = Group { id: id.into(), born: self.born, offsets_hint: 0, kind };
+        let group = Group { id: id.into(), born: self.born, kind, backoff: Backoff::default() };
         let found =
             self.groups.find(id).and_then(|number| Some((number, self.groups.get_mut(number)?)));
         let (number, before) = match found {
             Some((number, place)) => (number, Some(Box::new(core::mem::replace(place, group)))),
-            None => (self.groups.find_or_insert(id, || group), None),
+            None => (self.groups.insert(id, group), None),
         };
         if before.is_some() {
             self.follow_subscription(number);
@@ -518,13 +512,10 @@ impl GroupCoordinator {
         self.lost.clear();
     }
 
-    fn take_back_all(&mut self, undone: Undone<Undo>) -> Vec<DroppedTimers> {
+    fn take_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
         let mut dropped = Vec::new();
-        let groups: Vec<u32> = undone.changes.iter().map(Undo::group).collect();
-        if let Some(changes) = undone.offsets {
-            self.offsets.take_back(changes);
-        }
-        for undo in undone.changes {
+        let groups: Vec<u32> = undone.iter().map(Undo::group).collect();
+        for undo in undone {
             self.take_back(undo, &mut dropped);
         }
         for group in groups {
@@ -573,7 +564,7 @@ fn earlier(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic
 }
 
 /// Where a group holds a timer.
-fn timer_of(groups: &mut Registry<Group>, key: TimerKey) -> Option<&mut Option<Timer>> {
+fn timer_of(groups: &mut GroupTable, key: TimerKey) -> Option<&mut Option<Timer>> {
     match (key, &mut groups.get_mut(key.group())?.kind) {
         (TimerKey::Classic(timer), Kind::Classic(group)) => group.timer(timer),
         (TimerKey::Consumer(timer), Kind::Consumer(group)) => group.timer(timer),

@@ -8,8 +8,8 @@ use super::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::{ConsumerGroup, assignment_epoch};
 use crate::group::offsets::{
-    ClassicState, ClassicView, CommitOffsets, ConsumerView, Doomed, FetchOffsets, GroupView,
-    MemberView, OffsetChanges, OffsetToCommit, OffsetsAnswer, OffsetsError, Producer, Topics,
+    ClassicState, ClassicView, CommitContext, CommitOffsets, ConsumerView, DueCursor, FetchOffsets,
+    GroupView, MemberView, OffsetToCommit, OffsetsAnswer, OffsetsError, Producer, Topics,
     TransactionEnd,
 };
 use crate::group::write::GroupWriteKind;
@@ -21,6 +21,10 @@ use crate::topic::{TopicId, TopicIdPartition};
 
 /// The time of the last change of a group that no record describes, until the log is read to its end.
 const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
+
+/// About how many offsets one call of a sweep looks at, and how many of them a group counts for.
+const SWEEP_OFFSETS: usize = 16_384;
+const SWEEP_OFFSETS_PER_GROUP: usize = 32;
 
 impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
@@ -59,17 +63,17 @@ impl GroupCoordinator {
             return self.reply(request, GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error))));
         }
         let caller = &commit.caller;
-        let start = self.offsets.start();
-        let Self { groups, offsets, journal, .. } = self;
-        let (number, mut group) = groups.find_mut(commit.group_id).unzip();
-        let stored = match &mut group {
-            Some(group) => offsets.find_with_hint(commit.group_id.into(), &mut group.offsets_hint),
-            None => offsets.find(commit.group_id.into()),
+        let context = CommitContext {
+            producer_id: producer.map(|producer| producer.id),
+            time: env.time,
+            quota: self.quota(),
+            new_group_bytes: Group::new_usage(commit.group_id).bytes,
         };
-        let group = group.map(|group| &group.kind);
-        let producer_id = producer.map(|producer| producer.id);
+        let number = self.groups.find(commit.group_id);
+        let group = number.and_then(|number| self.groups.get(number)).map(|group| &group.kind);
+        let (store, records) = self.journal.store_and_records();
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
-            offsets.commit(commit, stored, producer_id, view, env.time, journal.records())
+            store.commit(commit, view, &context, records)
         });
         let committed = match committed {
             Ok(committed) => committed,
@@ -89,7 +93,6 @@ impl GroupCoordinator {
         {
             turn.renew_session(seat);
         }
-        self.offsets_changed(start);
         let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
         let answer = OffsetsAnswer::Commit(Ok(committed.refused));
         self.decided_offsets(kind, request, answer, env);
@@ -108,9 +111,7 @@ impl GroupCoordinator {
             let answer = answer.failed(OffsetsError::NotWritten { code });
             return self.reply(request, GroupAnswer::Offsets(answer));
         }
-        let start = self.offsets.start();
-        self.offsets.end_transaction(end.producer.id, end.is_committed);
-        self.offsets_changed(start);
+        self.journal.store.end_transaction(end.producer.id, end.is_committed);
         self.decided_offsets(end.marker(), request, answer, env);
     }
 
@@ -135,14 +136,16 @@ impl GroupCoordinator {
             let member_id = fetch.member_id.unwrap_or_default();
             let Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) = &group else {
                 let kind = group.as_ref().map(|group| group.kind);
-                return with_view(kind, member_id, None, |view| self.offsets.fetch(fetch, view));
+                return with_view(kind, member_id, None, |view| {
+                    self.journal.store.fetch(fetch, view, Some(env.image))
+                });
             };
             // A fetch depends on nothing but its member, so that no more of the group is taken back.
             let member = group.member_before(member_id, later).map(|(epoch, is_classic)| {
                 MemberView { epoch, is_classic, assignment_epoch: &|_| None }
             });
             let view = ConsumerView { empty_since: None, topics: Topics::Unknown, member };
-            self.offsets.fetch(fetch, Some(&GroupView::Consumer(view)))
+            self.journal.store.fetch(fetch, Some(&GroupView::Consumer(view)), Some(env.image))
         });
         let waits = fetch.require_stable && fetched.is_ok();
         let answer = GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched));
@@ -161,15 +164,12 @@ impl GroupCoordinator {
         partitions: &[(&str, i32)],
         env: &mut GroupEnv<'_>,
     ) {
-        let start = self.offsets.start();
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let number = self.groups.find(group_id);
-        let Self { groups, offsets, journal, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(|it| &it.kind);
+        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
+        let (store, records) = self.journal.store_and_records();
         let deleted = served.and_then(|()| {
-            with_view(group, "", None, |view| {
-                offsets.delete(group_id, partitions, view, journal.records())
-            })
+            with_view(group, "", None, |view| store.delete(group_id, partitions, view, records))
         });
         let is_refused = deleted.is_err();
         let answer = OffsetsAnswer::Delete(deleted);
@@ -177,7 +177,6 @@ impl GroupCoordinator {
             self.abandon();
             return self.reply(request, GroupAnswer::Offsets(answer));
         }
-        self.offsets_changed(start);
         self.decided_offsets(GroupWriteKind::Plain, request, answer, env);
     }
 
@@ -187,12 +186,34 @@ impl GroupCoordinator {
         topics: &[ChangedTopic],
         env: &mut GroupEnv<'_>,
     ) {
+        if self.is_loading() {
+            self.deleted_topics.extend_from_slice(topics);
+        } else if self.serve().is_ok() && self.delete_offsets_of_topics(topics, true) {
+            self.deleted_topics.extend_from_slice(topics);
+            self.decided(None, env);
+            self.last_topic_deletion = self.journal.last_write();
+        }
+    }
+
+    /// Returns whether any offset was deleted.
+    fn delete_offsets_of_topics(&mut self, topics: &[ChangedTopic], or_unknown_id: bool) -> bool {
         let topics: Vec<(&str, TopicId)> =
             topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        if self.serve().is_ok() && !topics.is_empty() {
-            let doomed = self.offsets.of_deleted(&topics);
-            self.bury_offsets(doomed, env);
+        let doomed = self.journal.store.of_deleted(&topics, or_unknown_id);
+        let has_offsets = !doomed.is_empty();
+        self.journal.delete_offsets(doomed);
+        has_offsets
+    }
+
+    /// Deletes the offsets of deleted topics again, in case the log has refused their tombstones.
+    /// An offset without a topic id stays: by now it may be of a new topic of the same name.
+    fn retry_topic_deletions(&mut self, env: &mut GroupEnv<'_>) {
+        let topics = core::mem::take(&mut self.deleted_topics);
+        let is_uncommitted = self.journal.is_pending(self.last_topic_deletion);
+        if self.delete_offsets_of_topics(&topics, false) || is_uncommitted {
+            self.deleted_topics = topics;
             self.decided(None, env);
+            self.last_topic_deletion = self.journal.last_write();
         }
     }
 
@@ -206,7 +227,7 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), crate::group_record::GroupRecordError> {
-        if !self.is_loading() {
+        if !self.is_replaying() {
             return Ok(());
         }
         let record =
@@ -217,9 +238,9 @@ impl GroupCoordinator {
 
     /// Takes the control record that ends the transaction of a producer, in its place among the others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.is_loading() {
-            self.offsets.end_transaction(producer_id, is_committed);
-            self.offsets.keep_all();
+        if self.is_replaying() {
+            self.journal.store.end_transaction(producer_id, is_committed);
+            self.journal.store.keep_all();
         }
     }
 
@@ -229,15 +250,15 @@ impl GroupCoordinator {
     /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
     /// if compaction has removed its tombstone and left an offset with that offset's tombstone.
     pub(super) fn replay_offset(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        self.offsets.replay(record, producer_id);
+        self.journal.store.replay(record, producer_id);
         let Some(id) = record.group_id().as_str() else { return };
-        match (self.groups.find_mut(id), self.offsets.has_offsets(id.into())) {
+        match (self.groups.find_mut(id), self.journal.store.has_offsets(id.into())) {
             (None, true) => _ = self.put_simple_group(id, NOT_LOADED),
             (Some((number, Group { kind: Kind::Classic(group), .. })), false)
                 if group.changed == Some(NOT_LOADED) =>
             {
-                self.offsets.forget(id.into());
-                self.offsets.keep_all();
+                self.journal.store.forget(id.into());
+                self.journal.store.keep_all();
                 self.remove_group(number);
             }
             _ => {}
@@ -246,8 +267,8 @@ impl GroupCoordinator {
 
     /// The log was read: groups that have nothing but offsets exist from now on, and the retention of empty groups counts.
     pub(super) fn offsets_are_loaded(&mut self, env: &GroupEnv<'_>) {
-        self.offsets.loaded();
-        let simple: Vec<Box<str>> = { self.offsets.known() }
+        self.journal.store.loaded();
+        let simple: Vec<Box<str>> = { self.journal.store.known() }
             .filter_map(Text::as_str)
             .filter(|id| self.groups.find(id).is_none())
             .map(Box::from)
@@ -255,15 +276,16 @@ impl GroupCoordinator {
         for id in simple {
             self.put_simple_group(&id, env.time);
         }
-        for (_, group) in self.groups.iter_mut() {
-            if let Kind::Classic(group) = &mut group.kind
+        self.vacated = self.groups.numbered().map(|(number, _)| number).collect();
+        for &number in &self.vacated {
+            if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(number)
                 && group.changed == Some(NOT_LOADED)
             {
                 group.changed = Some(env.time);
             }
         }
-        self.vacated = self.groups.numbered().map(|(number, _)| number).collect();
         self.watch_vacated(env);
+        self.vacated = Vec::new();
         self.plan_sweep(env);
     }
 
@@ -282,36 +304,46 @@ impl GroupCoordinator {
             {
                 consumer.empty_since = Some(env.time);
             }
-            let Self { groups, offsets, .. } = self;
-            let Some(group) = groups.get(number) else { continue };
+            let Some(group) = self.groups.get(number) else { continue };
             with_view(Some(&group.kind), "", None, |view| {
                 if let Some(view) = view {
-                    offsets.emptied((*group.id).into(), view);
+                    self.journal.store.emptied((*group.id).into(), view);
                 }
             });
         }
     }
 
-    /// Forgets offsets that are due, and groups that nobody needs. O(1) if there is nothing to do.
-    #[inline]
+    /// Deletes offsets that have expired, and groups that are unused. O(1) if there is nothing to
+    /// do. One call takes a bounded number of groups; for the rest the sweep is due again at once.
     pub(in crate::group) fn sweep(&mut self, env: &mut GroupEnv<'_>) {
-        if !self.vacated.is_empty() || !self.offsets.is_nothing_due(env.time) {
-            self.expire_due(env);
+        let cursor = self.sweep_cursor.take();
+        if cursor.is_none() && !self.deleted_topics.is_empty() {
+            self.retry_topic_deletions(env);
+        }
+        if !self.vacated.is_empty() || !self.journal.store.is_nothing_due(env.time) {
+            self.expire_due(cursor, env);
         }
         self.plan_sweep(env);
     }
 
-    #[inline]
     fn plan_sweep(&mut self, env: &GroupEnv<'_>) {
-        let at = env.now.saturating_add(self.config.retention_check_interval_ms);
-        self.next_sweep = Some(self.timers.due(at));
+        let is_done = self.sweep_cursor.is_none();
+        let delay_ms = if is_done { self.config.retention_check_interval_ms } else { 0 };
+        self.next_sweep = Some(self.timers.due(env.now.saturating_add(delay_ms)));
     }
 
-    #[inline(never)]
-    fn expire_due(&mut self, env: &mut GroupEnv<'_>) {
+    fn expire_due(&mut self, mut cursor: Option<DueCursor>, env: &mut GroupEnv<'_>) {
         self.watch_vacated(env);
-        let mut due: Vec<Box<[u8]>> =
-            self.offsets.due_groups(env.time).map(|id| id.as_bytes().into()).collect();
+        let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
+        while let Some((next, id, offsets)) = self.journal.store.next_due(cursor, env.time) {
+            if work >= SWEEP_OFFSETS {
+                self.sweep_cursor = cursor;
+                break;
+            }
+            due.push(id.as_bytes().into());
+            work += SWEEP_OFFSETS_PER_GROUP + offsets;
+            cursor = Some(next);
+        }
         due.sort_unstable();
         for id in due {
             self.expire(Text::from(&*id), env);
@@ -319,65 +351,40 @@ impl GroupCoordinator {
         self.decided(None, env);
     }
 
-    fn expire(&mut self, id: Text<'_>, env: &mut GroupEnv<'_>) {
+    fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
         let number = id.as_str().and_then(|id| self.groups.find(id));
         let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
-        if group.is_none() && !self.offsets.knows(id) {
+        if group.is_none() && !self.journal.store.knows(id) {
             // It has gone since it was empty.
-            return self.offsets.forget(id);
+            return self.journal.store.forget(id);
         }
         // Whether a group of another kind may go is for its own coordinator to say.
         let may_go = !matches!(group, Some(Kind::Foreign(_)));
         let doomed = with_view(group, "", None, |view| {
-            self.offsets.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
+            self.journal.store.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
         });
         let is_gone = doomed.is_last && may_go;
-        self.bury_offsets(doomed, env);
+        self.journal.delete_offsets(doomed);
         if is_gone {
-            let start = self.offsets.start();
-            self.offsets.forget(id);
-            self.offsets_changed(start);
+            self.journal.store.forget(id);
             if let Some(number) = number {
                 self.bury(number);
             }
             return;
         }
-        let Self { groups, offsets, .. } = self;
-        let group = number.and_then(|number| groups.get(number)).map(|it| &it.kind);
+        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
         with_view(group, "", None, |view| {
-            offsets.swept(id, view.unwrap_or(&GroupView::SIMPLE));
+            self.journal.store.swept(id, view.unwrap_or(&GroupView::SIMPLE));
         });
     }
 
     /// Forgets all offsets of a group that is to be deleted, and writes so.
-    pub(super) fn bury_offsets_of(&mut self, group_id: &str, env: &mut GroupEnv<'_>) {
-        let doomed = self.offsets.all_of(group_id.into());
-        self.bury_offsets(doomed, env);
-        let start = self.offsets.start();
-        self.offsets.forget(group_id.into());
-        self.offsets_changed(start);
+    pub(super) fn delete_offsets_of(&mut self, group_id: &str) {
+        let doomed = self.journal.store.all_of(group_id.into());
+        self.journal.delete_offsets(doomed);
+        self.journal.store.forget(group_id.into());
     }
 
-    /// Buries what is doomed. What is too much for one write goes ahead; the rest belongs to the decision that is being made.
-    fn bury_offsets(&mut self, mut doomed: Doomed, env: &mut GroupEnv<'_>) {
-        loop {
-            let start = self.offsets.start();
-            let max_bytes = self.config.offsets.batch_max_bytes;
-            let more = self.offsets.bury_some(&mut doomed, max_bytes, self.journal.records());
-            self.offsets_changed(start);
-            if more != Ok(true) {
-                return;
-            }
-            self.note(None, env);
-        }
-    }
-
-    #[inline]
-    fn offsets_changed(&mut self, start: OffsetChanges) {
-        self.journal.offsets_changed(self.offsets.since(start));
-    }
-
-    #[inline(always)]
     fn decided_offsets(
         &mut self,
         kind: GroupWriteKind,
@@ -386,7 +393,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let (decision, due) = self.end_decision(kind, env);
-        self.journal.wait(
+        self.journal.defer(
             decision,
             due,
             Then::Answer { request, answer: GroupAnswer::Offsets(answer) },

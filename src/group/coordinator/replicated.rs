@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Group, GroupCoordinator, Kind, Undo};
-use crate::group::consumer::Former;
+use crate::group::consumer::{ConsumerGroupState, Former};
 
 /// A group as far as the log is replicated. A classic group that exists is shown as it is now.
 #[derive(Debug)]
@@ -13,12 +13,14 @@ pub(in crate::group) struct ReplicatedGroup<'a> {
     pub(in crate::group) kind: &'a Kind,
     /// The changes of a consumer group that do not count yet, the newest first.
     pub(in crate::group) later: Vec<&'a Former>,
+    /// Its state before those changes, if there are any.
+    pub(super) state: Option<ConsumerGroupState>,
 }
 
 impl<'a> ReplicatedGroup<'a> {
     /// A group all of whose changes count.
     pub(super) fn of(group: &'a Group) -> Self {
-        Self { id: &group.id, kind: &group.kind, later: Vec::new() }
+        Self { id: &group.id, kind: &group.kind, later: Vec::new(), state: None }
     }
 }
 
@@ -29,6 +31,7 @@ impl Undo {
             Self::Group { before, .. } => before.as_deref().map(ReplicatedGroup::of),
             Self::Consumer(undo) => group.map(|mut group| {
                 group.later.push(&undo.former);
+                group.state = Some(undo.state);
                 group
             }),
         }

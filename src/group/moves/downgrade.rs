@@ -43,8 +43,10 @@ impl ConsumerGroup {
 
 impl GroupCoordinator {
     /// Whether a consumer group whose members all speak the classic protocol becomes a classic group.
-    pub(super) fn may_downgrade(&self, members: usize) -> bool {
+    /// One whose downgrade the log has just refused stays as it is, so that its member can leave.
+    pub(super) fn may_downgrade(&self, number: u32, members: usize, env: &GroupEnv<'_>) -> bool {
         members > 0
+            && self.groups.get(number).is_some_and(|it| it.backoff.may_rebalance(env.now).is_ok())
             && members <= self.config.group_max_size
             && self.config.consumer.migration.downgrades()
     }
@@ -64,7 +66,7 @@ impl GroupCoordinator {
         };
         let left = group.len().saturating_sub(leavers.len());
         let left_classic = group.classic_members() - leavers.iter().filter(is_classic).count();
-        if left != left_classic || !self.may_downgrade(left) {
+        if left != left_classic || !self.may_downgrade(number, left, env) {
             return false;
         }
         let epoch = group.epoch();

@@ -10,8 +10,8 @@ use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, JoinGroup, Protocol};
 use crate::group::consumer::{
-    ClassicMetadata, ConsumerGroup, Member, MemberMetadata, MigrationPolicy, Replaced, Sender,
-    Update, draw_member_id, sorted_topics,
+    ClassicMetadata, ConsumerGroup, ConsumerGroupError, Member, MemberMetadata, MigrationPolicy,
+    Replaced, Sender, Update, draw_member_id, sorted_topics,
 };
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Then};
 use crate::group::protocol::Subscription;
@@ -100,11 +100,14 @@ impl GroupCoordinator {
         let first = join.protocols.first().ok_or(ClassicGroupError::Protocols)?;
         let subscription =
             Subscription::decode(first.metadata).map_err(|_| ClassicGroupError::Protocols)?;
-        let failed = |_| ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError };
+        let failed = |error| match error {
+            ConsumerGroupError::Limit(limit) => ClassicGroupError::Limit(limit),
+            _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
+        };
         let generation = self.consumer_group(number).map_or(0, ConsumerGroup::epoch);
         let (turns_classic, replaced) = match sender {
             Sender::Replaces(former) => (
-                self.is_last_consumer_member(number, former),
+                self.is_last_consumer_member(number, former, env),
                 self.replace_member(number, former, member_id),
             ),
             Sender::Member(_) | Sender::New => (false, Replaced::default()),
@@ -117,7 +120,7 @@ impl GroupCoordinator {
             let then = self.downgrade_by_joiner(request, number, member_id, generation, join, env);
             return then.ok_or(ClassicGroupError::UnknownMember);
         }
-        self.assign(number, update.without_target(), env).map_err(failed)?;
+        self.assign(number, &update, env).map_err(failed)?;
         let owned = known_partitions(subscription.owned.iter(), env.image);
         let owned: Vec<(TopicId, [i32; 1])> =
             owned.iter().map(|it| (it.topic_id, [it.partition])).collect();
@@ -142,10 +145,10 @@ impl GroupCoordinator {
         let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
         let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
         let rack_id = rack_id.map(|rack| Box::from(&*rack.to_str_lossy()));
-        let protocols = join.protocols.iter().map(|protocol| Protocol {
-            name: protocol.name.into(),
-            metadata: protocol.metadata.clone(),
-        });
+        let protocols = join
+            .protocols
+            .iter()
+            .map(|protocol| Protocol::new(protocol.name.into(), protocol.metadata));
         let instance_id = join.instance_id.map(Box::from);
         let metadata = MemberMetadata {
             instance_id: instance_id.or_else(|| before.and_then(|it| it.instance_id.clone())),
@@ -193,9 +196,11 @@ impl GroupCoordinator {
     }
 
     /// Whether the group becomes a classic one if this member comes back with the classic protocol.
-    fn is_last_consumer_member(&self, number: u32, member: u32) -> bool {
+    fn is_last_consumer_member(&self, number: u32, member: u32, env: &GroupEnv<'_>) -> bool {
         let Some(group) = self.consumer_group(number) else { return false };
         let is_consumer = group.member(member).is_some_and(|it| it.metadata().classic.is_none());
-        is_consumer && group.classic_members() + 1 == group.len() && self.may_downgrade(group.len())
+        is_consumer
+            && group.classic_members() + 1 == group.len()
+            && self.may_downgrade(number, group.len(), env)
     }
 }

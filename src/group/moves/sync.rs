@@ -8,7 +8,9 @@ use super::embedded::{CONSUMER, assignment_bytes};
 use crate::group::classic::{
     ClassicGroupError, Heartbeat, LeaveAnswer, LeaveGroup, SyncAnswer, SyncGroup, rebalance_timeout,
 };
-use crate::group::consumer::{ConsumerGroupError, ConsumerThen, Lapse, MemberState, MemberTimer};
+use crate::group::consumer::{
+    ConsumerGroupError, ConsumerThen, Lapse, MemberState, MemberTimer, Update,
+};
 use crate::group::coordinator::{
     GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Kind, Then, Undo,
 };
@@ -134,7 +136,7 @@ impl GroupCoordinator {
         let is_alone = self.consumer_group(number).is_some_and(|it| !it.has_consumer_member());
         if is_alone {
             let made = { self.raise_epoch(number, false, env) }
-                .and_then(|()| self.assign(number, None, env));
+                .and_then(|()| self.assign(number, &Update::default(), env));
             if made.is_err() {
                 self.abandon();
             }
@@ -232,7 +234,7 @@ impl GroupCoordinator {
                 // Deviation: what it was to hear may still count, and then it is a member. Kafka gives it no session.
                 self.begin_session(key.number, member, env.now);
             }
-            return self.reply(request, answer.refused(failure.code()));
+            return self.reply(request, answer.refused(failure));
         }
         let ended = if sync_ms.is_some() { Lapse::Join } else { Lapse::Sync };
         if !is_same {

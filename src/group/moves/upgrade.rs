@@ -12,11 +12,13 @@ use crate::group::classic::{
 };
 use crate::group::consumer::{
     Change, ClassicMetadata, ConsumerGroup, ConsumerGroupError, CurrentAssignment, MemberMetadata,
-    MemberState, OwnedPartition, sorted_topics,
+    MemberState, OwnedPartition, PARTITION_BYTES, sorted_topics,
 };
 use crate::group::coordinator::{
     Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, TimerKey, Undo,
 };
+use crate::group::heap::HeapSize;
+use crate::group::limits::Usage;
 use crate::group::protocol::{Assignment, Subscription};
 use crate::group::shared_list::SharedList;
 use crate::group_record::GroupRecord;
@@ -85,6 +87,7 @@ impl GroupCoordinator {
         {
             return Err(refused);
         }
+        group.backoff.may_rebalance(env.now)?;
         // Deviation: Kafka takes the target for what members read, and gives a partition to a second reader.
         if !classic.knows_readers() {
             let code = ErrorCode::CoordinatorLoadInProgress;
@@ -97,6 +100,10 @@ impl GroupCoordinator {
             && !is_moving
             && classic.members.have_all_synced()
             && classic.members.iter().all(|(_, _, member)| member.told.is_some());
+
+        let partitions = members.iter().map(|member| member.owned.len()).sum::<usize>();
+        let bytes = members.iter().map(|member| member.metadata.heap_size()).sum::<usize>();
+        self.quota().check(Usage::bytes(bytes + partitions * PARTITION_BYTES))?;
 
         let id = group.id.clone();
         let number = self.replace_classic_group(&id);

@@ -8,6 +8,7 @@ use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::codec::{Text, check_short_text};
 use crate::error_code::ErrorCode;
 use crate::group::journal::WriteFailure;
+use crate::group::limits::{Quota, Usage};
 use crate::group::write::Records;
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
@@ -29,31 +30,46 @@ pub(in crate::group) struct Committed {
     pub(in crate::group) renews_session: bool,
 }
 
+/// What a commit depends on beside its request and its group.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct CommitContext {
+    /// The producer of a transactional commit.
+    pub(in crate::group) producer_id: Option<i64>,
+    pub(in crate::group) time: Timestamp,
+    pub(in crate::group) quota: Quota,
+    /// What a new group takes outside of the store.
+    pub(in crate::group) new_group_bytes: usize,
+}
+
 impl OffsetStore {
     /// Commits offsets, or stages them in the transaction of a producer. Their records are added to `records`. O(partitions).
     ///
-    /// `found` is what [`find`](Self::find) returns for the group.
-    ///
     /// # Errors
-    /// [`OffsetsError`]. The store has not changed; what was added to `records` has to be dropped.
+    /// [`OffsetsError`]. The operation has to be abandoned.
     pub(in crate::group) fn commit(
         &mut self,
         commit: &CommitOffsets<'_>,
-        found: Option<u32>,
-        producer_id: Option<i64>,
         group: Option<&GroupView<'_>>,
-        time: Timestamp,
+        context: &CommitContext,
         records: &mut Records,
     ) -> Result<Committed, OffsetsError> {
+        let CommitContext { producer_id, time, .. } = *context;
         let group_id = Text::from(commit.group_id);
+        let found = self.find(group_id);
         let is_simple = group.is_none() && found.is_some_and(|number| self.exists(number));
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let permit = may_commit(group, &commit.caller, producer_id.is_some())?;
+        let new_group = if group.is_some() {
+            Usage::NONE
+        } else {
+            let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
+            Usage { groups: 1, bytes, ..Usage::NONE }
+        };
+        self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)?;
         // Deviation: Kafka's sum has no end to stop at, and an offset that is to be kept for ever expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
-        let start = self.start();
         let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
         let number = if let Some(number) = found {
             number
@@ -76,16 +92,11 @@ impl OffsetStore {
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
             let value = value_of(first, time, expire_time);
             let numbers = |it| value_of(it, time, expire_time).numbers(it.partition);
-            let written = permit.partition(first).and_then(|()| {
-                let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
-                room = room.checked_sub(names).ok_or(TOO_LARGE)?;
-                records.put_offsets(&key, &value, others.iter().map(numbers))?;
-                others.iter().try_for_each(|offset| permit.partition(offset))
-            });
-            if let Err(error) = written {
-                self.take_back(start);
-                return Err(error);
-            }
+            permit.partition(first)?;
+            let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
+            room = room.checked_sub(names).ok_or(TOO_LARGE)?;
+            records.put_offsets(&key, &value, others.iter().map(numbers))?;
+            others.iter().try_for_each(|offset| permit.partition(offset))?;
             self.write(number, key.topic, &value, run.iter().map(numbers), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();

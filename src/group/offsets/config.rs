@@ -1,6 +1,10 @@
 //! How committed offsets are kept.
 
-/// How [`Offsets`](super::Offsets) are kept. The defaults are Kafka's.
+use crate::group::config_error::GroupConfigError;
+use crate::group::limits::Limits;
+
+/// How [`Offsets`](super::Offsets) are kept. The defaults are Kafka's, apart from the
+/// [limits](crate::group::GroupConfig#limits), which Kafka does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetsConfig {
     pub(in crate::group) hash_seed: u64,
@@ -8,6 +12,7 @@ pub struct OffsetsConfig {
     pub(in crate::group) metadata_max: usize,
     pub(in crate::group) batch_max_bytes: usize,
     pub(in crate::group) commit_timeout_ms: i32,
+    pub(in crate::group) limits: Limits,
 }
 
 impl Default for OffsetsConfig {
@@ -18,6 +23,7 @@ impl Default for OffsetsConfig {
             metadata_max: 4096,
             batch_max_bytes: 1_048_588,
             commit_timeout_ms: 5_000,
+            limits: Limits::default(),
         }
     }
 }
@@ -61,5 +67,51 @@ impl OffsetsConfig {
     pub const fn with_commit_timeout_ms(mut self, timeout_ms: i32) -> Self {
         self.commit_timeout_ms = timeout_ms;
         self
+    }
+
+    /// The most groups with offsets. By default 1000000.
+    #[must_use]
+    pub const fn with_groups_max(mut self, groups: usize) -> Self {
+        self.limits.max.groups = groups;
+        self
+    }
+
+    /// The most offsets of all groups, with those of open transactions. By default 20000000.
+    #[must_use]
+    pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
+        self.limits.max.offsets = offsets;
+        self
+    }
+
+    /// The memory beyond which no group or offset is added. By default 1 GiB.
+    #[must_use]
+    pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
+        self.limits.max.bytes = bytes;
+        self
+    }
+
+    /// The memory of uncommitted writes beyond which commits are refused. By default 64 MiB.
+    #[must_use]
+    pub const fn with_pending_bytes_max(mut self, pending_bytes: usize) -> Self {
+        self.limits.pending_bytes_max = pending_bytes;
+        self
+    }
+
+    /// Checks that offsets can be committed and kept with this config.
+    ///
+    /// # Errors
+    /// The first [`GroupConfigError`].
+    pub fn validate(&self) -> Result<(), GroupConfigError> {
+        GroupConfigError::at_least("retention_ms", self.retention_ms, 1)?;
+        GroupConfigError::at_least("offsets.commit.timeout.ms", self.commit_timeout_ms, 1)?;
+        [
+            ("batch_max_bytes", self.batch_max_bytes),
+            ("groups_max", self.limits.max.groups),
+            ("members_max", self.limits.max.members),
+            ("offsets_max", self.limits.max.offsets),
+            ("bytes_max", self.limits.max.bytes),
+        ]
+        .into_iter()
+        .try_for_each(|(name, value)| GroupConfigError::at_least(name, value, 1))
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
+use crate::group::heap::{self, HeapSize};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
 
@@ -22,6 +23,10 @@ impl Detail {
     fn is_plain(&self) -> bool {
         self.metadata.is_empty() && self.expires.is_none()
     }
+
+    fn own_bytes(&self) -> usize {
+        Details::own_bytes(self.metadata.len(), self.expires.is_some())
+    }
 }
 
 /// All details, by number. Those with a topic id alone are shared by all offsets of the topic.
@@ -33,6 +38,14 @@ pub(super) struct Details {
     hasher: FixedState,
     /// The one that was shared last: most commits are of one topic.
     last: Option<(TopicId, u32)>,
+    /// The sum of [`own_bytes`](Self::own_bytes) over all offsets.
+    own_bytes: usize,
+}
+
+impl HeapSize for Details {
+    fn heap_size(&self) -> usize {
+        self.own_bytes + self.shared.len() * size_of::<Detail>()
+    }
 }
 
 impl Details {
@@ -43,7 +56,25 @@ impl Details {
             shared: HashTable::new(),
             hasher: FixedState::with_seed(seed),
             last: None,
+            own_bytes: 0,
         }
+    }
+
+    /// What an offset takes for its metadata and expiry time. The offsets of one request may share
+    /// that, but each counts, because each can be overwritten alone.
+    pub(super) const fn own_bytes(metadata: usize, expires: bool) -> usize {
+        if metadata == 0 && !expires { 0 } else { size_of::<Detail>() + heap::allocation(metadata) }
+    }
+
+    /// The memory of its tables beyond the details in use.
+    pub(super) fn spare_bytes(&self) -> usize {
+        heap::array::<Detail>(self.slots.capacity() - self.slots.len() + self.free.len())
+            + heap::array::<u32>(self.free.capacity())
+            + heap::allocation(self.shared.allocation_size())
+    }
+
+    pub(super) fn own_bytes_of(&self, number: u32) -> usize {
+        self.get(number).map_or(0, Detail::own_bytes)
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&Detail> {
@@ -81,12 +112,14 @@ impl Details {
     pub(super) fn share(&mut self, number: u32, offsets: usize) {
         if let Some(detail) = self.slots.get_mut(number as usize) {
             detail.users += offsets;
+            self.own_bytes += offsets * detail.own_bytes();
         }
     }
 
     /// An offset that has these details is gone.
     #[inline]
     pub(super) fn release(&mut self, number: u32) {
+        self.own_bytes -= self.own_bytes_of(number);
         match self.slots.get_mut(number as usize) {
             Some(detail) if detail.users > 1 => detail.users -= 1,
             _ => self.remove(number),

@@ -6,6 +6,7 @@ use super::view::ClassicState;
 use crate::codec::TextTooLong;
 use crate::error_code::ErrorCode;
 use crate::group::journal::WriteFailure;
+use crate::group::limits::GroupLimit;
 
 /// Why a request is refused as a whole. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -57,6 +58,10 @@ pub enum OffsetsError {
     /// No record can hold a name or the metadata.
     #[error(transparent)]
     TextTooLong(#[from] TextTooLong),
+    /// The commit would exceed a limit: `POLICY_VIOLATION`, or `COORDINATOR_NOT_AVAILABLE` for a
+    /// backlog of writes.
+    #[error(transparent)]
+    Limit(#[from] GroupLimit),
     /// The partition is being loaded, or is coordinated elsewhere, or its log has not taken what was to be written.
     #[error("not written: {code}")]
     NotWritten {
@@ -79,6 +84,7 @@ impl OffsetsError {
             Self::Version { .. } => ErrorCode::UnsupportedVersion,
             Self::NotEmpty { .. } => ErrorCode::NonEmptyGroup,
             Self::TextTooLong(_) => ErrorCode::UnknownServerError,
+            Self::Limit(limit) => limit.code(ErrorCode::PolicyViolation),
             Self::NotWritten { code } => *code,
         }
     }

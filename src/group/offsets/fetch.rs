@@ -9,10 +9,12 @@ use super::permit::may_fetch;
 use super::request::{FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, is_same};
 use super::store::{Key, OffsetStore};
 use super::view::GroupView;
+use crate::metadata::{MetadataImage, TopicView};
+use crate::topic::TopicId;
 
 impl OffsetStore {
     /// The offsets of a group: what is replicated, or, with `require_stable`, what is written and not subject to an open transaction.
-    /// O(partitions) of the request, or of the group.
+    /// O(partitions) of the request, or of the group. `image` has the topic ids for a fetch of all.
     ///
     /// # Errors
     /// [`OffsetsError`], if the member that asks is not the group's, or not at its epoch.
@@ -20,12 +22,13 @@ impl OffsetStore {
         &self,
         fetch: &FetchOffsets<'_>,
         group: Option<&GroupView<'_>>,
+        image: Option<&dyn MetadataImage>,
     ) -> Result<FetchedOffsets, OffsetsError> {
         let has_offsets = may_fetch(group, fetch.member_id, fetch.epoch)?;
         let group = self.groups.find(fetch.group_id.as_bytes()).filter(|_| has_offsets);
         let is_stable = fetch.require_stable;
         let Some(partitions) = fetch.partitions else {
-            let all = group.map(|group| self.fetch_all(group, is_stable));
+            let all = group.map(|group| self.fetch_all(group, is_stable, image));
             return Ok(FetchedOffsets::All(all.unwrap_or_default()));
         };
         let mut last: Option<(&str, Option<u32>)> = None;
@@ -51,30 +54,47 @@ impl OffsetStore {
         let group = self.groups.get(key.group);
         let place = group.and_then(|group| group.pages.get(key.topic, key.partition));
         let slot = place.and_then(|slot| self.visible(key, slot, is_stable));
-        slot.filter(|slot| {
-            // Another id: the offset is that of a deleted topic of the same name.
-            let detail = self.details.get(slot.detail);
-            let stored = detail.map(|detail| detail.topic_id).unwrap_or_default();
-            stored.is_zero() || asked.topic_id.is_zero() || stored == asked.topic_id
-        })
-        .map_or(FetchedOffset::None, |slot| self.fetched(slot))
+        let slot = slot.filter(|slot| self.is_of_topic(slot, asked.topic_id));
+        slot.map_or(FetchedOffset::None, |slot| self.fetched(slot))
+    }
+
+    /// Whether an offset may be of the topic with this id, and not of a deleted one of its name.
+    fn is_of_topic(&self, slot: &Slot, topic_id: TopicId) -> bool {
+        let stored = self.details.get(slot.detail).map(|it| it.topic_id).unwrap_or_default();
+        stored.is_zero() || topic_id.is_zero() || stored == topic_id
     }
 
     /// All partitions that have an offset.
     ///
     /// Deviation: Kafka leaves out those for which an open transaction has staged the first one, and the client takes them for new.
-    fn fetch_all(&self, group: u32, is_stable: bool) -> Vec<(Box<str>, i32, FetchedOffset)> {
+    /// It also lists offsets of a deleted topic under a new topic of the same name.
+    fn fetch_all(
+        &self,
+        group: u32,
+        is_stable: bool,
+        image: Option<&dyn MetadataImage>,
+    ) -> Vec<(Box<str>, i32, FetchedOffset)> {
         let mut found = Vec::new();
         let mut put = |key: Key, offset| {
             let topic = self.topic_name(key.topic).to_str_lossy().into();
             found.push((topic, key.partition, offset));
         };
+        let mut last = None;
         for (topic, slot) in self.groups.get(group).into_iter().flat_map(|it| it.pages.iter()) {
             let key = Key { group, topic, partition: slot.partition };
             if is_stable && self.is_open(key) {
                 continue;
             }
-            if let Some(slot) = self.visible(key, slot, is_stable) {
+            let topic_id = match last {
+                Some((key, id)) if key == topic => id,
+                _ => {
+                    let name = self.topic_name(topic).as_str();
+                    let view = image.zip(name).and_then(|(image, name)| image.topic_by_name(name));
+                    last.insert((topic, view.map(TopicView::id).unwrap_or_default())).1
+                }
+            };
+            let visible = self.visible(key, slot, is_stable);
+            if let Some(slot) = visible.filter(|slot| self.is_of_topic(slot, topic_id)) {
                 put(key, self.fetched(slot));
             }
         }

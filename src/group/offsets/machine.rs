@@ -3,20 +3,26 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
+use super::commit::CommitContext;
 use super::config::OffsetsConfig;
 use super::error::OffsetsError;
 use super::inspect::InspectOffsets;
 use super::removal::Doomed;
-use super::request::{CommitOffsets, FetchOffsets, OffsetsAnswer, Producer, TransactionEnd};
-use super::store::{OffsetChanges, OffsetStore};
+use super::request::{
+    CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, Producer, TransactionEnd,
+};
+use super::store::OffsetStore;
+use super::usage::OffsetsStats;
 use super::view::GroupView;
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
+use crate::group::heap::{self, HeapSize};
 use crate::group::journal::Journal;
-use crate::group::queue::Enqueue as _;
+use crate::group::limits::Quota;
 use crate::group::timers::Due;
 use crate::group::write::{GroupWrite, GroupWriteId, GroupWriteKind};
 use crate::group_record::{GroupRecord, Text};
+use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicId;
@@ -53,6 +59,16 @@ struct Then {
     answer: OffsetsAnswer,
 }
 
+/// The undo entry for the deletion of a group of the host.
+#[derive(Clone, Debug)]
+struct DeletedGroup(Box<str>);
+
+impl HeapSize for DeletedGroup {
+    fn heap_size(&self) -> usize {
+        heap::allocation(self.0.len())
+    }
+}
+
 /// The offsets of one partition of `__consumer_offsets`, under one coordinator epoch.
 ///
 /// See the [module's docs](super) for how it is driven.
@@ -60,9 +76,11 @@ struct Then {
 pub struct Offsets {
     config: OffsetsConfig,
     status: Status,
-    store: OffsetStore,
-    /// Beside offsets it takes back the deletion of groups, by their ids.
-    journal: Journal<Box<str>, Then>,
+    /// While the replayed log is not all committed: its end offset.
+    replayed_end: Option<i64>,
+    /// The memory in use after the load.
+    loaded_bytes: usize,
+    journal: Journal<DeletedGroup, Then, OffsetStore>,
     effects: VecDeque<OffsetsEffect>,
 }
 
@@ -71,8 +89,9 @@ impl Offsets {
     /// [loaded](Self::loaded).
     pub fn new(config: OffsetsConfig) -> Self {
         Self {
-            store: OffsetStore::new(&config),
-            journal: Journal::new(config.batch_max_bytes),
+            journal: Journal::new(OffsetStore::new(&config), config.batch_max_bytes),
+            replayed_end: None,
+            loaded_bytes: 0,
             config,
             status: Status::Loading,
             effects: VecDeque::new(),
@@ -82,25 +101,51 @@ impl Offsets {
     /// Takes the next record of the partition, from its start to its end, with the producer id of its batch if that is transactional.
     /// Of other records only the end of a group matters. O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        if self.status == Status::Loading {
-            self.store.replay(record, producer_id);
+        if self.is_replaying() {
+            self.journal.store.replay(record, producer_id);
         }
     }
 
     /// Takes the control record that ends the transaction of a producer, in its place among the others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.status == Status::Loading {
-            self.store.end_transaction(producer_id, is_committed);
-            self.store.keep_all();
+        if self.is_replaying() {
+            self.journal.store.end_transaction(producer_id, is_committed);
+            self.journal.store.keep_all();
         }
     }
 
-    /// The partition was read to its end: requests are served from now on, and further records are ignored. O(offsets).
+    fn is_replaying(&self) -> bool {
+        self.status == Status::Loading && self.replayed_end.is_none()
+    }
+
+    /// The partition was read to its end, and all of it is committed: requests are served from now
+    /// on, and further records are ignored. O(offsets).
+    ///
+    /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead.
     pub fn loaded(&mut self) {
         if self.status == Status::Loading {
-            self.store.loaded();
-            self.status = Status::Ready;
+            self.journal.store.loaded();
+            self.journal.finish(GroupWriteKind::Plain, Timestamp::default());
+            self.loaded_bytes = self.journal.store.usage().bytes;
+            (self.status, self.replayed_end) = (Status::Ready, None);
         }
+    }
+
+    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`.
+    /// Further records are ignored. Requests get `COORDINATOR_LOAD_IN_PROGRESS` until the
+    /// [high watermark](Self::committed) has reached that end, because a failover could still lose
+    /// the records in between.
+    pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64) {
+        if self.is_replaying() {
+            self.replayed_end = Some(log_end_offset);
+            self.committed(high_watermark);
+        }
+    }
+
+    /// How many offsets there are, and how much memory they take. O(1).
+    pub fn stats(&self) -> OffsetsStats {
+        let stats = self.journal.stats();
+        OffsetsStats { bytes: stats.bytes + heap::spare(&self.effects) as u64, ..stats }
     }
 
     /// Another broker leads the partition, or this one under another epoch. Requests that wait are answered `NOT_COORDINATOR`, and so is
@@ -108,7 +153,7 @@ impl Offsets {
     pub fn close(&mut self) {
         self.status = Status::Closed;
         self.journal.close();
-        self.follow_failures();
+        self.complete_deferred();
     }
 
     fn serve(&self) -> Result<(), OffsetsError> {
@@ -153,19 +198,23 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let start = self.store.start();
+        let quota = Quota {
+            limits: self.config.limits,
+            used: self.journal.store.usage(),
+            pending_bytes: self.journal.pending_bytes(),
+            loaded_bytes: self.loaded_bytes,
+        };
         let producer_id = producer.map(|producer| producer.id);
-        let found = self.store.find(commit.group_id.into());
-        let served = self.serve();
-        let records = self.journal.records();
-        let committed = served
-            .and_then(|()| self.store.commit(commit, found, producer_id, group, time, records));
+        let context = CommitContext { producer_id, time, quota, new_group_bytes: 0 };
+        let committed = self.serve().and_then(|()| {
+            let (store, records) = self.journal.store_and_records();
+            store.commit(commit, group, &context, records)
+        });
         match committed {
             Ok(committed) => {
                 if committed.renews_session {
-                    self.effects.enqueue(OffsetsEffect::RenewSession { request });
+                    self.effects.push_back(OffsetsEffect::RenewSession { request });
                 }
-                self.changed(start);
                 let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
                 let answer = OffsetsAnswer::Commit(Ok(committed.refused));
                 self.decided(kind, Then { request, answer }, now, time);
@@ -187,9 +236,7 @@ impl Offsets {
         if let Err(error) = self.serve() {
             return self.refuse(request, answer.failed(error));
         }
-        let start = self.store.start();
-        self.store.end_transaction(end.producer.id, end.is_committed);
-        self.changed(start);
+        self.journal.store.end_transaction(end.producer.id, end.is_committed);
         self.decided(end.marker(), Then { request, answer }, now, time);
     }
 
@@ -205,12 +252,39 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched = self.serve().and_then(|()| self.store.fetch(fetch, group));
+        let fetched = self.serve().and_then(|()| self.journal.store.fetch(fetch, group, None));
+        self.respond_to_fetch(request, fetch, fetched, now, time);
+    }
+
+    /// [`fetch`](Self::fetch), for a host that has the cluster's metadata. A fetch of all
+    /// partitions leaves out the offsets of a deleted topic whose name a new topic has taken.
+    pub fn fetch_with_image(
+        &mut self,
+        request: RequestId,
+        fetch: &FetchOffsets<'_>,
+        group: Option<&GroupView<'_>>,
+        image: &dyn MetadataImage,
+        now: Monotonic,
+        time: Timestamp,
+    ) {
+        let fetched =
+            self.serve().and_then(|()| self.journal.store.fetch(fetch, group, Some(image)));
+        self.respond_to_fetch(request, fetch, fetched, now, time);
+    }
+
+    fn respond_to_fetch(
+        &mut self,
+        request: RequestId,
+        fetch: &FetchOffsets<'_>,
+        fetched: Result<FetchedOffsets, OffsetsError>,
+        now: Monotonic,
+        time: Timestamp,
+    ) {
         let answer = OffsetsAnswer::Fetch(fetched);
         if fetch.require_stable && matches!(answer, OffsetsAnswer::Fetch(Ok(_))) {
             self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
         } else {
-            self.effects.enqueue(OffsetsEffect::Answer { request, answer });
+            self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }
 
@@ -224,13 +298,11 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let start = self.store.start();
         let served = self.serve();
-        let records = self.journal.records();
-        let deleted = served.and_then(|()| self.store.delete(group_id, partitions, group, records));
+        let (store, records) = self.journal.store_and_records();
+        let deleted = served.and_then(|()| store.delete(group_id, partitions, group, records));
         match deleted {
             Ok(refused) => {
-                self.changed(start);
                 let answer = OffsetsAnswer::Delete(Ok(refused));
                 self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
             }
@@ -251,11 +323,11 @@ impl Offsets {
         time: Timestamp,
     ) -> bool {
         let view = group.map(|(view, _)| view);
-        match self.serve().and_then(|()| self.store.delete_group(group_id, view)) {
+        match self.serve().and_then(|()| self.journal.store.delete_group(group_id, view)) {
             Ok(doomed) => {
                 let answer = OffsetsAnswer::DeleteGroup(Ok(()));
                 let then = Then { request, answer };
-                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, time);
+                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed);
                 self.decided(GroupWriteKind::Plain, then, now, time);
                 true
             }
@@ -269,19 +341,19 @@ impl Offsets {
     /// The groups for which offsets were committed or staged, replicated or not, in no particular order. `ListGroups` names those that
     /// the host does not have as empty classic groups without a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
-        self.store.known()
+        self.journal.store.known()
     }
 
     /// Tells that a group of the host has become empty, or was empty when the host has loaded it. If it has no offsets, the next sweep
     /// removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
-        self.store.emptied(group_id.into(), group);
+        self.journal.store.emptied(group_id.into(), group);
     }
 
     /// The groups that a sweep has to look at: call [`expire`](Self::expire) for each. Kafka sweeps every 10 minutes, and first that long
     /// after a load. O(1) if there is none.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
-        self.store.due_groups(time)
+        self.journal.store.due_groups(time)
     }
 
     /// Forgets the offsets of a group that are due, and then the group, if it is not used any more. Returns whether it is gone. O(offsets).
@@ -297,64 +369,43 @@ impl Offsets {
         if self.serve().is_err() {
             return false;
         }
-        if group.is_none() && !self.store.knows(group_id.into()) {
+        if group.is_none() && !self.journal.store.knows(group_id.into()) {
             // It has gone since it was looked for, or it never came to be.
-            self.store.forget(group_id.into());
+            self.journal.store.forget(group_id.into());
+            self.journal.finish(GroupWriteKind::Plain, time);
             return false;
         }
         let view = group.map_or(&GroupView::SIMPLE, |(view, _)| view);
-        let doomed = self.store.expired(group_id.into(), view, time);
+        let doomed = self.journal.store.expired(group_id.into(), view, time);
         let is_gone = doomed.is_last;
         if is_gone {
-            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed, time);
+            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed);
         } else {
-            self.bury(doomed, time);
-            self.store.swept(group_id.into(), view);
+            self.journal.delete_offsets(doomed);
+            self.journal.store.swept(group_id.into(), view);
         }
-        self.journal.decided(GroupWriteKind::Plain, time);
+        self.journal.finish(GroupWriteKind::Plain, time);
         is_gone
     }
 
-    /// Forgets the offsets of topics that were deleted, by name and id. O(offsets), if any group has consumed one of them.
+    /// Forgets the offsets of topics that were deleted, by name and id. O(their offsets).
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.serve().is_ok() {
-            let doomed = self.store.of_deleted(topics);
-            self.bury(doomed, time);
-            self.journal.decided(GroupWriteKind::Plain, time);
+            let doomed = self.journal.store.of_deleted(topics, true);
+            self.journal.delete_offsets(doomed);
+            self.journal.finish(GroupWriteKind::Plain, time);
         }
     }
 
-    /// Buries what is doomed. What is too much for one write goes ahead; the rest belongs to the decision that is being made.
-    fn bury(&mut self, mut doomed: Doomed, time: Timestamp) {
-        loop {
-            let start = self.store.start();
-            let max_bytes = self.config.batch_max_bytes;
-            let more = self.store.bury_some(&mut doomed, max_bytes, self.journal.records());
-            self.changed(start);
-            if more != Ok(true) {
-                return;
-            }
-            self.journal.decided(GroupWriteKind::Plain, time);
-        }
-    }
-
-    fn remove_group(
-        &mut self,
-        group_id: &str,
-        own_keys: Option<&[&[u8]]>,
-        doomed: Doomed,
-        time: Timestamp,
-    ) {
-        self.bury(doomed, time);
-        let start = self.store.start();
-        self.store.forget(group_id.into());
-        self.changed(start);
+    fn remove_group(&mut self, group_id: &str, own_keys: Option<&[&[u8]]>, doomed: Doomed) {
+        self.journal.delete_offsets(doomed);
+        self.journal.store.forget(group_id.into());
         let records = self.journal.records();
         if let Some(own_keys) = own_keys {
             for key in own_keys {
                 records.put_tombstone(|out| out.extend_from_slice(key));
             }
-            self.journal.changed(group_id.into());
+            self.journal.changed(DeletedGroup(group_id.into()));
         } else {
             // Kafka writes it for groups that were in no record, too.
             let group = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
@@ -364,65 +415,32 @@ impl Offsets {
     }
 
     /// The next thing to do; they must take effect in this order. O(1).
-    #[inline]
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
-        if !self.effects.is_empty() {
-            self.effects.pop_front()
-        } else if self.journal.has_write() {
-            self.poll_append()
-        } else {
-            None
-        }
-    }
-
-    #[inline(never)]
-    fn poll_append(&mut self) -> Option<OffsetsEffect> {
-        self.journal.poll_write().map(OffsetsEffect::Append)
+        self.effects.pop_front().or_else(|| self.journal.poll_write().map(OffsetsEffect::Append))
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is or will
     /// be in the log. If neither is known, [close](Self::close) the machine and load the partition again.
-    #[inline]
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
-        match result {
-            Ok(first_offset) => {
-                self.journal.written(write, first_offset);
-                if self.journal.can_finish() {
-                    self.finish_writes();
-                }
-            }
-            Err(code) => self.refused(write, code),
+        if let Some(refusal) = self.journal.appended(write, result) {
+            let restored = refusal.undo.into_iter();
+            self.effects.extend(restored.map(|it| OffsetsEffect::RestoreGroup { group_id: it.0 }));
         }
+        self.complete_deferred();
     }
 
-    #[cold]
-    fn refused(&mut self, write: GroupWriteId, code: ErrorCode) {
-        let undone = self.journal.refused(write, code);
-        if let Some(changes) = undone.offsets {
-            self.store.take_back(changes);
-        }
-        let restored =
-            undone.changes.into_iter().map(|group_id| OffsetsEffect::RestoreGroup { group_id });
-        self.effects.extend(restored);
-        self.follow_failures();
-    }
-
-    /// The partition is replicated up to this offset, its high watermark. A host without replication says so with each
-    /// [result](Self::appended).
+    /// The partition is committed up to this offset, its high watermark. A host without
+    /// replication calls this after each [result](Self::appended).
+    ///
+    /// Only a high watermark of the leader epoch of this machine counts. After a truncation a
+    /// follower's high watermark passes offsets that hold other records: [close](Self::close) first.
     pub fn committed(&mut self, offset: i64) {
-        self.journal.replicated(offset);
-        self.finish_writes();
-    }
-
-    /// Makes final what is replicated, and goes on with what has waited for it.
-    #[inline]
-    fn finish_writes(&mut self) {
-        while self.journal.can_finish() {
-            if let Some(changes) = self.journal.finish() {
-                self.store.keep(changes);
-            }
+        self.journal.committed(offset);
+        if self.replayed_end.is_some_and(|end| end <= offset) {
+            self.loaded();
         }
-        self.follow_up();
+        heap::trim(&mut self.effects);
+        self.complete_deferred();
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due. O(1).
@@ -435,44 +453,31 @@ impl Offsets {
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.journal.time_out();
-            self.follow_failures();
+            self.complete_deferred();
         }
     }
 
-    /// Notes what the decision that is being made has changed.
-    fn changed(&mut self, start: OffsetChanges) {
-        self.journal.offsets_changed(self.store.since(start));
-    }
-
-    /// Ends a decision. Its request is answered when all that was written so far is replicated.
-    #[inline(always)]
+    /// Ends an operation. Its request gets the response when all that was written is committed.
     fn decided(&mut self, kind: GroupWriteKind, then: Then, now: Monotonic, time: Timestamp) {
         // There are no other deadlines to be ordered with.
         let due = Due::new(now.saturating_add(self.config.commit_timeout_ms.into()), 0);
-        let decision = self.journal.decided(kind, time);
-        self.journal.wait(decision, due, then);
-        if !decision.has_records {
-            self.follow_up();
-        }
+        let operation = self.journal.finish(kind, time);
+        self.journal.defer(operation, due, then);
+        self.complete_deferred();
     }
 
     fn refuse(&mut self, request: RequestId, answer: OffsetsAnswer) {
         self.journal.abandon();
-        self.effects.enqueue(OffsetsEffect::Answer { request, answer });
+        self.effects.push_back(OffsetsEffect::Answer { request, answer });
     }
 
-    /// Answers the requests whose decisions are replicated.
-    #[inline]
-    fn follow_up(&mut self) {
-        while let Some(Then { request, answer }) = self.journal.poll_replicated() {
-            self.effects.enqueue(OffsetsEffect::Answer { request, answer });
-        }
-    }
-
-    /// Answers the requests whose decisions have failed.
-    fn follow_failures(&mut self) {
+    /// Responds to the requests whose writes have failed or are committed.
+    fn complete_deferred(&mut self) {
         while let Some((Then { request, answer }, failure)) = self.journal.poll_failed() {
             let answer = answer.failed(failure.into());
+            self.effects.push_back(OffsetsEffect::Answer { request, answer });
+        }
+        while let Some(Then { request, answer }) = self.journal.poll_committed() {
             self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }
@@ -480,6 +485,6 @@ impl Offsets {
     /// All that is kept, for tests.
     #[doc(hidden)]
     pub fn inspect(&self) -> InspectOffsets {
-        self.store.inspect()
+        self.journal.store.inspect()
     }
 }

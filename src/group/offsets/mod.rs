@@ -91,7 +91,7 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the broker is elected for a partition | [`replay`](Offsets::replay) for each [decoded](crate::group_record::GroupRecord::decode) record, [`replay_end`](Offsets::replay_end) for each marker, then [`loaded`](Offsets::loaded) |
+//! | the broker is elected for a partition | [`replay`](Offsets::replay) for each [decoded](crate::group_record::GroupRecord::decode) record, [`replay_end`](Offsets::replay_end) for each marker, then [`loaded_at`](Offsets::loaded_at), or [`loaded`](Offsets::loaded) if the log has no other replicas |
 //! | every 10 minutes | copy the ids of the [`due_groups`](Offsets::due_groups), and [`expire`](Offsets::expire) each. If that returns `true`, drop the host's group |
 //! | a group of the host becomes empty, or was loaded empty | [`group_is_empty`](Offsets::group_is_empty) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
@@ -145,22 +145,24 @@ mod permit;
 mod removal;
 mod request;
 mod store;
+mod usage;
 mod view;
 
+pub(super) use commit::CommitContext;
 pub use config::OffsetsConfig;
 pub use error::OffsetsError;
 #[doc(hidden)]
 pub use inspect::{InspectOffsets, InspectedOffset};
 pub use machine::{Offsets, OffsetsEffect};
 pub use permit::{Permit, may_commit};
-pub(super) use removal::Doomed;
 pub use removal::is_due;
 pub use request::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, OffsetsAnswer, Producer, RefusedPartitions, TransactionEnd,
 };
 pub use store::wins;
-pub(super) use store::{OffsetChanges, OffsetStore};
+pub(super) use store::{DueCursor, OffsetStore};
+pub use usage::OffsetsStats;
 pub use view::{
     ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView, Topics,
 };

@@ -6,11 +6,17 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::group::heap;
+
 /// The details of an offset that is gone.
 const GONE: u32 = u32::MAX;
 
 /// A page has 1024 partitions, so that one that comes late moves few.
 const PAGE_BITS: u32 = 10;
+
+/// What a page takes beside its offsets, with its entry in the index of its topic's groups.
+pub(super) const PAGE_BYTES: usize =
+    heap::tree_entry::<(PageKey, Vec<Slot>)>() + heap::allocation(1) + heap::tree_entry::<u32>();
 
 /// A committed or staged offset, or the place of one that is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +52,11 @@ impl Slot {
     pub(super) const fn is_gone(&self) -> bool {
         self.detail == GONE
     }
+
+    /// Whether two partitions of a topic are in one page.
+    pub(super) const fn share_page(one: i32, other: i32) -> bool {
+        one >> PAGE_BITS == other >> PAGE_BITS
+    }
 }
 
 /// A topic by its number, and some of its partitions.
@@ -69,6 +80,9 @@ enum Kind {
     Many(BTreeMap<PageKey, Vec<Slot>>),
 }
 
+/// What [`Kind::Many`] takes beside its pages.
+const MANY_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
+
 /// The offsets of a group by topic and partition.
 #[derive(Clone, Debug)]
 pub(super) struct Pages(Kind);
@@ -80,6 +94,15 @@ pub(super) struct Place<'a> {
     pub(super) slot: &'a mut Slot,
     /// Whether this is the first one of its page.
     pub(super) is_new_page: bool,
+    /// The memory that was allocated for it.
+    pub(super) added_bytes: usize,
+}
+
+/// What the removal of a slot has freed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Removed {
+    pub(super) is_page_gone: bool,
+    pub(super) bytes: usize,
 }
 
 impl Pages {
@@ -118,10 +141,15 @@ impl Pages {
         }
     }
 
-    /// The place of an offset, which is made if it is not there. `more` offsets of its topic are to come, with this one: room is made for
-    /// them at once.
-    #[inline]
-    pub(super) fn place(&mut self, topic: u32, partition: i32, more: usize) -> Option<Place<'_>> {
+    /// The slot of an offset, which is made if it is not there. If the page is full, it grows at
+    /// once by the `more` offsets that are to come, with this one.
+    pub(super) fn place(
+        &mut self,
+        topic: u32,
+        partition: i32,
+        more: impl FnOnce() -> usize,
+    ) -> Option<Place<'_>> {
+        let mut added_bytes = 0;
         let key = PageKey::of(topic, partition);
         if let Kind::One(present, slots) = &mut self.0
             && *present != key
@@ -131,34 +159,56 @@ impl Pages {
             } else {
                 let page = (*present, core::mem::take(slots));
                 self.0 = Kind::Many(BTreeMap::from([page]));
+                added_bytes = MANY_BYTES;
             }
         }
         let slots = match &mut self.0 {
             Kind::One(_, slots) => slots,
             Kind::Many(pages) => pages.entry(key).or_default(),
         };
-        let is_new_page = slots.is_empty();
+        let (is_new_page, before) = (slots.is_empty(), page_bytes(slots));
         let place = find(slots, partition).unwrap_or_else(|place| {
             insert(slots, place, partition, more);
             place
         });
-        Some(Place { slot: slots.get_mut(place)?, is_new_page })
+        added_bytes += page_bytes(slots) - before;
+        Some(Place { slot: slots.get_mut(place)?, is_new_page, added_bytes })
     }
 
-    /// Takes the place of an offset away. Returns whether it was the last one of its page.
-    pub(super) fn remove(&mut self, topic: u32, partition: i32) -> bool {
+    /// Removes the slot of an offset.
+    pub(super) fn remove(&mut self, topic: u32, partition: i32) -> Removed {
         let key = PageKey::of(topic, partition);
-        let Some(slots) = self.slots_mut(key) else { return false };
-        let Ok(place) = find(slots, partition) else { return false };
+        let Some(slots) = self.slots_mut(key) else { return Removed::default() };
+        let Ok(place) = find(slots, partition) else { return Removed::default() };
+        let before = page_bytes(slots);
         slots.remove(place);
-        let is_page_gone = slots.is_empty();
-        if is_page_gone {
-            match &mut self.0 {
-                Kind::One(_, slots) => *slots = Vec::new(),
-                Kind::Many(pages) => _ = pages.remove(&key),
+        if slots.len() <= slots.capacity() / 4 {
+            slots.shrink_to_fit();
+        }
+        let mut removed =
+            Removed { is_page_gone: slots.is_empty(), bytes: before - page_bytes(slots) };
+        if removed.is_page_gone
+            && let Kind::Many(pages) = &mut self.0
+        {
+            pages.remove(&key);
+            if pages.is_empty() {
+                *self = Self::new();
+                removed.bytes += MANY_BYTES;
             }
         }
-        is_page_gone
+        removed
+    }
+
+    /// The slots of one topic, in order.
+    pub(super) fn of_topic(&self, topic: u32) -> impl Iterator<Item = &Slot> {
+        let (one, many) = match &self.0 {
+            Kind::One(key, slots) => ((key.topic == topic).then_some(slots), None),
+            Kind::Many(pages) => (
+                None,
+                Some(pages.range(PageKey::of(topic, i32::MIN)..=PageKey::of(topic, i32::MAX))),
+            ),
+        };
+        one.into_iter().chain(many.into_iter().flatten().map(|(_, slots)| slots)).flatten()
     }
 
     /// All with the numbers of their topics, in order.
@@ -171,19 +221,27 @@ impl Pages {
         pages.flat_map(|(key, slots)| slots.iter().map(|slot| (key.topic, slot)))
     }
 
-    /// Gives back the room for offsets that may come.
-    pub(super) fn shrink(&mut self) {
+    /// Frees the room for offsets that may come. Returns its bytes.
+    pub(super) fn shrink(&mut self) -> usize {
+        let shrink = |slots: &mut Vec<Slot>| {
+            let before = page_bytes(slots);
+            slots.shrink_to_fit();
+            before - page_bytes(slots)
+        };
         match &mut self.0 {
-            Kind::One(_, slots) => slots.shrink_to_fit(),
-            Kind::Many(pages) => pages.values_mut().for_each(Vec::shrink_to_fit),
+            Kind::One(_, slots) => shrink(slots),
+            Kind::Many(pages) => pages.values_mut().map(shrink).sum(),
         }
     }
 }
 
-#[cold]
-fn insert(slots: &mut Vec<Slot>, place: usize, partition: i32, more: usize) {
+const fn page_bytes(slots: &Vec<Slot>) -> usize {
+    if slots.capacity() == 0 { 0 } else { PAGE_BYTES + slots.capacity() * size_of::<Slot>() }
+}
+
+fn insert(slots: &mut Vec<Slot>, place: usize, partition: i32, more: impl FnOnce() -> usize) {
     if slots.len() == slots.capacity() {
-        slots.reserve_exact(more.min(1 << PAGE_BITS).max(slots.len() / 8 + 1));
+        slots.reserve_exact(more().max(slots.len() / 8 + 1));
     }
     slots.insert(place, Slot::gone(partition));
 }

@@ -2,12 +2,15 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::error::OffsetsError;
 use super::request::RefusedPartitions;
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
+use crate::group::heap::HeapSize;
+use crate::group::journal::Journal;
 use crate::group::write::Records;
 use crate::group_record::{GroupRecord, Text, TextTooLong};
 use crate::time::Timestamp;
@@ -19,6 +22,28 @@ pub(in crate::group) struct Doomed {
     pub(super) keys: Vec<Key>,
     /// Whether the group has none left then, and may go too.
     pub(in crate::group) is_last: bool,
+}
+
+impl Doomed {
+    pub(in crate::group) const fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
+impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
+    /// Deletes offsets, and writes their tombstones in as many batches as they need.
+    ///
+    /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many
+    /// offsets.
+    pub(in crate::group) fn delete_offsets(&mut self, doomed: Doomed) {
+        self.split_point();
+        for key in doomed.keys.into_iter().rev() {
+            let (store, records) = self.store_and_records();
+            let written = store.bury(key, records);
+            debug_assert!(written.is_ok(), "stored names have been in a record");
+            self.split_point();
+        }
+    }
 }
 
 impl OffsetStore {
@@ -66,26 +91,6 @@ impl OffsetStore {
             self.remove(key);
         }
         Ok(())
-    }
-
-    /// Buries what is doomed until `records` fill half of a batch. Returns whether they do: then they are to be written, and this is to
-    /// be called again. The other half is room for the last record, a group's own tombstones and the framing of the batch.
-    ///
-    /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many offsets.
-    ///
-    /// # Errors
-    /// None that can happen: names that are stored have been in a record.
-    pub(in crate::group) fn bury_some(
-        &mut self,
-        doomed: &mut Doomed,
-        max_bytes: usize,
-        records: &mut Records,
-    ) -> Result<bool, TextTooLong> {
-        while records.bytes() <= max_bytes / 2 {
-            let Some(key) = doomed.keys.pop() else { return Ok(false) };
-            self.bury(key, records)?;
-        }
-        Ok(true)
     }
 
     /// `DeleteGroups`, for one group: all its offsets are to go.
@@ -212,11 +217,16 @@ impl OffsetStore {
         }
     }
 
-    /// The offsets of topics that were deleted, in all groups. O(1) if no group has any, else O(offsets).
+    /// The offsets of topics that were deleted, in all groups. O(those offsets × log).
+    /// `or_unknown_id` includes offsets without a topic id, by the name alone.
     ///
     /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a transaction has staged an offset of the
     /// old one. It writes a tombstone for the committed offset and one for each staged one, where one is enough.
-    pub(in crate::group) fn of_deleted(&self, topics: &[(&str, TopicId)]) -> Doomed {
+    pub(in crate::group) fn of_deleted(
+        &self,
+        topics: &[(&str, TopicId)],
+        or_unknown_id: bool,
+    ) -> Doomed {
         let topics: BTreeSet<(u32, TopicId)> = { topics.iter() }
             .filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)))
             .collect();
@@ -224,18 +234,17 @@ impl OffsetStore {
             return Doomed::default();
         }
         let names: BTreeSet<u32> = topics.iter().map(|&(topic, _)| topic).collect();
-        let numbers = self.groups.numbered().map(|(number, _)| number);
-        let mut keys: Vec<Key> = numbers
-            .flat_map(|number| self.keys_of(number))
-            .filter(|key| names.contains(&key.topic))
-            .collect();
+        let mut keys: Vec<Key> = names.into_iter().flat_map(|it| self.keys_of_topic(it)).collect();
+        // By group, each from its last partition to its first.
+        keys.sort_unstable_by_key(|&key| (key.group, Reverse(key)));
+        keys.dedup();
         keys.retain(|key| {
             let staged = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
                 .filter_map(|&(key, producer_id)| self.staged.get(&(producer_id, key)));
             let mut ids = self.live(*key).into_iter().chain(staged).map(|slot| {
                 self.details.get(slot.detail).map(|detail| detail.topic_id).unwrap_or_default()
             });
-            ids.all(|id| id.is_zero() || topics.contains(&(key.topic, id)))
+            ids.all(|id| or_unknown_id && id.is_zero() || topics.contains(&(key.topic, id)))
         });
         keys.reverse();
         Doomed { keys, is_last: false }

@@ -1,8 +1,9 @@
 //! A request costs the sum of its size and of what it touches, not their product.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
+use super::requests::offset;
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupConfig, GroupFilter, LeaveGroup, LeavingMember,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupFilter, LeaveGroup, LeavingMember,
 };
 
 /// Fails if four times the size takes more than six times the memory, counting all that is allocated on the way.
@@ -77,4 +78,83 @@ fn a_refused_write_does_not_visit_the_other_members() {
     };
     let (small, large) = (bytes(10), bytes(10_000));
     assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+/// Fails if a call allocates more among 2,000 others than among 20. `fill` adds one of them.
+fn assert_independent(fill: impl Fn(&mut Host, &str), call: impl Fn(&mut Host, &str) -> u64) {
+    let bytes = |others: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        (0..others).for_each(|other| fill(&mut host, &other.to_string()));
+        // A table may double in one of the calls.
+        ["x", "y", "z"].map(|name| call(&mut host, name)).into_iter().min().unwrap()
+    };
+    let (small, large) = (bytes(20), bytes(2_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+#[test]
+fn deleting_a_topic_does_not_visit_the_offsets_of_others() {
+    assert_independent(
+        |host, group| _ = host.commit_to(group, None, &[offset("a", 0)]),
+        |host, topic| {
+            host.create_topic(topic, 1);
+            host.commit_to("0", None, &[offset(topic, 0)]);
+            host.commit_to("1", Some(7), &[offset(topic, 0)]);
+            let before = host.groups.stats().offsets;
+            let bytes = allocation_counter::measure(|| host.delete_topic(topic)).bytes_total;
+            let after = host.groups.stats();
+            assert_eq!((after.offsets, after.pending_offsets), (before - 1, 0));
+            bytes
+        },
+    );
+}
+
+#[test]
+fn a_member_with_a_topic_of_its_own_does_not_copy_the_topics_of_others() {
+    let bytes = |members: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        // The assignment interval keeps the assignor out of the joins.
+        host.replay(GroupConfig::default());
+        host.call(GroupCoordinator::loaded);
+        let mut join = |id: usize| {
+            let id = id.to_string();
+            allocation_counter::measure(|| _ = host.join_consumer(GROUP, &id, &[&id])).bytes_total
+        };
+        (0..members).for_each(|member| _ = join(member));
+        (members..members + 3).map(join).min().unwrap()
+    };
+    let (small, large) = (bytes(20), bytes(3_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+#[test]
+fn a_list_does_not_copy_a_group_whose_change_is_uncommitted() {
+    let mut host = Host::new(GroupConfig::default());
+    for member in 0..300 {
+        host.join_consumer(GROUP, &member.to_string(), &[]);
+    }
+    let filter = GroupFilter::default();
+    let state = |host: &Host| host.groups.list(&filter).unwrap().next().unwrap().state;
+    let before = state(&host);
+    host.replicates = false;
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) });
+    assert_ne!(host.group().state.name(), before);
+    let bytes = allocation_counter::measure(|| assert_eq!(state(&host), before)).bytes_total;
+    assert!(bytes < 4_000, "{bytes} bytes");
+}
+
+#[test]
+fn one_timeout_expires_a_bounded_number_of_groups() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
+    for group in 0..3_000 {
+        host.commit_to(&group.to_string(), None, &[offset("a", 0)]);
+    }
+    host.pass(599_999);
+    host.call(|it, env| {
+        (env.now, env.time) = (env.now.saturating_add(1), env.time.saturating_add(1));
+        it.handle_timeout(env);
+    });
+    assert!((2_400..3_000).contains(&host.listed()), "{} groups", host.listed());
+    host.pass(1);
+    assert_eq!(host.listed(), 0);
 }

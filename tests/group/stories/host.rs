@@ -11,7 +11,7 @@ use kafka_coordination::group::{
     GroupEffect, GroupEnv, GroupFilter, GroupProtocol, GroupWrite, JoinGroup, MemberAssignment,
     SyncGroup,
 };
-use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
 
 pub(super) const GROUP: &str = "g";
@@ -32,6 +32,11 @@ pub(super) struct Host {
     /// The largest batch that the log takes.
     pub(super) max_bytes: usize,
     pub(super) replicates: bool,
+    /// How many more writes the log takes before it has too few replicas.
+    pub(super) writes_left: usize,
+    /// How many writes and resolutions of regular expressions the coordinator has asked for.
+    pub(super) writes: usize,
+    pub(super) resolutions: usize,
     /// That of classic members.
     pub(super) rebalance_timeout_ms: i32,
 }
@@ -52,6 +57,9 @@ impl Host {
             log: Vec::new(),
             max_bytes: usize::MAX,
             replicates: true,
+            writes_left: usize::MAX,
+            writes: 0,
+            resolutions: 0,
             rebalance_timeout_ms: 60_000,
         };
         host.image.apply(&delta).unwrap();
@@ -73,11 +81,16 @@ impl Host {
         call(&mut self.groups, env);
         let mut answers = Vec::new();
         while let Some(effect) = self.groups.poll_effect() {
+            self.writes += usize::from(matches!(effect, GroupEffect::Append(_)));
             match effect {
+                GroupEffect::Append(write) if self.writes_left == 0 => {
+                    self.groups.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
+                }
                 GroupEffect::Append(write) if batch_bytes(&write) > self.max_bytes => {
                     self.groups.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
                 }
                 GroupEffect::Append(write) => {
+                    self.writes_left -= 1;
                     self.groups.appended(write.id(), Ok(self.log.len() as i64), env);
                     for (key, value) in write.records() {
                         self.log.push((key.into(), value.map(Into::into)));
@@ -87,7 +100,7 @@ impl Host {
                     }
                 }
                 GroupEffect::Answer { answer, .. } => answers.push(answer),
-                GroupEffect::Resolve { .. } => {}
+                GroupEffect::Resolve { .. } => self.resolutions += 1,
             }
         }
         answers
@@ -109,6 +122,37 @@ impl Host {
         delta.add_partition(TopicId::from_u128(1), 2, &[1]);
         let changes = self.image.apply(&delta).unwrap();
         self.call(|it, env| it.image_changed(&changes, env));
+    }
+
+    /// Creates a topic, after it has deleted the one of that name.
+    pub(super) fn create_topic(&mut self, name: &str, partitions: i32) -> TopicId {
+        self.delete_topic(name);
+        let offset = self.image.offset() + 1;
+        let id = TopicId::from_u128(1_000 + u128::from(offset.unsigned_abs()));
+        let mut delta = ImageDelta::new(offset);
+        delta.create_topic(id, name);
+        for partition in 0..partitions {
+            delta.add_partition(id, partition, &[1]);
+        }
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+        id
+    }
+
+    pub(super) fn delete_topic(&mut self, name: &str) {
+        let Some(id) = self.image.topic_by_name(name).map(TopicView::id) else { return };
+        let mut delta = ImageDelta::new(self.image.offset() + 1);
+        delta.delete_topic(id);
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+    }
+
+    /// A new coordinator reads the log, and has not been told that it is at the end.
+    pub(super) fn replay(&mut self, config: GroupConfig) {
+        self.groups = GroupCoordinator::new(config);
+        for (key, value) in &self.log {
+            self.groups.replay(key, value.as_deref()).unwrap();
+        }
     }
 
     /// A new coordinator reads the log. Returns how many records it has refused.

@@ -4,8 +4,10 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 
 use super::{ConsumerGroup, FIRST_EPOCH, Held, Member, MemberMetadata, NOTHING_OWNED, Standing};
-use crate::group::consumer::assignment::CurrentAssignment;
+use crate::group::consumer::assignment::{CurrentAssignment, OwnedPartition};
 use crate::group::consumer::index::Resolution;
+use crate::group::consumer::usage::member_bytes;
+use crate::group::heap::{self, HeapSize};
 use crate::group::shared_list::SharedList;
 use crate::group::topic_hash::MetadataHash;
 use crate::time::Timestamp;
@@ -64,6 +66,35 @@ impl Change<'_> {
                 | Self::Target(_, None)
                 | Self::Assignment(_, None)
         )
+    }
+}
+
+impl HeapSize for Former {
+    fn heap_size(&self) -> usize {
+        match self {
+            Self::Epoch { .. } | Self::Legacy(_) | Self::Assigned(..) | Self::NoMember(_) => 0,
+            Self::Expression(regex, resolution) => {
+                heap::allocation(regex.len()) + resolution.as_ref().map_or(0, HeapSize::heap_size)
+            }
+            Self::Member(_, field) => field.heap_size(),
+            Self::LastOfMember(_, member, field) => {
+                heap::array::<Member>(1) + member_bytes(member.id()) + field.heap_size()
+            }
+        }
+    }
+}
+
+impl HeapSize for MemberField {
+    fn heap_size(&self) -> usize {
+        match self {
+            Self::Metadata(Some(it)) => heap::array::<MemberMetadata>(1) + it.heap_size(),
+            Self::Target(Some(target)) => heap::array::<TopicIdPartition>(target.len()),
+            Self::Held(Some(Held { assignment, .. })) => {
+                heap::array::<OwnedPartition>(assignment.assigned.len())
+                    + heap::array::<OwnedPartition>(assignment.pending.len())
+            }
+            Self::Metadata(None) | Self::Target(None) | Self::Held(None) => 0,
+        }
     }
 }
 
@@ -133,10 +164,12 @@ impl ConsumerGroup {
                 ] {
                     self.exchange(number, field);
                 }
-                self.members.remove(number);
+                let removed = self.members.remove(number);
+                self.member_bytes -= removed.map_or(0, |member| member_bytes(member.id()));
             }
             Former::Member(number, field) => _ = self.exchange(number, field),
             Former::LastOfMember(number, member, field) => {
+                self.member_bytes += member_bytes(member.id());
                 self.members.put_back(number, *member);
                 self.exchange(number, field);
             }
@@ -197,6 +230,7 @@ impl ConsumerGroup {
             if field.is_none() {
                 return None;
             }
+            self.member_bytes += member_bytes(id);
             let number = self.members.find_or_insert(id, || member);
             self.exchange(number, field);
             return Some(Former::NoMember(number));
@@ -209,6 +243,7 @@ impl ConsumerGroup {
             return Some(Former::Member(number, former));
         }
         let member = self.members.remove(number)?;
+        self.member_bytes -= member_bytes(id);
         Some(Former::LastOfMember(number, Box::new(member), former))
     }
 
@@ -218,6 +253,8 @@ impl ConsumerGroup {
         let before = member.standing();
         let former = match field {
             MemberField::Target(target) => {
+                let partitions = target.as_deref().unwrap_or_default().len();
+                self.index.target_changed(member.target().len(), partitions);
                 return Some(MemberField::Target(core::mem::replace(&mut member.target, target)));
             }
             MemberField::Metadata(metadata) => {

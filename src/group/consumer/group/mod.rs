@@ -10,9 +10,11 @@ pub(in crate::group) use changes::{Change, Former};
 
 use super::assignment::{CurrentAssignment, MemberState};
 use super::index::{Expression, Index};
+use super::usage::PARTITION_BYTES;
 use crate::group::classic::Protocol;
 use crate::group::counts::Counts;
 use crate::group::group_metadata::GroupMetadata;
+use crate::group::heap::{self, HeapSize};
 use crate::group::inline_text::{ClientHost, ClientId, InlineText};
 use crate::group::shared_list::SharedList;
 use crate::group::timers::Timer;
@@ -207,8 +209,21 @@ pub(in crate::group) struct ConsumerGroup {
     settled: Counts<i32>,
     /// How many members are away.
     away: usize,
+    /// The sum of [`member_bytes`](super::usage::member_bytes).
+    member_bytes: usize,
     /// When its last member has left, or when it was loaded without any. No record says it.
     pub(in crate::group) empty_since: Option<Timestamp>,
+}
+
+impl HeapSize for ConsumerGroup {
+    /// O(1).
+    fn heap_size(&self) -> usize {
+        heap::allocation(self.members.table_bytes())
+            + heap::array::<u32>(self.order.capacity())
+            + self.member_bytes
+            + self.index.bytes()
+            + self.index.peak_partitions * PARTITION_BYTES
+    }
 }
 
 impl ConsumerGroup {
@@ -224,6 +239,7 @@ impl ConsumerGroup {
             settled: Counts::default(),
             away: 0,
             index: Index::new(hash_seed),
+            member_bytes: 0,
             empty_since: None,
         }
     }
@@ -334,9 +350,14 @@ impl ConsumerGroup {
         self.index.has_topic(topic)
     }
 
-    /// Whether topics were added or taken away since this was last asked.
-    pub(super) const fn takes_other_topics(&mut self) -> bool {
-        core::mem::replace(&mut self.index.has_other_topics, false)
+    /// The topics that came or went since the last call; `None` if they are many.
+    pub(super) const fn take_changed_topics(&mut self) -> Option<Vec<TopicName>> {
+        self.index.changed_topics.replace(Vec::new())
+    }
+
+    /// For how many partitions its memory is counted.
+    pub(super) const fn peak_partitions(&self) -> usize {
+        self.index.peak_partitions
     }
 
     pub(in crate::group) fn expression(&self, expression: &str) -> Option<&Expression> {

@@ -4,6 +4,8 @@
 //! and that to the one before, so that what is replicated can be read at any time.
 
 use super::{Key, OffsetStore, SOON};
+use crate::group::heap;
+use crate::group::journal::UndoLog;
 use crate::group::offsets::pages::Slot;
 
 /// What a change has changed.
@@ -17,9 +19,8 @@ pub(super) enum What {
     Known(bool),
 }
 
-/// What takes a change back. `before` comes first, so that it is copied in aligned pieces.
+/// What takes a change back.
 #[derive(Clone, Copy, Debug)]
-#[repr(C)]
 pub(super) struct Change {
     before: Slot,
     group: u32,
@@ -37,45 +38,24 @@ impl Change {
     }
 }
 
-/// Changes of the store that belong together. They count until they are taken back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OffsetChanges {
-    start: u32,
-    end: u32,
-}
-
-impl OffsetChanges {
-    /// Earlier and later changes as one.
-    #[inline]
-    pub(in crate::group) fn join(earlier: Option<Self>, later: Option<Self>) -> Option<Self> {
-        match (earlier, later) {
-            (Some(Self { start, .. }), Some(Self { end, .. })) => Some(Self { start, end }),
-            _ => earlier.or(later),
-        }
-    }
-}
-
-impl OffsetStore {
-    /// The number of the next change.
-    pub(super) fn position(&self) -> u32 {
+impl UndoLog for OffsetStore {
+    fn position(&self) -> u32 {
         // Each change takes more bytes than 2^32 of them would leave.
         self.first.wrapping_add(u32::try_from(self.changes.len()).unwrap_or(u32::MAX))
     }
 
-    /// The start of changes that belong together.
-    pub(in crate::group) fn start(&self) -> OffsetChanges {
-        OffsetChanges { start: self.position(), end: self.position() }
+    fn commit_to(&mut self, position: u32) {
+        for _ in 0..self.entries_before(position) {
+            let Some(change) = self.changes.pop_front() else { return };
+            self.details.release(change.before.detail);
+            self.let_go_change(change.key(), change.what, self.first);
+            self.first = self.first.wrapping_add(1);
+        }
+        heap::trim(&mut self.changes);
     }
 
-    /// The changes since their [start](Self::start), if there are any.
-    pub(in crate::group) fn since(&self, start: OffsetChanges) -> Option<OffsetChanges> {
-        let changes = OffsetChanges { end: self.position(), ..start };
-        (changes.start != changes.end).then_some(changes)
-    }
-
-    /// Takes back changes, and all later ones.
-    pub(in crate::group) fn take_back(&mut self, changes: OffsetChanges) {
-        let left = changes.start.wrapping_sub(self.first) as usize;
+    fn roll_back_to(&mut self, position: u32) {
+        let left = self.entries_before(position);
         while self.changes.len() > left
             && let Some(change) = self.changes.pop_back()
         {
@@ -101,43 +81,36 @@ impl OffsetStore {
         }
     }
 
+    fn undo_bytes(&self) -> usize {
+        heap::queue::<Change>(self.changes.len())
+    }
+}
+
+impl OffsetStore {
+    /// How many undo entries are before a position. A replay may have committed beyond it.
+    fn entries_before(&self, position: u32) -> usize {
+        let entries = position.wrapping_sub(self.first) as usize;
+        if entries <= self.changes.len() { entries } else { 0 }
+    }
+
     fn put_back(&mut self, key: Key, before: Slot) {
         let has_place =
             !before.is_gone() || self.change_of(&before, key, self.changes.len()).is_some();
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let Some(place) = group.pages.place(key.topic, key.partition, 1) else { return };
+        let Some(place) = group.pages.place(key.topic, key.partition, || 1) else { return };
+        self.bytes += place.added_bytes;
         let after = core::mem::replace(place.slot, before);
-        let is_page_gone = !has_place && group.pages.remove(key.topic, key.partition);
         self.details.release(after.detail);
         if after.is_gone() != before.is_gone() {
             self.count(key.group, before.is_gone());
         }
         self.look_at(key.group, self.due_at(&before));
-        if is_page_gone {
-            self.let_go_topic(key.topic);
-            self.settle(key.group);
-        }
-    }
-
-    /// Changes, and all before them, are replicated: they are not taken back any more.
-    #[inline]
-    pub(in crate::group) fn keep(&mut self, changes: OffsetChanges) {
-        let count = changes.end.wrapping_sub(self.first) as usize;
-        if count > self.changes.len() {
-            return;
-        }
-        for _ in 0..count {
-            let Some(change) = self.changes.pop_front() else { return };
-            self.details.release(change.before.detail);
-            if change.what != What::Committed {
-                self.let_go_change(change.key(), change.what, self.first);
-            }
-            self.first = self.first.wrapping_add(1);
+        if !has_place {
+            self.remove_slot(key);
         }
     }
 
     /// Lets go of the places and names that the change with this number has held.
-    #[inline(never)]
     fn let_go_change(&mut self, key: Key, what: What, position: u32) {
         match what {
             What::Committed => {}
@@ -156,10 +129,17 @@ impl OffsetStore {
     fn clear_place(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let place = group.pages.get(key.topic, key.partition);
-        if place.is_some_and(|slot| slot.is_gone() && slot.change == position)
-            && group.pages.remove(key.topic, key.partition)
-        {
-            self.let_go_topic(key.topic);
+        if place.is_some_and(|slot| slot.is_gone() && slot.change == position) {
+            self.remove_slot(key);
+        }
+    }
+
+    fn remove_slot(&mut self, key: Key) {
+        let Some(group) = self.groups.get_mut(key.group) else { return };
+        let removed = group.pages.remove(key.topic, key.partition);
+        self.bytes -= removed.bytes;
+        if removed.is_page_gone {
+            self.let_go_topic(key);
             self.settle(key.group);
         }
     }
@@ -188,6 +168,6 @@ impl OffsetStore {
 
     /// Everything that has changed is in the log, and is not taken back any more.
     pub(in crate::group) fn keep_all(&mut self) {
-        self.keep(OffsetChanges { start: self.first, end: self.position() });
+        self.commit_to(self.position());
     }
 }

@@ -6,15 +6,16 @@ mod changes;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-
-pub(crate) use changes::OffsetChanges;
+use core::ops::Bound;
 
 use changes::{Change, What};
 
 use super::config::OffsetsConfig;
 use super::details::Details;
 use super::pages::{Pages, Slot, live_in};
-use crate::group::queue::Enqueue as _;
+use crate::group::heap::{self, HeapSize};
+use crate::group::journal::UndoLog;
+use crate::group::limits::Usage;
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
@@ -64,6 +65,8 @@ struct Topic {
     name: Box<[u8]>,
     /// How many pages, staged offsets and changes name it by its number.
     held: u64,
+    /// The groups that have pages or pending offsets of it.
+    groups: BTreeSet<u32>,
 }
 
 impl Named<[u8]> for Topic {
@@ -71,6 +74,25 @@ impl Named<[u8]> for Topic {
         &self.name
     }
 }
+
+/// What a group takes beside its slot in the table and its offsets.
+const fn group_bytes(name: &[u8]) -> usize {
+    heap::allocation(name.len()) + heap::tree_entry::<(i64, u32)>()
+}
+
+/// What a topic takes beside its slot in the table.
+const fn topic_bytes(name: &[u8]) -> usize {
+    heap::allocation(name.len()) + heap::tree::<u32>(0)
+}
+
+/// What a pending transactional offset takes.
+pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), Slot)>()
+    + heap::tree_entry::<(Key, i64)>()
+    + heap::tree_entry::<u32>();
+
+/// How far an expiration has come in the groups that are due.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct DueCursor((i64, u32));
 
 /// No time at which anything is due.
 const NEVER: i64 = i64::MAX;
@@ -99,6 +121,10 @@ pub(in crate::group) struct OffsetStore {
     first: u32,
     /// How many records were applied.
     sequence: u64,
+    /// How many committed offsets there are.
+    offsets: usize,
+    /// The memory of names and pages.
+    bytes: usize,
 }
 
 impl OffsetStore {
@@ -118,12 +144,36 @@ impl OffsetStore {
             changes: VecDeque::new(),
             first: 0,
             sequence: 0,
+            offsets: 0,
+            bytes: 0,
         }
     }
 
-    /// How many offsets are committed. O(groups).
-    pub(in crate::group) fn committed(&self) -> u64 {
-        self.groups.iter().map(|group| u64::from(group.offsets)).sum()
+    /// Its groups, offsets and memory, without undo entries. O(1).
+    pub(in crate::group) fn usage(&self) -> Usage {
+        // The roots of the three trees.
+        const ROOTS: usize = 3 * heap::tree::<((i64, Key), Slot)>(0);
+        let tables = self.groups.used_bytes() + self.topics.used_bytes();
+        let pending = self.staged.len() * PENDING_OFFSET_BYTES;
+        Usage {
+            groups: self.groups.len(),
+            members: 0,
+            offsets: self.offsets + self.staged.len(),
+            bytes: self.bytes + tables + self.details.heap_size() + pending + ROOTS,
+        }
+    }
+
+    /// About what a new group adds to the store.
+    pub(super) const fn new_group_bytes(name: &str) -> usize {
+        size_of::<Group>() + group_bytes(name.as_bytes())
+    }
+
+    /// The memory that its tables and its undo log keep for later use.
+    pub(super) fn spare_bytes(&self) -> usize {
+        heap::spare(&self.changes)
+            + self.groups.spare_bytes()
+            + self.topics.spare_bytes()
+            + self.details.spare_bytes()
     }
 
     /// Applies a record of a log that is being read, if it is that of an offset or of the end of a group.
@@ -194,15 +244,6 @@ impl OffsetStore {
         self.groups.find(name.as_bytes())
     }
 
-    /// The same without a look-up if `hint` is the number. Otherwise `hint` is corrected.
-    #[inline]
-    pub(in crate::group) fn find_with_hint(&self, name: Text<'_>, hint: &mut u32) -> Option<u32> {
-        if !self.groups.is_named(*hint, name.as_bytes()) {
-            *hint = self.find(name)?;
-        }
-        Some(*hint)
-    }
-
     /// Whether there is a group with this number, as far as its offsets say.
     pub(super) fn exists(&self, number: u32) -> bool {
         self.groups.get(number).is_some_and(Group::exists)
@@ -211,21 +252,46 @@ impl OffsetStore {
     /// The number of a group of which something is to be kept.
     pub(super) fn entry(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
-        self.groups.find_or_insert(name, || Group {
-            name: name.into(),
-            pages: Pages::new(),
-            due: NEVER,
-            offsets: 0,
-            held: 0,
-            is_known: false,
-            is_watched: false,
+        self.groups.find_or_insert(name, || {
+            self.bytes += group_bytes(name);
+            Group {
+                name: name.into(),
+                pages: Pages::new(),
+                due: NEVER,
+                offsets: 0,
+                held: 0,
+                is_known: false,
+                is_watched: false,
+            }
         })
     }
 
-    #[inline]
     fn topic(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
-        self.topics.find_or_insert(name, || Topic { name: name.into(), held: 0 })
+        self.topics.find_or_insert(name, || {
+            self.bytes += topic_bytes(name);
+            Topic { name: name.into(), held: 0, groups: BTreeSet::new() }
+        })
+    }
+
+    /// The partitions of a topic that have committed or pending offsets, in all groups. One that
+    /// has both comes twice. O(those).
+    pub(super) fn keys_of_topic(&self, topic: u32) -> impl Iterator<Item = Key> {
+        let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
+        groups.flat_map(move |&group| {
+            let slots =
+                self.groups.get(group).into_iter().flat_map(move |it| it.pages.of_topic(topic));
+            let committed = slots.filter(|slot| !slot.is_gone());
+            let committed =
+                committed.map(move |slot| Key { group, topic, partition: slot.partition });
+            committed.chain(self.open_of_topic(group, topic))
+        })
+    }
+
+    /// The keys of a group's pending offsets of a topic.
+    fn open_of_topic(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
+        let key = |partition| Key { group, topic, partition };
+        self.open.range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX)).map(|&(key, _)| key)
     }
 
     pub(super) fn find_topic(&self, name: Text<'_>) -> Option<u32> {
@@ -279,7 +345,7 @@ impl OffsetStore {
         group: u32,
         topic: Text<'_>,
         value: &OffsetCommitValue<'_>,
-        offsets: impl ExactSizeIterator<Item = OffsetNumbers>,
+        offsets: impl ExactSizeIterator<Item = OffsetNumbers> + Clone,
         producer_id: Option<i64>,
     ) {
         let topic = self.topic(topic);
@@ -288,7 +354,7 @@ impl OffsetStore {
         self.details.share(detail, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
         self.sequence += offsets.len() as u64;
-        let mut slots = offsets.map(|OffsetNumbers { partition, offset, leader_epoch }| {
+        let mut slots = offsets.map(move |OffsetNumbers { partition, offset, leader_epoch }| {
             sequence += 1;
             let leader_epoch = leader_epoch.unwrap_or(-1);
             Slot { offset, commit_time, sequence, leader_epoch, partition, detail, change: 0 }
@@ -298,7 +364,16 @@ impl OffsetStore {
             return slots.for_each(|slot| self.stage(producer_id, key(&slot), slot));
         }
         while let Some(slot) = self.overwrite(group, topic, &mut slots) {
-            self.place(key(&slot), slot, slots.len() + 1);
+            // Most requests list the partitions of a topic in order.
+            let more = || {
+                let mut last = slot.partition;
+                let follows = |next: &Slot| {
+                    let previous = core::mem::replace(&mut last, next.partition);
+                    previous < last && Slot::share_page(previous, last)
+                };
+                1 + slots.clone().take_while(follows).count()
+            };
+            self.place(key(&slot), slot, more);
         }
     }
 
@@ -314,7 +389,7 @@ impl OffsetStore {
         let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
         while let Some(place) = live_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.enqueue(Change::new(key, What::Committed, *place));
+            self.changes.push_back(Change::new(key, What::Committed, *place));
             *place = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
@@ -346,23 +421,24 @@ impl OffsetStore {
 
     /// Puts a committed offset, or none, in place of the present one.
     fn set(&mut self, key: Key, slot: Slot) {
-        self.place(key, slot, 1);
+        self.place(key, slot, || 1);
         self.look_at(key.group, self.due_at(&slot));
     }
 
-    /// The same without regard to when it expires. `more` offsets of the topic are to come, with this one.
-    #[inline(never)]
-    fn place(&mut self, key: Key, mut slot: Slot, more: usize) {
+    /// The same without regard to when it expires. `more` is as for [`Pages::place`].
+    fn place(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let Some(place) = group.pages.place(key.topic, key.partition, more) else { return };
         let what = if slot.is_gone() { What::Removed } else { What::Committed };
         let had_offset = !place.slot.is_gone();
-        self.changes.enqueue(Change::new(key, what, core::mem::replace(place.slot, slot)));
+        self.changes.push_back(Change::new(key, what, core::mem::replace(place.slot, slot)));
+        self.bytes += place.added_bytes;
         if place.is_new_page
             && let Some(topic) = self.topics.get_mut(key.topic)
         {
             topic.held += 1;
+            topic.groups.insert(key.group);
         }
         if had_offset == slot.is_gone() {
             self.count(key.group, had_offset);
@@ -374,6 +450,7 @@ impl OffsetStore {
     fn count(&mut self, number: u32, is_gone: bool) {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
+        self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
         if group.offsets == 0 {
             self.look_at(number, SOON);
         }
@@ -452,6 +529,19 @@ impl OffsetStore {
         self.due.range(..=(now.as_millis(), u32::MAX)).map(|&(_, group)| group)
     }
 
+    /// The next group that is due, after the one at `cursor`, with the number of its offsets.
+    pub(in crate::group) fn next_due(
+        &self,
+        cursor: Option<DueCursor>,
+        now: Timestamp,
+    ) -> Option<(DueCursor, Text<'_>, usize)> {
+        let start = cursor.map_or(Bound::Unbounded, |cursor| Bound::Excluded(cursor.0));
+        let next = self.due.range((start, Bound::Unbounded)).next();
+        let &(at, key) = next.filter(|(at, _)| *at <= now.as_millis())?;
+        let group = self.groups.get(key)?;
+        Some((DueCursor((at, key)), Text::from(&*group.name), group.offsets as usize))
+    }
+
     /// Stages an offset, or none, in place of what the producer has staged.
     fn stage(&mut self, producer_id: i64, key: Key, slot: Slot) {
         // The change holds the names, also if nothing is staged any more.
@@ -490,6 +580,7 @@ impl OffsetStore {
         }
         if let Some(topic) = self.topics.get_mut(key.topic) {
             topic.held += 1;
+            topic.groups.insert(key.group);
         }
     }
 
@@ -497,16 +588,23 @@ impl OffsetStore {
         if let Some(group) = self.groups.get_mut(key.group) {
             group.held -= 1;
         }
-        self.let_go_topic(key.topic);
+        self.let_go_topic(key);
         self.settle(key.group);
     }
 
     /// The name of a topic goes with the last thing that holds it.
-    fn let_go_topic(&mut self, number: u32) {
-        let Some(topic) = self.topics.get_mut(number) else { return };
-        topic.held -= 1;
-        if topic.held == 0 {
-            self.topics.remove(number);
+    fn let_go_topic(&mut self, Key { group, topic, .. }: Key) {
+        let pages = self.groups.get(group).map(|group| &group.pages);
+        let is_used = pages.is_some_and(|pages| pages.of_topic(topic).next().is_some())
+            || self.open_of_topic(group, topic).next().is_some();
+        let Some(entry) = self.topics.get_mut(topic) else { return };
+        if !is_used {
+            entry.groups.remove(&group);
+        }
+        entry.held -= 1;
+        if entry.held == 0 {
+            self.bytes -= topic_bytes(&entry.name);
+            self.topics.remove(topic);
         }
     }
 
@@ -517,7 +615,7 @@ impl OffsetStore {
         };
         if self.groups.get(number).is_some_and(is_unused) {
             self.set_due(number, NEVER);
-            self.groups.remove(number);
+            self.bytes -= self.groups.remove(number).map_or(0, |group| group_bytes(&group.name));
         }
     }
 
@@ -543,7 +641,7 @@ impl OffsetStore {
 
     /// The log was read to its end: no more memory is kept than its offsets take. O(offsets).
     pub(in crate::group) fn loaded(&mut self) {
-        self.groups.iter_mut().for_each(|(_, group)| group.pages.shrink());
+        self.bytes -= self.groups.iter_mut().map(|(_, group)| group.pages.shrink()).sum::<usize>();
     }
 }
 

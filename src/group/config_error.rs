@@ -1,0 +1,68 @@
+//! Configs that contradict themselves, or with which no group could work.
+
+use thiserror::Error;
+
+/// Why a [`GroupConfig`](super::GroupConfig) or an [`OffsetsConfig`](super::offsets::OffsetsConfig)
+/// is invalid. A config is named as in Kafka, or else after its method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum GroupConfigError {
+    /// A value is below its minimum.
+    #[error("{name} is {value}, and must be at least {min}")]
+    TooSmall {
+        /// The config.
+        name: &'static str,
+        /// Its value.
+        value: i64,
+        /// The least that it may be.
+        min: i64,
+    },
+    /// Two values are in the wrong order.
+    #[error("{name} is {value}, and must be {relation} {other}, which is {other_value}")]
+    Order {
+        /// The config.
+        name: &'static str,
+        /// Its value.
+        value: i32,
+        /// `at most` or `less than`.
+        relation: &'static str,
+        /// The config that it is compared with.
+        other: &'static str,
+        /// The value of that.
+        other_value: i32,
+    },
+    /// Consumer groups have no assignor, or two with one name.
+    #[error("group.consumer.assignors must not be empty, nor have a name twice")]
+    Assignors,
+}
+
+/// The name of a config, and its value.
+type Named = (&'static str, i32);
+
+impl GroupConfigError {
+    pub(super) fn at_least(
+        name: &'static str,
+        value: impl TryInto<i64>,
+        min: i64,
+    ) -> Result<(), Self> {
+        let value = value.try_into().unwrap_or(i64::MAX);
+        if value < min { Err(Self::TooSmall { name, value, min }) } else { Ok(()) }
+    }
+
+    pub(super) const fn at_most(config: Named, other: Named) -> Result<(), Self> {
+        Self::order(config.1 <= other.1, config, "at most", other)
+    }
+
+    pub(super) const fn less_than(config: Named, other: Named) -> Result<(), Self> {
+        Self::order(config.1 < other.1, config, "less than", other)
+    }
+
+    const fn order(
+        holds: bool,
+        (name, value): Named,
+        relation: &'static str,
+        (other, other_value): Named,
+    ) -> Result<(), Self> {
+        if holds { Ok(()) } else { Err(Self::Order { name, value, relation, other, other_value }) }
+    }
+}

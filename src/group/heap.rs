@@ -1,0 +1,58 @@
+//! Upper estimates of heap memory, for the statistics and limits of groups and offsets.
+
+use alloc::collections::VecDeque;
+
+/// A value that can estimate the heap memory that it keeps alive.
+pub(crate) trait HeapSize {
+    /// In bytes, without the size of the value itself. Memory that it shares counts in full.
+    fn heap_size(&self) -> usize;
+}
+
+/// An allocation of this size, with the allocator's header and padding, and the counts of an `Arc`.
+pub(super) const fn allocation(bytes: usize) -> usize {
+    if bytes == 0 { 0 } else { bytes + 40 }
+}
+
+/// A `Bytes` of this length, which allocates a count of its own when it is first cloned.
+pub(super) const fn bytes(len: usize) -> usize {
+    if len == 0 { 0 } else { allocation(len) + 24 }
+}
+
+/// A vector of this capacity, or a shared slice of this length.
+pub(super) const fn array<T>(capacity: usize) -> usize {
+    allocation(capacity * size_of::<T>())
+}
+
+/// One entry of a large `BTreeMap`. A node has room for 11 entries and holds at least 5.
+pub(super) const fn tree_entry<T>() -> usize {
+    3 * size_of::<T>() + 8
+}
+
+/// A `BTreeMap` of this length. It keeps its root when it becomes empty.
+pub(super) const fn tree<T>(len: usize) -> usize {
+    array::<T>(11) + len * tree_entry::<T>()
+}
+
+/// One entry of a large hash table, which is less than half full after it has grown.
+pub(super) const fn table_entry<T>() -> usize {
+    (size_of::<T>() + 1) * 5 / 2
+}
+
+/// A queue of this length, which doubles when it is full.
+pub(super) const fn queue<T>(len: usize) -> usize {
+    2 * len * size_of::<T>()
+}
+
+/// The memory of a queue beyond what [`queue`] counts.
+pub(super) fn spare<T>(items: &VecDeque<T>) -> usize {
+    array::<T>(items.capacity()).saturating_sub(queue::<T>(items.len()))
+}
+
+/// Frees the memory that a burst has left in a queue. Amortized O(1).
+pub(super) fn trim<T>(queue: &mut VecDeque<T>) {
+    /// So many entries are kept, so that a steady load allocates nothing.
+    const KEPT: usize = 1024;
+    if queue.capacity() > KEPT && queue.capacity() / 4 > queue.len() {
+        queue.shrink_to(KEPT.max(2 * queue.len()));
+    }
+}

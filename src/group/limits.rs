@@ -1,0 +1,158 @@
+//! Limits on what clients can create in one partition of `__consumer_offsets`.
+
+use core::ops::{AddAssign, SubAssign};
+use thiserror::Error;
+
+use crate::error_code::ErrorCode;
+
+/// The limit that a request would exceed. The request has changed nothing.
+///
+/// Deviation: Kafka has none of these limits, so clients can exhaust a broker's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+#[non_exhaustive]
+pub enum GroupLimit {
+    /// [`with_groups_max`](super::GroupConfig::with_groups_max).
+    #[error("the coordinator has reached its limit of {max} groups")]
+    Groups {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_members_max`](super::GroupConfig::with_members_max).
+    #[error("the coordinator has reached its limit of {max} members in all groups")]
+    Members {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_offsets_max`](super::GroupConfig::with_offsets_max).
+    #[error("the coordinator has reached its limit of {max} offsets")]
+    Offsets {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_bytes_max`](super::GroupConfig::with_bytes_max).
+    #[error("the coordinator has reached its limit of {max} bytes for groups and offsets")]
+    Bytes {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_pending_bytes_max`](super::GroupConfig::with_pending_bytes_max). The client retries.
+    #[error("more than {max} bytes wait to be committed to the coordinator's log")]
+    PendingBytes {
+        /// The limit.
+        max: usize,
+    },
+}
+
+impl GroupLimit {
+    /// The error code: a retriable one for a backlog of writes, else `when_full`.
+    pub(super) const fn code(self, when_full: ErrorCode) -> ErrorCode {
+        match self {
+            Self::PendingBytes { .. } => ErrorCode::CoordinatorNotAvailable,
+            _ => when_full,
+        }
+    }
+}
+
+/// Amounts of what is limited: what exists, what a request adds, or the limits themselves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Usage {
+    pub(super) groups: usize,
+    /// With pending member ids.
+    pub(super) members: usize,
+    /// With pending transactional offsets.
+    pub(super) offsets: usize,
+    /// Without uncommitted writes.
+    pub(super) bytes: usize,
+}
+
+impl Usage {
+    pub(super) const NONE: Self = Self { groups: 0, members: 0, offsets: 0, bytes: 0 };
+
+    pub(super) const fn bytes(bytes: usize) -> Self {
+        Self { bytes, ..Self::NONE }
+    }
+
+    /// One member of this size.
+    pub(super) const fn member(bytes: usize) -> Self {
+        Self { members: 1, bytes, ..Self::NONE }
+    }
+}
+
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        self.groups += other.groups;
+        self.members += other.members;
+        self.offsets += other.offsets;
+        self.bytes += other.bytes;
+    }
+}
+
+impl SubAssign for Usage {
+    fn sub_assign(&mut self, other: Self) {
+        self.groups -= other.groups;
+        self.members -= other.members;
+        self.offsets -= other.offsets;
+        self.bytes -= other.bytes;
+    }
+}
+
+/// The configured limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) max: Usage,
+    pub(super) pending_bytes_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            max: Usage {
+                groups: 1_000_000,
+                members: 1_000_000,
+                offsets: 20_000_000,
+                bytes: 1 << 30,
+            },
+            pending_bytes_max: 64 << 20,
+        }
+    }
+}
+
+/// The limits, and how much of them is in use.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Quota {
+    pub(super) limits: Limits,
+    pub(super) used: Usage,
+    pub(super) pending_bytes: usize,
+    /// The bytes in use when the partition was loaded, which may be above the limit.
+    pub(super) loaded_bytes: usize,
+}
+
+impl Quota {
+    /// Checks a request that writes, and adds this much. Without a new group, member or offset it
+    /// may use a reserve of an eighth beyond the limit of bytes: so the groups that exist go on
+    /// rebalancing and committing when new ones are refused.
+    pub(super) fn check(&self, added: Usage) -> Result<(), GroupLimit> {
+        let Limits { max, pending_bytes_max } = self.limits;
+        let exceeds =
+            |used: usize, added: usize, max| added > 0 && used.saturating_add(added) > max;
+        let bytes_max = if added == Usage::bytes(added.bytes) {
+            let base = max.bytes.max(self.loaded_bytes);
+            base.saturating_add(base / 8)
+        } else {
+            max.bytes
+        };
+        if exceeds(self.used.groups, added.groups, max.groups) {
+            Err(GroupLimit::Groups { max: max.groups })
+        } else if exceeds(self.used.members, added.members, max.members) {
+            Err(GroupLimit::Members { max: max.members })
+        } else if exceeds(self.used.offsets, added.offsets, max.offsets) {
+            Err(GroupLimit::Offsets { max: max.offsets })
+        } else if exceeds(self.used.bytes, added.bytes, bytes_max) {
+            Err(GroupLimit::Bytes { max: max.bytes })
+        } else if self.pending_bytes > pending_bytes_max {
+            Err(GroupLimit::PendingBytes { max: pending_bytes_max })
+        } else {
+            Ok(())
+        }
+    }
+}

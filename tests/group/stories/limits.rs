@@ -1,0 +1,231 @@
+//! What clients can create is limited, and what exists goes on working at the limit.
+
+use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
+use super::requests::{borrowed, code, names, offset};
+use bytes::Bytes;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::offsets::{OffsetToCommit, OffsetsAnswer, Producer, TransactionEnd};
+use kafka_coordination::group::{
+    ConsumerGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupConfigError,
+    GroupCoordinator,
+};
+
+const OK: ErrorCode = ErrorCode::None;
+const FULL: ErrorCode = ErrorCode::GroupMaxSizeReached;
+const POLICY: ErrorCode = ErrorCode::PolicyViolation;
+const METADATA: Bytes = Bytes::from_static(b"metadata");
+
+fn delete(host: &mut Host, group_id: &str) {
+    let responses = host.call(|it, env| it.delete_groups(REQUEST, &[group_id], env));
+    assert_eq!(responses, [GroupAnswer::Delete(vec![(group_id.into(), Ok(()))])]);
+}
+
+fn abort(host: &mut Host, id: i64) {
+    let producer = Producer { id, epoch: 0 };
+    let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
+    host.call(|it, env| it.end_transaction(REQUEST, &end, env));
+}
+
+/// Commits for new groups until one is refused.
+fn fill(host: &mut Host) {
+    let mut codes =
+        (0..100_000).map(|group| host.commit_to(&group.to_string(), None, &[offset("a", 0)]));
+    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
+}
+
+#[test]
+fn no_request_creates_a_group_beyond_the_limit_until_one_is_deleted() {
+    let mut host = Host::new(GroupConfig::default().with_groups_max(2));
+    assert_eq!(host.commit_to("one", None, &[offset("a", 0)]), OK);
+    assert_eq!(host.join_consumer("two", "m", &["a"]), OK);
+    let before = (host.groups.stats(), host.log.len());
+    assert_eq!(host.commit_to("three", None, &[]), POLICY);
+    assert_eq!(host.commit_to("three", Some(7), &[offset("a", 0)]), POLICY);
+    assert_eq!(host.join_consumer("three", "m", &["a"]), FULL);
+    assert_eq!(host.join_classic("three", None, &METADATA), FULL);
+    assert_eq!((host.groups.stats(), host.log.len()), before);
+
+    assert_eq!(host.commit_to("one", None, &[offset("a", 1)]), OK);
+    assert_eq!(host.join_consumer("two", "n", &["a"]), OK);
+    delete(&mut host, "one");
+    assert_eq!(host.join_consumer("three", "m", &["a"]), OK);
+}
+
+#[test]
+fn members_and_pending_member_ids_of_all_groups_share_a_limit() {
+    let mut host = Host::new(GroupConfig::default().with_members_max(3));
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), OK);
+    assert_eq!(host.join_classic("classic", Some("i"), &METADATA), OK);
+    assert_eq!(host.join_classic("pending", None, &METADATA), ErrorCode::MemberIdRequired);
+    let stats = host.groups.stats();
+    assert_eq!(
+        (stats.all_groups, stats.groups, stats.members, stats.pending_members),
+        (3, 2, 2, 1)
+    );
+    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), FULL);
+    assert_eq!(host.join_consumer("new", "n", &["a"]), FULL);
+    assert_eq!(host.join_classic("classic", Some("j"), &METADATA), FULL);
+    assert_eq!(host.join_classic("pending", None, &METADATA), FULL);
+    assert_eq!(host.groups.stats().all_groups, 3);
+
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "b"]), OK, "a member rejoins");
+    assert_eq!(host.join_classic("classic", Some("i"), &METADATA), OK, "a static member rejoins");
+    assert_eq!(code(&host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) })), OK);
+    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), OK);
+}
+
+#[test]
+fn at_the_limit_of_offsets_those_that_exist_are_still_committed() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_max(2));
+    let both = [offset("a", 0), offset("a", 1)];
+    assert_eq!(host.commit_to(GROUP, None, &both), OK);
+    assert_eq!(host.commit_to(GROUP, None, &[offset("a", 0), offset("b", 0)]), POLICY);
+    assert_eq!(host.commit_to(GROUP, Some(7), &[offset("b", 0)]), POLICY);
+    assert_eq!(host.commit_to(GROUP, None, &both), OK);
+    assert_eq!(host.commit_to(GROUP, Some(7), &both), OK);
+    let stats = host.groups.stats();
+    assert_eq!((stats.offsets, stats.pending_offsets), (2, 2));
+    host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &[("a", 0), ("a", 1)], env));
+    assert_eq!(host.commit_to(GROUP, None, &[offset("b", 0)]), OK);
+}
+
+#[test]
+fn at_the_limit_of_bytes_groups_rebalance_commit_and_are_deleted() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(200_000));
+    host.create_topic("wide", 300);
+    for member in ["m", "n"] {
+        assert_eq!(host.join_consumer(GROUP, member, &["wide"]), OK);
+    }
+    fill(&mut host);
+    assert_eq!(host.join_consumer("new", "m", &["wide"]), FULL);
+    assert_eq!(host.join_classic("new", Some("i"), &vec![0; 10_000].into()), FULL);
+
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    assert_eq!(host.join_consumer(GROUP, "n", &["wide"]), OK);
+    assert_eq!(host.group().members[0].assignment.len(), 300);
+    assert_eq!(host.commit_to("0", None, &[offset("a", 0)]), OK);
+    assert_eq!(host.commit_to("0", Some(7), &[offset("a", 0)]), OK);
+    abort(&mut host, 7);
+    // This log does not count the offset of a marker.
+    assert_eq!(
+        host.call(|it, env| it.committed(i64::MAX, env)),
+        [GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))]
+    );
+    for group in 0..3 {
+        delete(&mut host, &group.to_string());
+    }
+    assert_eq!(host.commit_to("new", None, &[offset("a", 0)]), OK);
+}
+
+#[test]
+fn what_exists_cannot_grow_beyond_the_reserve() {
+    const MAX: u64 = 200_000;
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(MAX as usize));
+    host.join_consumer(GROUP, "m", &["a"]);
+    host.join_with_regex("regex", "m", "t.*");
+    host.join_classic("classic", Some("i"), &METADATA);
+    fill(&mut host);
+    let topics = names("t", 2_000);
+    assert_eq!(host.join_consumer(GROUP, "m", &borrowed(&topics)), FULL);
+    assert_eq!(host.join_classic("classic", Some("i"), &vec![0; 100_000].into()), FULL);
+    host.resolve("regex", &[("t.*", &borrowed(&topics))]);
+    let metadata = "m".repeat(4_000);
+    let long = [OffsetToCommit { metadata: &metadata, ..offset("a", 0) }];
+    let mut codes = (0..50).map(|group| host.commit_to(&group.to_string(), None, &long));
+    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
+    let mut codes = (0..1_000).map(|id| host.commit_to("0", Some(id), &[offset("a", 0)]));
+    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
+    assert_eq!(host.commit_to("0", None, &long), OK, "metadata of the same length");
+    // Spare capacity counts in the statistics, and not for the limit. Small tables double.
+    assert!(host.groups.stats().bytes < 2 * MAX, "{:?}", host.groups.stats());
+}
+
+#[test]
+fn a_group_whose_topics_outgrow_the_limit_keeps_its_assignment_until_there_is_room() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(200_000));
+    host.join_consumer(GROUP, "m", &["a", "wide"]);
+    host.join_classic("large", Some("i"), &vec![0; 150_000].into());
+    host.create_topic("wide", 1_000);
+    assert_eq!(host.join_consumer("new", "m", &["wide"]), FULL);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
+    let group = host.group();
+    assert_eq!(
+        (group.state, group.members[0].assignment.len()),
+        (ConsumerGroupState::Assigning, 2)
+    );
+
+    host.pass(3 * SESSION_MS);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
+    assert_eq!(host.group().members[0].assignment.len(), 1_002);
+}
+
+#[test]
+fn a_load_drops_nothing_and_what_it_finds_goes_on_working() {
+    let mut host = Host::new(GroupConfig::default());
+    for group in 0..100 {
+        host.commit_to(&group.to_string(), None, &[offset("a", 0), offset("a", 1)]);
+        host.join_consumer(GROUP, &group.to_string(), &["a"]);
+    }
+    let config = GroupConfig::default().with_groups_max(1).with_members_max(1);
+    host.replay(config.with_offsets_max(1).with_bytes_max(1));
+    host.call(GroupCoordinator::loaded);
+    let stats = host.groups.stats();
+    assert_eq!((stats.all_groups, stats.members, stats.offsets), (101, 100, 200));
+    assert_eq!(host.commit_to("0", Some(7), &[offset("a", 0)]), OK);
+    assert_eq!(host.join_consumer(GROUP, "0", &["a", "b"]), OK);
+    assert_eq!(host.commit_to("new", None, &[offset("a", 0)]), POLICY);
+}
+
+#[test]
+fn a_log_that_is_behind_stops_joins_and_commits_until_it_has_caught_up() {
+    const MAX: u64 = 100_000;
+    let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(MAX as usize));
+    host.commit_to("old", None, &[offset("a", 0)]);
+    host.replicates = false;
+    let mut codes = (0..10_000).map(|_| host.commit_to(GROUP, None, &[offset("a", 0)]));
+    let retry = ErrorCode::CoordinatorNotAvailable;
+    assert_eq!(codes.find(|&code| code != OK), Some(retry));
+    assert!((MAX..MAX + 2_000).contains(&host.groups.stats().pending_bytes));
+    assert_eq!(host.join_consumer("new", "m", &["a"]), retry);
+    assert_eq!(host.join_classic("new", None, &METADATA), retry);
+
+    let writes = host.writes;
+    host.call(|it, env| it.delete_groups(REQUEST, &["old"], env));
+    abort(&mut host, 7);
+    assert_eq!(host.writes, writes + 2, "deleting and ending are not refused");
+    host.replicates = true;
+    host.call(|it, env| it.committed(i64::MAX, env));
+    assert_eq!(host.groups.stats().pending_bytes, 0);
+    assert_eq!(host.commit_to(GROUP, None, &[offset("a", 0)]), OK);
+}
+
+#[test]
+fn a_config_that_contradicts_itself_is_invalid() {
+    let default = GroupConfig::default;
+    assert_eq!(default().validate(), Ok(()));
+    let error = |config: GroupConfig| config.validate().unwrap_err().to_string();
+    assert_eq!(
+        error(default().with_consumer_heartbeat_interval_ms(45_000, (1, 50_000))),
+        "group.consumer.heartbeat.interval.ms is 45000, and must be less than \
+         group.consumer.session.timeout.ms, which is 45000"
+    );
+    for (config, name) in [
+        (default().with_session_timeouts_ms(2, 1), "group.min.session.timeout.ms"),
+        (
+            default().with_consumer_session_timeout_ms(70_000, (45_000, 60_000)),
+            "group.consumer.session",
+        ),
+        (default().with_consumer_heartbeat_interval_ms(0, (0, 1)), "group.consumer.min.heartbeat"),
+        (
+            default().with_consumer_assignment_interval_ms(1, (2, 3)),
+            "group.consumer.min.assignment",
+        ),
+        (default().with_commit_timeout_ms(0), "offsets.commit.timeout.ms"),
+        (default().with_offsets_retention_ms(-1), "retention_ms"),
+        (default().with_bytes_max(0), "bytes_max"),
+    ] {
+        assert!(error(config).starts_with(name), "{name}");
+    }
+    let without_assignors = default().with_consumer_assignors(Vec::new());
+    assert_eq!(without_assignors.validate(), Err(GroupConfigError::Assignors));
+}

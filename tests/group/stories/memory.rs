@@ -1,0 +1,132 @@
+//! `GroupStats::bytes` is an upper estimate of the heap, whatever fills it.
+
+use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
+use super::requests::{borrowed, names, offset};
+use bytes::Bytes;
+use kafka_coordination::group::offsets::OffsetToCommit;
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
+
+/// What an allocator adds to each allocation.
+const HEADER: u64 = 16;
+
+/// The estimate, and the heap that the coordinator frees when it is dropped.
+fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
+    let mut host = Host::new(GroupConfig::default());
+    fill(&mut host);
+    let estimate = host.groups.stats().bytes;
+    let groups = host.groups;
+    let freed = allocation_counter::measure(|| drop(groups));
+    (estimate, freed.bytes_current.unsigned_abs() + HEADER * freed.count_current.unsigned_abs())
+}
+
+fn assert_estimate(what: &str, fill: impl Fn(&mut Host, usize)) {
+    for is_reloaded in [false, true] {
+        let (estimate, heap) = measure(|host| {
+            (0..200).for_each(|index| fill(host, index));
+            if is_reloaded {
+                host.reload();
+            }
+        });
+        let is_close = heap <= estimate && estimate < 4 * heap + 20_000;
+        assert!(is_close, "{what}, reloaded {is_reloaded}: {estimate} bytes for {heap}");
+    }
+}
+
+#[test]
+fn offsets_take_no_more_than_the_estimate() {
+    let metadata = "m".repeat(1_000);
+    assert_estimate("groups", |host, index| {
+        host.commit_to(&index.to_string(), None, &[offset("a", 0)]);
+    });
+    assert_estimate("long names", |host, index| {
+        let name = format!("{metadata}{index}");
+        host.commit_to(&name, None, &[offset(&name, 0), offset("a", 0)]);
+    });
+    assert_estimate("metadata", |host, index| {
+        let offset = OffsetToCommit { metadata: &metadata, ..offset("a", index as i32) };
+        host.commit_to(GROUP, None, &[offset]);
+    });
+    assert_estimate("transactions", |host, index| {
+        host.commit_to(GROUP, Some(index as i64), &[offset("a", 0), offset("b", 5_000)]);
+    });
+    assert_estimate("uncommitted writes", |host, _| {
+        host.replicates = false;
+        host.commit_to(GROUP, None, &[0, 1, 2, 3, 4, 5].map(|partition| offset("a", partition)));
+    });
+}
+
+#[test]
+fn classic_groups_take_no_more_than_the_estimate() {
+    assert_estimate("pending member ids", |host, index| {
+        host.join_classic(&(index % 10).to_string(), None, &Bytes::new());
+    });
+    assert_estimate("metadata in a large request", |host, index| {
+        let request = Bytes::from(vec![0; 100_000]);
+        host.join_classic(GROUP, Some(&index.to_string()), &request.slice(..1_000));
+    });
+    assert_estimate("assignments", |host, index| {
+        if index == 0 {
+            host.join("i", &borrowed(&names("t", 1_000)), &[]);
+            host.pass(3_000);
+            host.sync("i", &[("a", &vec![0; 50_000])]);
+        }
+    });
+}
+
+#[test]
+fn consumer_groups_take_no_more_than_the_estimate() {
+    assert_estimate("groups", |host, index| {
+        host.join_consumer(&index.to_string(), "m", &["a"]);
+    });
+    assert_estimate("topics of their own", |host, index| {
+        host.join_consumer(GROUP, &index.to_string(), &borrowed(&names(&index.to_string(), 5)));
+    });
+    assert_estimate("partitions", |host, index| {
+        if index == 0 {
+            host.create_topic("wide", 900);
+        }
+        host.join_consumer(&(index % 20).to_string(), &(index % 40).to_string(), &["wide"]);
+    });
+    assert_estimate("regular expressions", |host, index| {
+        let regex = format!("{index}.*");
+        host.join_with_regex(GROUP, &index.to_string(), &regex);
+        host.resolve(GROUP, &[(&regex, &borrowed(&names(&regex, 10)))]);
+    });
+    assert_estimate("members whose leaving is not committed", |host, index| {
+        host.replicates = false;
+        host.join_consumer(GROUP, "m", &borrowed(&names(&index.to_string(), 20)));
+        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    });
+}
+
+#[test]
+fn the_estimate_does_not_drift_as_groups_come_and_go() {
+    let mut host = Host::new(GroupConfig::default());
+    let mut round = |is_refused: bool| {
+        host.join("i", &["a"], &[]);
+        host.pass(3_000);
+        host.sync("i", &[("a", &[0, 1])]);
+        host.commit_to("offsets", None, &[offset("a", 0), offset("b", 2_000)]);
+        host.writes_left = if is_refused { 0 } else { usize::MAX };
+        host.join_consumer(GROUP, "m", &["a", "b"]);
+        host.join_with_regex(GROUP, "n", "a.*");
+        host.resolve(GROUP, &[("a.*", &["a"])]);
+        host.call(|it, env| it.delete_groups(REQUEST, &["offsets"], env));
+        host.writes_left = usize::MAX;
+        host.pass(20 * SESSION_MS);
+        host.call(|it, env| it.delete_groups(REQUEST, &["offsets", GROUP], env));
+        host.pass(600_000);
+        let stats = host.groups.stats();
+        assert_eq!((stats.all_groups, stats.members, stats.offsets), (0, 0, 0));
+        stats.bytes
+    };
+    let bytes: Vec<u64> = (0..8).map(|index| round(index % 2 == 0)).collect();
+    assert_eq!(bytes[2..4], bytes[6..], "{bytes:?}");
+}
+
+#[test]
+fn partitions_that_are_far_apart_reserve_no_room_for_each_other() {
+    let offsets: Vec<_> = (0..1_000).map(|page| offset("a", page * 1_024)).collect();
+    let (_, heap) = measure(|host| _ = host.commit_to(GROUP, None, &offsets));
+    assert!(heap < 400_000, "{heap} bytes");
+}
