@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 
+import compatibility
 import exactly_once
 import groups
 import hosts
@@ -18,7 +19,7 @@ import tools
 from broker import Broker, Elsewhere
 from client import Failed
 from kafka import KafkaNode
-from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, WORK
+from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, OLD_KINDS, WORK
 from process import Died, kill_all
 from programs import Missing, build, limit
 from seen import SeenReport
@@ -41,7 +42,7 @@ def main():
     is_example = not (options.against or options.kafka)
     program = (options.program or build("broker")) if is_example else None
     commands = installed(report, options.clients)
-    kinds = list(commands)
+    kinds = [kind for kind in commands if kind in KINDS]
 
     def example(log, *switches):
         """The broker of a scenario: the example unless the options name another."""
@@ -68,6 +69,9 @@ def main():
 
     for kind in kinds:
         play(f"life-{kind.name}", scenarios.life, kind)
+    for kind in (JAVA, CONFLUENT, *OLD_KINDS):
+        if kind in commands:
+            play(f"compatibility-{kind.name}", compatibility.compatibility, kind, switches=PROMPT)
     if len(kinds) > 1:
         play("together", scenarios.together, kinds)
     for kind in kinds:
@@ -105,7 +109,7 @@ def main():
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description=__doc__)
-    names = [kind.name for kind in KINDS]
+    names = [kind.name for kind in KINDS + OLD_KINDS]
     parser.add_argument("clients", nargs="*", default=names, metavar="CLIENT", help=f"of {', '.join(names)} (all)")
     parser.add_argument(
         "--kafka", action="store_true", help="one node of Apache Kafka in the place of the example broker"
@@ -134,7 +138,7 @@ def stored():
 def installed(report, names):
     """The command of each client; one that cannot be installed is left out, which CI takes for a failure."""
     commands = {}
-    for kind in KINDS:
+    for kind in KINDS + OLD_KINDS:
         if kind.name in names:
             try:
                 commands[kind] = kind.install()

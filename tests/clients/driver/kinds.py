@@ -1,12 +1,13 @@
 """The clients: how each is installed at its pinned version, and what it does with fetch sessions."""
 
+import shutil
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
-from programs import run
+from programs import Missing, run
 
 HERE = Path(__file__).resolve().parents[1]
 WORK = HERE / ".work"
@@ -33,19 +34,57 @@ class Kind:
     install: Callable[[], list]
 
 
-def java(program, *arguments, options=SHORT_LIVED):
+def java(program, *arguments, options=SHORT_LIVED, jars=JARS):
     """The command that runs a Java program, Kafka's or one of ours, by the name of its class."""
     # Kafka says that it serves where it says what else it does.
     levels = {"defaultLogLevel": "warn", "log.kafka.server.KafkaRaftServer": "info"}
     logging = (f"-Dorg.slf4j.simpleLogger.{name}={level}" for name, level in levels.items())
-    return ["java", *options, *logging, "-cp", f"{JARS}/*:{CLASSES}", program, *map(str, arguments)]
+    return ["java", *options, *logging, "-cp", f"{jars}/*:{CLASSES}", program, *map(str, arguments)]
 
 
+@cache
 def _java():
     _run("mvn", "-B", "-q", "-f", "java/pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={JARS}")
     sources = map(str, sorted((HERE / "java").glob("*.java")))
     _run("javac", "-Xlint:all,-processing", "-Werror", "-cp", f"{JARS}/*", "-d", str(CLASSES), *sources)
     return java("Client")
+
+
+def _old_java(version: str) -> list[str]:
+    """The same program as for the newest client, with an older one on its class path."""
+    _java()
+    jars = JARS.with_name(f"jars-{version}")
+    goal = "dependency:copy-dependencies"
+    _run("mvn", "-B", "-q", "-f", "java/old/pom.xml", goal, f"-Dkafka.version={version}", f"-DoutputDirectory={jars}")
+    return java("Client", jars=jars)
+
+
+def _kafkajs() -> list[str]:
+    directory = WORK / "node"
+    _run("npm", "install", "--prefix", str(directory), "--ignore-scripts", "--no-audit", "--no-fund", "kafkajs@2.2.4")
+    return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", str(HERE / "node" / "client.js")]
+
+
+def _kcat() -> list[str]:
+    """Unpacks the distribution's packages below WORK, which takes no root and installs nothing."""
+    root = WORK / "kcat"
+    kcat = root / "usr" / "bin" / "kcat"
+    if not kcat.exists():
+        shutil.rmtree(root, ignore_errors=True)
+        (root / "lists" / "partial").mkdir(parents=True)
+        download = "download", "librdkafka1", "libsasl2-2", "libyajl2", "kcat"
+        try:
+            run("apt-get", *download, directory=root)
+        except Missing:
+            # The system's package lists are absent or stale.
+            apt = "apt-get", "-o", f"Dir::State::Lists={root / 'lists'}", "-o", f"Dir::Cache={root}"
+            run(*apt, "update")
+            run(*apt, *download, directory=root)
+        for package in root.glob("*.deb"):
+            run("dpkg-deb", "-x", str(package), str(root))
+    libraries = ":".join(map(str, (root / "usr" / "lib").glob("*-linux-*")))
+    program = HERE / "python" / "kcat_client.py"
+    return ["env", f"LD_LIBRARY_PATH={libraries}", sys.executable, "-B", str(program), str(kcat)]
 
 
 # The tests that franz-go is tested with.
@@ -83,3 +122,10 @@ FRANZ_GO = Kind("franz-go", "kgo", "id", True, True, _go)
 KAFKA_PYTHON = Kind("kafka-python", "kafka-python", "name", False, False, lambda: _python("kafka_python_client.py"))
 CONFLUENT = Kind("confluent-kafka", "confluent-kafka-python", "", False, False, lambda: _python("confluent_client.py"))
 KINDS = [JAVA, FRANZ_GO, KAFKA_PYTHON, CONFLUENT]
+
+# These go through the scenario `compatibility` only.
+JAVA_2_8 = Kind("kafka-clients-2.8", JAVA.software, "name", True, False, partial(_old_java, "2.8.2"))
+JAVA_3_7 = Kind("kafka-clients-3.7", JAVA.software, "id", True, False, partial(_old_java, "3.7.2"))
+KCAT = Kind("kcat", "librdkafka", "", False, False, _kcat)
+KAFKAJS = Kind("kafkajs", "", "", False, False, _kafkajs)
+OLD_KINDS = [JAVA_2_8, JAVA_3_7, KCAT, KAFKAJS]

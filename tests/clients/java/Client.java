@@ -31,6 +31,7 @@ public final class Client {
     private KafkaConsumer<String, String> consumer;
     private Set<TopicPartition> assigned = Set.of();
     private KafkaProducer<String, String> producer;
+    private String codec = "none";
     private final AtomicReference<Exception> failure = new AtomicReference<>();
 
     private Client(String broker) {
@@ -56,6 +57,8 @@ public final class Client {
             case "topics" -> topics();
             case "produce" -> produce(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]),
                 Integer.parseInt(words[4]), words[5]);
+            case "compress" -> codec = words[1];
+            case "consume" -> consume(words[1], Integer.parseInt(words[2]), Arrays.asList(words).subList(3, words.length));
             case "assign" -> assign(Arrays.copyOfRange(words, 1, words.length));
             case "recreated" -> { } // The consumer learns the new id with its metadata and resets its offsets itself.
             case "poll" -> poll(Integer.parseInt(words[1]), Integer.parseInt(words[2]));
@@ -99,7 +102,8 @@ public final class Client {
     private void produce(String topic, int partitions, int from, int count, String label) throws Exception {
         List<Future<RecordMetadata>> sent = new ArrayList<>(count);
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(
-                Map.of("bootstrap.servers", broker), new StringSerializer(), new StringSerializer())) {
+                Map.of("bootstrap.servers", broker, "compression.type", codec),
+                new StringSerializer(), new StringSerializer())) {
             for (int i = from; i < from + count; i++) {
                 sent.add(producer.send(new ProducerRecord<>(topic, i % partitions, null, label + "-" + i)));
             }
@@ -170,10 +174,32 @@ public final class Client {
         for (int i = 0; i < polls && (enough == 0 || records < enough); i++) {
             for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
                 records++;
-                System.out.printf(
-                    "record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), record.value());
+                print(record);
             }
         }
+    }
+
+    private void consume(String group, int count, List<String> topics) {
+        Map<String, Object> configs = Map.of(
+            "bootstrap.servers", broker,
+            "group.id", group,
+            "auto.offset.reset", "earliest",
+            "fetch.max.wait.ms", 20,
+            "isolation.level", "read_committed");
+        try (var member = new KafkaConsumer<>(configs, new StringDeserializer(), new StringDeserializer())) {
+            member.subscribe(topics);
+            for (int records = 0; records < count; ) {
+                for (ConsumerRecord<String, String> record : member.poll(Duration.ofMillis(100))) {
+                    records++;
+                    print(record);
+                }
+            }
+            member.commitSync();
+        }
+    }
+
+    private static void print(ConsumerRecord<String, String> record) {
+        System.out.printf("record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), record.value());
     }
 
     public static void main(String[] arguments) throws IOException {

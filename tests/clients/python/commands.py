@@ -30,6 +30,10 @@ def _obey(client, words):
             numbers = range(int(start), int(start) + int(count))
             values = ((i % int(partitions), f"{label}-{i}".encode()) for i in numbers)
             getattr(client, how)(topic, values)
+        case ["compress", codec]:
+            client.compress(codec)
+        case ["consume", group, count, *topics]:
+            client.consume(group, int(count), topics)
         case ["assign", *topics]:
             pairs = (topic.rsplit(":", 1) for topic in topics)
             client.assign({(topic, p) for topic, partitions in pairs for p in range(int(partitions))})

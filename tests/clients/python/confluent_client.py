@@ -13,6 +13,7 @@ class Client:
         self._broker = {"bootstrap.servers": broker}
         self._producer = None
         self._failures = []
+        self._codec = "none"
         self._consume("read_uncommitted")
 
     def _consume(self, isolation):
@@ -44,9 +45,23 @@ class Client:
         for future in futures.values():
             future.result(timeout=30)
 
+    def compress(self, codec: str) -> None:
+        self._codec = codec
+
+    def consume(self, group: str, count: int, topics: list[str]) -> None:
+        member = Consumer({**self._broker, "group.id": group, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 20})
+        member.subscribe(topics)
+        while count > 0:
+            for message in member.consume(num_messages=500, timeout=0.1):
+                if message.error():
+                    raise KafkaException(message.error())
+                print("record", message.topic(), message.partition(), message.offset(), message.value().decode())
+                count -= 1
+        member.close()
+
     def produce(self, topic, values):
         failures = []
-        producer = Producer({**self._broker, "enable.idempotence": True})
+        producer = Producer({**self._broker, "enable.idempotence": True, "compression.type": self._codec})
         for partition, value in values:
             producer.produce(
                 topic, partition=partition, value=value, on_delivery=lambda error, _: error and failures.append(error)
