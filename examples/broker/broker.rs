@@ -24,6 +24,7 @@ use std::error::Error;
 use std::hash::RandomState;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tracing::info;
 
 /// The id of this broker, the only one of its cluster.
 pub(crate) const NODE_ID: i32 = 1;
@@ -189,6 +190,7 @@ impl Broker {
             self.store_topic(&topic)?;
             topics.put(topic)
         })?;
+        info!(topic = %name, partitions, "topic created");
         self.topic_changed(&topic);
         Ok(topic)
     }
@@ -240,6 +242,7 @@ impl Broker {
             let _ = store.delete_logs(id);
         }
         self.topic_changed(&topic);
+        info!(topic = %topic.name, "topic deleted");
         match topic.name.as_str() {
             GROUPS => self.groups.forget(self),
             TRANSACTIONS => self.transactions.stop(),

@@ -1,79 +1,119 @@
-//! Lines for whoever started the broker.
+//! The console: lines for scripts on standard output, and `tracing` events on standard error.
 //!
-//! Nothing waits for them to be read: a thread of its own writes them, and while that waits for a reader who does not
-//! read, the lines that it has no room for are dropped. Nor does it matter if nobody can read them any more, as behind
-//! `| head -1`.
+//! The broker never waits for a reader. Each stream has a thread that writes to it, and drops lines
+//! while its queue is full. A closed stream, as behind `| head -1`, does no harm either.
 
 use crate::broker::lock;
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{LazyLock, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, thread};
+use tracing::{Level, warn};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
-/// How many lines may wait to be written.
-const LINES: usize = 1_000;
+/// How many lines may wait to be written to a stream.
+const QUEUE: usize = 1_000;
 /// How long the end of the process waits for them.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often a trouble that lasts is told.
-const AGAIN: Duration = Duration::from_secs(60);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a lasting problem is logged.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-enum Order {
-    Say(String),
-    Complain(String),
-    /// Tells when all before it is written.
-    Tell(SyncSender<()>),
+static STDOUT: LazyLock<Stream> = LazyLock::new(|| Stream::new(io::stdout()));
+static STDERR: LazyLock<Stream> = LazyLock::new(|| Stream::new(io::stderr()));
+
+enum Message {
+    Bytes(Vec<u8>),
+    /// Asks for a reply once all earlier messages are written.
+    Flush(SyncSender<()>),
 }
 
-static WRITER: LazyLock<SyncSender<Order>> = LazyLock::new(|| {
-    let (sender, orders) = sync_channel(LINES);
-    thread::spawn(move || write(&orders));
-    sender
-});
+/// A stream that is written to without waiting.
+struct Stream(SyncSender<Message>);
 
-fn write(orders: &Receiver<Order>) {
-    for order in orders {
-        match order {
-            Order::Say(line) => print(&line),
-            Order::Complain(line) => drop(writeln!(io::stderr(), "{line}")),
-            Order::Tell(done) => drop(done.send(())),
-        }
+impl Stream {
+    fn new(mut stream: impl Write + Send + 'static) -> Self {
+        let (sender, messages) = sync_channel(QUEUE);
+        thread::spawn(move || {
+            for message in messages {
+                match message {
+                    Message::Bytes(bytes) => drop(stream.write_all(&bytes)),
+                    Message::Flush(done) => drop(done.send(())),
+                }
+            }
+        });
+        Self(sender)
+    }
+
+    fn send(&self, bytes: impl Into<Vec<u8>>) {
+        let _dropped = self.0.try_send(Message::Bytes(bytes.into()));
+    }
+}
+
+impl Write for &Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.send(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Logs the `tracing` events of the broker and of the library from now on: those that `RUST_LOG`
+/// selects, or else those from `info` or `debug` up.
+pub(crate) fn init_logging(is_verbose: bool) {
+    let default = Targets::new().with_default(if is_verbose { Level::DEBUG } else { Level::INFO });
+    let selected = env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
+    let (filter, error) = match selected.map(|directives| directives.parse::<Targets>()) {
+        None => (default, None),
+        // A filter for one module does not hide the warnings of the others.
+        Some(Ok(it)) if it.default_level().is_none() => (it.with_default(Level::WARN), None),
+        Some(Ok(filter)) => (filter, None),
+        Some(Err(error)) => (default, Some(error)),
+    };
+    let format = tracing_subscriber::fmt().with_max_level(Level::TRACE).with_target(is_verbose);
+    format.with_writer(|| &*STDERR).finish().with(filter).init();
+    if let Some(error) = error {
+        warn!("RUST_LOG is ignored: {error}");
     }
 }
 
 /// Prints a line at once, and waits until it is written.
 pub(crate) fn print(line: impl Display) {
     if cfg!(test) {
-        // What the test runner keeps to itself unless the test fails.
+        // The test runner shows it only if the test fails.
         println!("{line}");
     } else {
         let _ = writeln!(io::stdout(), "{line}");
     }
 }
 
-/// Says something on standard output.
+/// Queues a line for standard output.
 pub(crate) fn say(line: impl Display) {
-    let _ = WRITER.try_send(Order::Say(line.to_string()));
+    STDOUT.send(format!("{line}\n"));
 }
 
-/// Says what is wrong, on standard error.
-pub(crate) fn complain(line: impl Display) {
-    if cfg!(test) {
-        return print(line);
-    }
-    let _ = WRITER.try_send(Order::Complain(line.to_string()));
+/// Queues the error that ends the process, whatever `RUST_LOG` selects.
+pub(crate) fn fatal(error: impl Display) {
+    STDERR.send(format!("error: {error}\n"));
 }
 
-/// Waits until what was said is written, if somebody reads it.
+/// Waits until the queued lines are written, if they are being read.
 pub(crate) fn finish() {
-    let (done, is_done) = sync_channel(1);
-    if WRITER.try_send(Order::Tell(done)).is_ok() {
-        let _ = is_done.recv_timeout(PATIENCE);
+    for stream in [&STDOUT, &STDERR] {
+        let (done, is_done) = sync_channel(1);
+        if stream.0.try_send(Message::Flush(done)).is_ok() {
+            let _ = is_done.recv_timeout(FLUSH_TIMEOUT);
+        }
     }
 }
 
-/// Something that goes wrong many times over, and is told once in a while.
+/// A problem that can occur many times in a row, and is logged once a minute.
 #[derive(Debug)]
 pub(crate) struct Trouble(Mutex<Option<Instant>>);
 
@@ -82,12 +122,12 @@ impl Trouble {
         Self(Mutex::new(None))
     }
 
-    /// Complains, unless it has lately.
+    /// Logs a warning, unless one was logged lately.
     pub(crate) fn tell(&self, line: impl Display) {
-        let mut told = lock(&self.0);
-        if told.is_none_or(|at| at.elapsed() >= AGAIN) {
-            *told = Some(Instant::now());
-            complain(line);
+        let mut logged = lock(&self.0);
+        if logged.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
+            *logged = Some(Instant::now());
+            warn!("{line}");
         }
     }
 }

@@ -30,7 +30,7 @@ impl Incoming {
             Err(error) => return Err(error),
         };
         let len = usize::try_from(claimed).ok().filter(|len| *len <= max);
-        let len = len.ok_or(io::ErrorKind::InvalidData)?;
+        let len = len.ok_or_else(|| invalid_length(claimed, max))?;
         Ok(Some(Self { len, bytes: BytesMut::with_capacity(len.min(FIRST_ALLOCATION)) }))
     }
 
@@ -50,6 +50,16 @@ impl Incoming {
     pub(crate) fn finish(self) -> Bytes {
         self.bytes.freeze()
     }
+}
+
+/// The error for a length that no request has. Most often the peer speaks another protocol.
+fn invalid_length(claimed: i32, max: usize) -> io::Error {
+    let reason = match &claimed.to_be_bytes() {
+        [0x16, 0x03, ..] => "a TLS handshake, but the broker has only plaintext".to_owned(),
+        b"GET " | b"HEAD" | b"POST" | b"PUT " | b"PRI " => "an HTTP request".to_owned(),
+        _ => format!("a request of {claimed} bytes, and the limit is {max}"),
+    };
+    io::Error::new(io::ErrorKind::InvalidData, format!("received {reason}"))
 }
 
 /// Reads one frame; `None` when the peer has closed between two frames.

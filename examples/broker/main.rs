@@ -55,31 +55,22 @@ mod varint;
 
 use args::Args;
 use broker::Broker;
+use clap::Parser;
 use kafka_coordination::ErrorCode;
 use signals::{Asked, Signals};
 use std::error::Error;
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval};
+use tracing::{info, warn};
 
 fn main() -> ExitCode {
-    let args = match Args::parse() {
-        Ok(args) if args.help => {
-            console::print(args::USAGE);
-            return ExitCode::SUCCESS;
-        }
-        Ok(args) => args,
-        Err(error) => {
-            console::complain(format_args!("{error}\n\n{}", args::USAGE));
-            console::finish();
-            return ExitCode::from(2);
-        }
-    };
-    let ended = run(args);
+    let ended = run(Args::parse());
     if let Err(error) = &ended {
-        console::complain(error);
+        console::fatal(error);
     }
     console::finish();
     ended.unwrap_or(ExitCode::FAILURE)
@@ -91,23 +82,61 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         let held = self_test::run().await?;
         return Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let broker = Arc::new(Broker::new(args)?);
+    console::init_logging(args.verbose);
+    if let Some(path) = args.data_dir.as_ref().filter(|path| path.exists() && !path.is_dir()) {
+        return Err(format!("--data-dir {} is not a directory", path.display()).into());
+    }
+    let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
     for (name, partitions) in &broker.args.topics {
-        match broker.create_topic(name, *partitions) {
-            // From the data directory.
-            Err(ErrorCode::TopicAlreadyExists) if broker.args.data_dir.is_some() => {}
-            created => drop(created.map_err(|error| format!("topic {name}: {error}"))?),
-        }
+        create_topic(&broker, name, *partitions)
+            .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
     let listen = &broker.args.listen;
-    let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
-    // Signals are heard from before anybody is told that the broker is there.
+    let listener = TcpListener::bind(listen).await.map_err(|error| {
+        format!("cannot listen on {listen}: {error}; --listen takes a free PORT or HOST:PORT")
+    })?;
+    // Before the broker is announced: a script may send a signal as soon as it has read the line.
     let signals = Signals::new()?;
+    log_start(&broker);
     console::say(format_args!("listening on {}", listener.local_addr()?));
     tokio::spawn(upkeep::run(Arc::clone(&broker)));
     tokio::spawn(server::run(Arc::clone(&broker), listener));
     report(&broker, signals).await;
+    info!("stopped");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Creates a topic of the command line, unless it exists.
+fn create_topic(broker: &Broker, name: &str, partitions: Option<i32>) -> Result<(), String> {
+    topics::check_name(name)?;
+    if let Some(topic) = broker.topics().by_name(name) {
+        let count = topic.logs.len();
+        if let Some(wanted) = partitions.filter(|wanted| usize::try_from(*wanted) != Ok(count)) {
+            warn!("--topic {name}:{wanted} is ignored: the topic exists with {count} partitions");
+        }
+        return Ok(());
+    }
+    if let Some(other) = broker.topics().find_similar(name) {
+        return Err(format!("it differs from {other} only in dots and underscores"));
+    }
+    let created = broker.create_topic(name, partitions.unwrap_or(broker.args.partitions));
+    created.map(drop).map_err(|error| match error {
+        ErrorCode::PolicyViolation => "too many partitions".to_owned(),
+        error => error.to_string(),
+    })
+}
+
+fn log_start(broker: &Broker) {
+    let (args, topics) = (&broker.args, broker.topics());
+    let data = args.data_dir.as_ref().map(|path| path.display().to_string());
+    info!(
+        version = %env!("CARGO_PKG_VERSION"),
+        data = %data.as_deref().unwrap_or("memory"),
+        topics = topics.all().count(),
+        partitions = topics.all().map(|topic| topic.logs.len()).sum::<usize>(),
+        advertised = args.advertised.as_ref().map(|it| format!("{}:{}", it.host, it.port)),
+        "started"
+    );
 }
 
 /// Prints counters when asked to, until the process is told to end.
@@ -130,5 +159,10 @@ async fn report(broker: &Broker, mut signals: Signals) {
             },
         }
     }
-    console::say(broker.stats.json(broker.cached()));
+    // Scripts read the last counters. A person sees them only on request.
+    if broker.args.stats_json || !io::stdout().is_terminal() {
+        console::say(broker.stats.json(broker.cached()));
+    } else if broker.args.stats {
+        console::say(broker.stats.line(broker.cached()));
+    }
 }

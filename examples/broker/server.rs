@@ -59,8 +59,8 @@ pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
 async fn accept(broker: Arc<Broker>, listener: TcpListener) {
     let connections = Connections::new(broker.args.connections);
     for number in 0.. {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, client) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 REFUSED.tell(format_args!("no connection is accepted: {error}"));
                 sleep(Duration::from_millis(100)).await;
@@ -70,7 +70,11 @@ async fn accept(broker: Arc<Broker>, listener: TcpListener) {
         let Some(connection) = connections.admit(number).await else { return };
         let broker = Arc::clone(&broker);
         tokio::spawn(async move {
-            if serve(&broker, &connection, stream).await.is_err() {
+            if let Err(error) = serve(&broker, &connection, stream).await {
+                // The other errors are the peer's own hanging up, or were logged with their request.
+                if let Some(reason) = error.get_ref() {
+                    tracing::warn!(%client, "connection closed: {reason}");
+                }
                 broker.stats.broken_connections.add(1);
             }
         });

@@ -1,6 +1,7 @@
 //! `DescribeCluster`: the cluster is this broker.
 
 use super::acls::{CLUSTER_OPERATIONS, authorized};
+use super::advertised;
 use crate::broker::{Broker, NODE_ID};
 use crate::server::Peer;
 use kafka_coordination::ErrorCode;
@@ -27,10 +28,11 @@ pub(super) fn answer(
         return response.with_error_code(error.code()).with_error_message(Some(message));
     }
     let operations = authorized(CLUSTER_OPERATIONS, request.include_cluster_authorized_operations);
+    let (host, port) = advertised(broker, peer);
     let node = DescribeClusterBroker::default()
         .with_broker_id(BrokerId(NODE_ID))
-        .with_host(StrBytes::from_string(peer.reached_at.ip().to_string()))
-        .with_port(peer.reached_at.port().into());
+        .with_host(host)
+        .with_port(port);
     response
         .with_cluster_id(StrBytes::from_string(broker.cluster_id.clone()))
         .with_controller_id(BrokerId(NODE_ID))

@@ -2,6 +2,7 @@
 //!
 //! Other key types get `INVALID_REQUEST`, which clients do not retry.
 
+use super::advertised;
 use crate::broker::{Broker, NODE_ID};
 use crate::server::Peer;
 use kafka_coordination::ErrorCode;
@@ -23,8 +24,8 @@ pub(super) fn answer(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let coordinator = match request.key_type {
-        GROUP => opened(peer, broker.groups.open(broker)),
-        TRANSACTION => opened(peer, broker.transactions.start(broker)),
+        GROUP => opened(broker, peer, broker.groups.open(broker)),
+        TRANSACTION => opened(broker, peer, broker.transactions.start(broker)),
         _ => refused(ErrorCode::InvalidRequest, "this broker has no such coordinator"),
     };
     if version < FIRST_WITH_KEYS {
@@ -44,14 +45,12 @@ pub(super) fn answer(
 }
 
 /// The answer once the log of a coordinator is there, or cannot be created.
-fn opened(peer: &Peer, opened: Result<(), ErrorCode>) -> Coordinator {
+fn opened(broker: &Broker, peer: &Peer, opened: Result<(), ErrorCode>) -> Coordinator {
     if opened.is_err() {
         return refused(ErrorCode::CoordinatorNotAvailable, "its log cannot be created");
     }
-    Coordinator::default()
-        .with_node_id(BrokerId(NODE_ID))
-        .with_host(StrBytes::from_string(peer.reached_at.ip().to_string()))
-        .with_port(peer.reached_at.port().into())
+    let (host, port) = advertised(broker, peer);
+    Coordinator::default().with_node_id(BrokerId(NODE_ID)).with_host(host).with_port(port)
 }
 
 fn refused(error: ErrorCode, text: &'static str) -> Coordinator {

@@ -1,6 +1,7 @@
 //! `Metadata`: the broker, and the topics asked for, created if need be.
 
 use super::acls::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, authorized};
+use super::advertised;
 use crate::broker::{Broker, NODE_ID};
 use crate::internal::is_internal;
 use crate::log::LEADER_EPOCH;
@@ -51,10 +52,11 @@ pub(super) fn answer(
         topic.topic_authorized_operations = operations;
     }
     let operations = authorized(CLUSTER_OPERATIONS, request.include_cluster_authorized_operations);
+    let (host, port) = advertised(broker, peer);
     let node = MetadataResponseBroker::default()
         .with_node_id(BrokerId(NODE_ID))
-        .with_host(StrBytes::from_string(peer.reached_at.ip().to_string()))
-        .with_port(peer.reached_at.port().into());
+        .with_host(host)
+        .with_port(port);
     MetadataResponse::default()
         .with_brokers(vec![node])
         .with_cluster_id(Some(StrBytes::from_string(broker.cluster_id.clone())))

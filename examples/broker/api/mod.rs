@@ -31,7 +31,10 @@ use crate::traffic::Frame;
 use bytes::Bytes;
 use kafka_coordination::wire::{Preamble, decode_request};
 use kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
+use kafka_protocol::protocol::StrBytes;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
+use tracing::warn;
 
 /// What becomes of a request.
 #[derive(Debug)]
@@ -103,21 +106,22 @@ const fn served(key: ApiKey, name: &'static str, versions: RangeInclusive<i16>) 
 /// Answers one request. Whatever its bytes are, decoding them takes no more memory than a few times their number.
 pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Answer {
     let Ok(preamble) = Preamble::read(&frame) else {
-        return Answer::Close;
+        return close(peer, "the request is shorter than a header");
     };
     let Preamble { api_key, api_version: version, .. } = preamble;
     let Some(served) = SERVED.iter().find(|served| served.key as i16 == api_key) else {
-        return Answer::Close;
+        return close(peer, format_args!("API key {api_key} is not served"));
     };
     if !served.versions.contains(&version) {
         return match served.key {
             ApiKey::ApiVersions => codec::encode(preamble, &api_versions::unsupported()),
-            _ => Answer::Close,
+            _ => close(peer, format_args!("{} version {version} is not served", served.name)),
         };
     }
     let bytes = frame.len();
-    let Ok((header, request)) = aside(bytes, || decode_request(frame)) else {
-        return Answer::Close;
+    let (header, request) = match aside(bytes, || decode_request(frame)) {
+        Ok(decoded) => decoded,
+        Err(error) => return close(peer, format_args!("invalid {} request: {error}", served.name)),
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let client_id = header.client_id.as_deref().unwrap_or_default().to_owned();
@@ -145,6 +149,21 @@ pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> An
         ResponseKind::Produce(_) if produce::loses_response(broker, peer) => Answer::HangUp,
         response => codec::encode(preamble, &response),
     }
+}
+
+/// Closes the connection over a request that cannot get a response.
+fn close(peer: &Peer, reason: impl Display) -> Answer {
+    warn!(client = %peer.from, "connection closed: {reason}");
+    Answer::Close
+}
+
+/// The host and the port of this broker, for every response that names it.
+fn advertised(broker: &Broker, peer: &Peer) -> (StrBytes, i32) {
+    let (host, port) = match &broker.args.advertised {
+        Some(endpoint) => (endpoint.host.clone(), endpoint.port),
+        None => (peer.reached_at.ip().to_string(), peer.reached_at.port()),
+    };
+    (StrBytes::from_string(host), port.into())
 }
 
 async fn respond(

@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 
+import command_line
 import compatibility
 import exactly_once
 import groups
@@ -90,6 +91,8 @@ def main():
         if JAVA in kinds:
             play("killed", killed.killed, kinds, switches=(*stored(), *PROMPT))
             play("streams", streams.streams, switches=(*stored(), *PROMPT))
+    if is_example:
+        play("command-line", command_line.command_line, program, switches=(*stored(), "--topic=demo:3"))
     if kinds and is_example:
         for code in (71, 70):
             play(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])

@@ -1,4 +1,4 @@
-"""What a broker has stored, read without a client in between: two requests in their oldest versions."""
+"""What a broker has stored, read without a client in between: with requests in old, simple versions."""
 
 import socket
 from struct import calcsize, pack, unpack_from
@@ -41,6 +41,12 @@ def batches(address: str, topic: str) -> list[StoredBatch]:
         found.append(StoredBatch(CODECS[attributes & 7], last_delta + 1, bool(attributes & CONTROL)))
         at += calcsize(">qi") + length
     return found
+
+
+def open_session(address: str) -> None:
+    """Opens a fetch session for one partition, which need not exist."""
+    body = pack(">iiiibiii", -1, 0, 0, 1, 0, 0, 0, 1) + _string("any") + pack(">iiqqii", 1, 0, 0, 0, 1, 0)
+    _call(address, FETCH, 7, body)
 
 
 def _string(text: str) -> bytes:

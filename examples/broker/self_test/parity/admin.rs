@@ -1,7 +1,7 @@
 //! Requests of admin clients and tools.
 
 use super::{join, start, start_with, text};
-use crate::args::Args;
+use crate::args::{Args, Endpoint};
 use crate::self_test::crash::Directory;
 use crate::settings::Given;
 use crate::storage::{Store, StoredTopic};
@@ -121,6 +121,24 @@ async fn patterns_have_the_syntax_of_re2j() {
             ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(pattern)));
         assert_eq!(client.call(2, &request).await.unwrap().error_code, expected, "{pattern}");
     }
+}
+
+#[tokio::test]
+async fn every_response_that_names_the_broker_has_the_advertised_address() {
+    let advertised = Some(Endpoint { host: "kafka.example".to_owned(), port: 19_092 });
+    let (_, mut client) = start_with(Args { advertised, ..Args::default() }).await;
+    let metadata = client.call(12, &MetadataRequest::default()).await.unwrap().brokers.remove(0);
+    let cluster =
+        client.call(2, &DescribeClusterRequest::default()).await.unwrap().brokers.remove(0);
+    let mut found = vec![(metadata.host, metadata.port), (cluster.host, cluster.port)];
+    for key_type in [0, 1] {
+        let request = FindCoordinatorRequest::default().with_key_type(key_type);
+        let single = client.call(3, &request).await.unwrap();
+        let request = request.with_coordinator_keys(vec![text("key")]);
+        let batched = client.call(6, &request).await.unwrap().coordinators.remove(0);
+        found.extend([(single.host, single.port), (batched.host, batched.port)]);
+    }
+    assert_eq!(found, vec![(text("kafka.example"), 19_092); 6]);
 }
 
 /// Earlier releases accepted these values.
