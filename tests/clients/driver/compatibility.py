@@ -55,6 +55,7 @@ def transactions(report: Report, broker: Broker, client: Client, topic: str) -> 
         batch = Batch(topic, 1, number * RECORDS, RECORDS, end)
         client.do("begin")
         client.do("send", *batch)
+        client.do("flush")
         # Some records must be in the log, or an abort would prove nothing.
         await_log(broker, topic, markers=number, is_open=True)
         client.do(end)

@@ -73,6 +73,7 @@ const commands = {
     transaction = await producer.transaction()
   },
   send: words => transaction.send(records(words)),
+  flush: async () => {}, // `send` has waited for the acknowledgement.
   commit: () => transaction.commit(),
   abort: () => transaction.abort(),
 }

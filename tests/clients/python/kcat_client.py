@@ -43,6 +43,9 @@ class Client:
         command = [*self._producer(topic), "-X", f"transactional.id={self._transactional_id}"]
         self._transaction = subprocess.Popen(command, stdin=subprocess.PIPE)
         self._transaction.stdin.write(lines(values))
+
+    def flush(self) -> None:
+        """kcat may keep the last lines until its input ends."""
         self._transaction.stdin.flush()
 
     def commit(self) -> None:
@@ -52,9 +55,10 @@ class Client:
             raise subprocess.CalledProcessError(code, "kcat")
 
     def abort(self) -> None:
-        """kcat aborts if a signal ends it."""
-        self._transaction.terminate()
-        self._transaction.communicate(timeout=SECONDS)
+        """kcat has no reliable way to abort, so it is killed, and its successor aborts the transaction."""
+        self._transaction.kill()
+        self._transaction.wait()
+        subprocess.run(self._transaction.args, stdin=subprocess.DEVNULL, check=True, timeout=SECONDS)
 
     def close_producer(self) -> None:
         if self._transaction:
