@@ -35,7 +35,7 @@ Signals:
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
-    /// Address to listen on; port 0 picks a free one
+    /// Where to listen; port 0 picks a free one
     #[arg(long, help_heading = NETWORK, value_name = "[HOST:]PORT")]
     #[arg(default_value = "127.0.0.1:9092", value_parser = listen_address)]
     pub(crate) listen: String,
