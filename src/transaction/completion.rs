@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
 use super::effect::{
-    MarkId, MarkOutcome, Then, TransactionAnswer, TransactionEffect, TransactionMarker,
+    DeferredEvent, MarkId, MarkOutcome, TransactionAnswer, TransactionEffect, TransactionMarker,
 };
 use super::entry::{TransactionState, find_partition};
 use super::request::{TransactionEnv, TransactionError};
-use super::slots::Ticket;
+use super::slots::Key;
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
@@ -44,7 +44,7 @@ enum Step {
 }
 
 /// What to do about the answer to a marker.
-enum Treatment {
+enum MarkerAction {
     Done,
     /// The error passes: send the marker again, to the present leader.
     Again,
@@ -53,7 +53,7 @@ enum Treatment {
     Fenced,
 }
 
-const fn treatment(outcome: MarkOutcome) -> Treatment {
+const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
     use ErrorCode::{
         KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, NotLeaderOrFollower,
         RequestTimedOut, TransactionCoordinatorFenced, UnknownTopicOrPartition,
@@ -63,7 +63,7 @@ const fn treatment(outcome: MarkOutcome) -> Treatment {
         MarkOutcome::Deleted
         | MarkOutcome::Answered(
             ErrorCode::None | UnsupportedForMessageFormat | UnsupportedVersion,
-        ) => Treatment::Done,
+        ) => MarkerAction::Done,
         MarkOutcome::Lost
         | MarkOutcome::Answered(
             UnknownTopicOrPartition
@@ -72,27 +72,27 @@ const fn treatment(outcome: MarkOutcome) -> Treatment {
             | NotEnoughReplicasAfterAppend
             | RequestTimedOut
             | KafkaStorageError,
-        ) => Treatment::Again,
-        MarkOutcome::Answered(TransactionCoordinatorFenced) => Treatment::Fenced,
-        MarkOutcome::Answered(_) => Treatment::Refused,
+        ) => MarkerAction::Again,
+        MarkOutcome::Answered(TransactionCoordinatorFenced) => MarkerAction::Fenced,
+        MarkOutcome::Answered(_) => MarkerAction::Refused,
     }
 }
 
 impl TransactionCoordinator {
     /// The decision is in the log: the client gets its answer, then the markers go out.
-    pub(super) fn decided(&mut self, id: u32, then: Then, env: &TransactionEnv<'_>) {
-        let Some(held) = self.ids.get_mut(id) else { return };
-        held.has_failed_fence = false;
-        let complete = decide_completion(&held.entry, env.time).values;
-        held.pending = Some(complete.state);
-        let is_marked = held.entry.partitions.is_empty();
-        match then {
-            Then::Ended(request) => {
+    pub(super) fn decided(&mut self, id: u32, event: DeferredEvent, env: &TransactionEnv<'_>) {
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        metadata.has_failed_fence = false;
+        let complete = decide_completion(&metadata.entry, env.time).values;
+        metadata.pending = Some(complete.state);
+        let is_marked = metadata.entry.partitions.is_empty();
+        match event {
+            DeferredEvent::Ended(request) => {
                 let has_new_epoch = complete.client_version.raises_epoch();
                 let producer = has_new_epoch.then(|| complete.producer());
                 self.answer(request, TransactionAnswer::EndTransaction(Ok(producer)));
             }
-            Then::Aborted(Some(request)) => {
+            DeferredEvent::Aborted(Some(request)) => {
                 let again = Err(TransactionError::Concurrent);
                 self.answer(request, TransactionAnswer::InitProducerId(again));
             }
@@ -110,10 +110,10 @@ impl TransactionCoordinator {
     }
 
     /// Asks for the marker in these partitions, or in all that lack it.
-    fn mark(&mut self, completion: Ticket, partitions: Option<&[TopicPartition]>) {
+    fn mark(&mut self, completion: Key, partitions: Option<&[TopicPartition]>) {
         let Some(&Completion { id, .. }) = self.completions.get(completion) else { return };
-        let Some(held) = self.ids.get(id) else { return };
-        let values = &held.entry.values;
+        let Some(metadata) = self.ids.get(id) else { return };
+        let values = &metadata.entry.values;
         let marker = TransactionMarker {
             producer: values.producer(),
             commit: values.state == TransactionState::PrepareCommit,
@@ -121,7 +121,7 @@ impl TransactionCoordinator {
             transaction_version: values.client_version,
         };
         let mark = MarkId(completion);
-        for partition in partitions.unwrap_or(&held.entry.partitions) {
+        for partition in partitions.unwrap_or(&metadata.entry.partitions) {
             let partition = partition.clone();
             self.effects.push_back(TransactionEffect::Mark { mark, marker, partition });
         }
@@ -143,22 +143,22 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         let Some(completion) = self.completions.get_mut(mark.0) else { return };
-        let Some(held) = self.ids.get_mut(completion.id) else { return };
-        let partitions = &mut held.entry.partitions;
+        let Some(metadata) = self.ids.get_mut(completion.id) else { return };
+        let partitions = &mut metadata.entry.partitions;
         let (mut again, mut is_refused) = (Vec::new(), false);
         for (topic, partition, outcome) in outcomes {
             let Ok(place) = find_partition(partitions, topic, partition) else { continue };
-            match treatment(outcome) {
-                Treatment::Done => {
+            match marker_action(outcome) {
+                MarkerAction::Done => {
                     self.places.push(place);
                     continue;
                 }
-                Treatment::Again => {}
-                Treatment::Refused => {
+                MarkerAction::Again => {}
+                MarkerAction::Refused => {
                     is_refused = true;
                     self.counters.refused_markers += 1;
                 }
-                Treatment::Fenced => completion.step = Step::Fenced,
+                MarkerAction::Fenced => completion.step = Step::Fenced,
             }
             again.extend(partitions.get(place).cloned());
         }
@@ -182,7 +182,7 @@ impl TransactionCoordinator {
     }
 
     /// Every partition has the marker: the last record is written.
-    fn write_completion(&mut self, completion: Ticket, env: &TransactionEnv<'_>) {
+    fn write_completion(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if it.step == Step::Marking {
             it.step = Step::Writing;
@@ -190,28 +190,28 @@ impl TransactionCoordinator {
         }
     }
 
-    fn write_last_record(&mut self, completion: Ticket, env: &TransactionEnv<'_>) {
+    fn write_last_record(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(&Completion { id, decided, .. }) = self.completions.get(completion) else {
             return;
         };
-        let Some(held) = self.ids.get(id) else { return };
-        let change = decide_completion(&held.entry, decided);
-        self.write(id, change, Then::Completed(completion), env);
+        let Some(metadata) = self.ids.get(id) else { return };
+        let change = decide_completion(&metadata.entry, decided);
+        self.write(id, change, DeferredEvent::Completed(completion), env);
     }
 
     /// The log refused the last record. Deviation: after an error that it does not expect, Kafka stops the thread that sends
     /// markers, or blocks the id.
     pub(super) fn not_completed(
         &mut self,
-        completion: Ticket,
+        completion: Key,
         code: ErrorCode,
         env: &TransactionEnv<'_>,
     ) {
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress) {
             // The next coordinator finds the decision in the log, and ends the transaction.
             let id = self.completions.remove(completion).map(|it| it.id);
-            if let Some(held) = id.and_then(|id| self.ids.get_mut(id)) {
-                held.pending = None;
+            if let Some(metadata) = id.and_then(|id| self.ids.get_mut(id)) {
+                metadata.pending = None;
             }
         } else if let Some(it) = self.completions.get_mut(completion) {
             it.has_failed_write = true;
@@ -220,7 +220,7 @@ impl TransactionCoordinator {
         }
     }
 
-    fn pause(&mut self, completion: Ticket, env: &TransactionEnv<'_>) {
+    fn pause(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if core::mem::replace(&mut it.is_pausing, true) {
             return;
@@ -230,7 +230,7 @@ impl TransactionCoordinator {
     }
 
     /// The pause is over: what was refused is tried again.
-    pub(super) fn retry(&mut self, completion: Ticket, env: &TransactionEnv<'_>) {
+    pub(super) fn retry(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         it.is_pausing = false;
         let refused = core::mem::take(&mut it.refused);
@@ -238,7 +238,7 @@ impl TransactionCoordinator {
         self.write_again(completion, env);
     }
 
-    fn write_again(&mut self, completion: Ticket, env: &TransactionEnv<'_>) {
+    fn write_again(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if core::mem::take(&mut it.has_failed_write) {
             self.write_last_record(completion, env);
@@ -247,7 +247,7 @@ impl TransactionCoordinator {
 
     /// Does what a round of Kafka's sender does: it writes refused last records again, and sends markers whose pause is over.
     pub(super) fn retry_all(&mut self, env: &TransactionEnv<'_>) {
-        let completions: Vec<Ticket> = self.completions.tickets().collect();
+        let completions: Vec<Key> = self.completions.keys().collect();
         for completion in completions {
             self.write_again(completion, env);
         }

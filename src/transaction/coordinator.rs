@@ -10,15 +10,15 @@ use super::completion::Completion;
 use super::decision::{
     TransactionDecision, check_producer, decide_add_with, decide_end, decide_init,
 };
-use super::effect::{Then, TransactionAnswer, TransactionEffect, Write};
-use super::entry::{Lists, NONE, ProducerKey, TransactionEntry, TransactionState};
+use super::effect::{DeferredEvent, TransactionAnswer, TransactionEffect, Write};
+use super::entry::{ListPool, NONE, ProducerKey, TransactionEntry, TransactionState};
 use super::record::{TransactionRecordError, decode_transaction_key, decode_value};
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TransactionConfig, TransactionEnv,
     TransactionError,
 };
 use super::slots::Slots;
-use super::time::{Deadlines, Due, NEVER, UseOrder};
+use super::time::{Deadlines, Due, ExpirationOrder, NEVER};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
@@ -27,12 +27,12 @@ use crate::topic::TopicName;
 
 /// A transactional id.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct TransactionMetadata {
     pub(super) id: Box<str>,
     pub(super) entry: TransactionEntry,
     /// When the coordinator looks whether the open transaction has timed out.
-    pub(super) time_out: Monotonic,
-    /// The step of [`UseOrder`] in which the id stands.
+    pub(super) timeout: Monotonic,
+    /// The step of [`ExpirationOrder`] in which the id stands.
     pub(super) used: i32,
     /// The state that is on its way to the log, or that waits for markers. Until then the id does not change otherwise.
     pub(super) pending: Option<TransactionState>,
@@ -40,12 +40,12 @@ pub(super) struct Held {
     pub(super) has_failed_fence: bool,
 }
 
-impl Held {
+impl TransactionMetadata {
     fn new(id: &str, entry: TransactionEntry) -> Self {
         Self {
             id: id.into(),
             entry,
-            time_out: NEVER,
+            timeout: NEVER,
             used: i32::MAX,
             pending: None,
             has_failed_fence: false,
@@ -53,7 +53,7 @@ impl Held {
     }
 }
 
-impl Named for Held {
+impl Named for TransactionMetadata {
     fn name(&self) -> &str {
         &self.id
     }
@@ -84,11 +84,11 @@ pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
     pub(super) epoch: i32,
     status: Status,
-    pub(super) ids: Registry<Held>,
+    pub(super) ids: Registry<TransactionMetadata>,
     pub(super) writes: Slots<Write>,
     pub(super) completions: Slots<Completion>,
     pub(super) deadlines: Deadlines,
-    pub(super) used: UseOrder,
+    pub(super) used: ExpirationOrder,
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
     /// The names of topics in the records that were read, so that ids share them.
@@ -97,7 +97,7 @@ pub struct TransactionCoordinator {
     pub(super) buffers: (Vec<u8>, Vec<u8>),
     /// Places of partitions that have the marker.
     pub(super) places: Vec<usize>,
-    pub(super) lists: Lists,
+    pub(super) lists: ListPool,
 }
 
 impl TransactionCoordinator {
@@ -107,7 +107,7 @@ impl TransactionCoordinator {
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
             ids: Registry::new(config.hash_seed),
-            used: UseOrder::new(config.expiration_ms),
+            used: ExpirationOrder::new(config.expiration_ms),
             topics: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
             config,
             epoch,
@@ -119,7 +119,7 @@ impl TransactionCoordinator {
             counters: TransactionCounters::default(),
             buffers: (Vec::new(), Vec::new()),
             places: Vec::new(),
-            lists: Lists::default(),
+            lists: ListPool::default(),
         }
     }
 
@@ -155,13 +155,13 @@ impl TransactionCoordinator {
         let mut entry = Some(entry);
         let number = self.ids.find_or_insert(id, || {
             let entry = entry.take();
-            Held::new(
+            TransactionMetadata::new(
                 id,
                 entry.unwrap_or_else(|| TransactionEntry::new(NONE, 0, Timestamp::default())),
             )
         });
-        if let (Some(entry), Some(held)) = (entry, self.ids.get_mut(number)) {
-            held.entry = entry;
+        if let (Some(entry), Some(metadata)) = (entry, self.ids.get_mut(number)) {
+            metadata.entry = entry;
         }
         Ok(())
     }
@@ -176,19 +176,19 @@ impl TransactionCoordinator {
         self.status = Status::Ready;
         self.topics = HashSet::default();
         let (mut prepared, mut open) = (Vec::new(), Vec::new());
-        for (number, held) in self.ids.iter_mut() {
-            self.used.put(number, held);
-            match held.entry.values.state {
+        for (number, metadata) in self.ids.iter_mut() {
+            self.used.put(number, metadata);
+            match metadata.entry.values.state {
                 TransactionState::Ongoing => open.push(number),
                 state if state.is_prepared() => prepared.push(number),
                 _ => {}
             }
         }
         for number in prepared {
-            self.decided(number, Then::Aborted(None), env);
+            self.decided(number, DeferredEvent::Aborted(None), env);
         }
         for number in open {
-            self.watch(number, env.now, env);
+            self.schedule_timeout(number, env.now, env);
         }
         self.deadlines.expiry = env.now.saturating_add(self.config.expiry_interval_ms);
     }
@@ -222,10 +222,12 @@ impl TransactionCoordinator {
     /// It aborts a transaction that was open for too long, tries again what has failed, or forgets unused ids. O(log ids), and
     /// O(ids) that expire or were last used in the same minutes.
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
-        let has_deadline = |id, at| self.ids.get(id).is_some_and(|held: &Held| held.time_out == at);
+        let has_deadline = |id, at| {
+            self.ids.get(id).is_some_and(|metadata: &TransactionMetadata| metadata.timeout == at)
+        };
         match self.deadlines.take(env.now) {
-            Some(Due::TimeOut(id, at)) if has_deadline(id, at) => self.time_out(id, env),
-            None | Some(Due::TimeOut(..)) => {}
+            Some(Due::Timeout(id, at)) if has_deadline(id, at) => self.timeout(id, env),
+            None | Some(Due::Timeout(..)) => {}
             Some(Due::Retry(completion)) => self.retry(completion, env),
             Some(Due::Expiry) => {
                 self.expire(env);
@@ -265,10 +267,10 @@ impl TransactionCoordinator {
             Some(number) => number,
             None => self.add_id(init, env)?,
         };
-        let Some(held) = self.ids.get(number) else { return Ok(()) };
-        match decide_init(&held.entry, held.pending.is_some(), init, env)? {
+        let Some(metadata) = self.ids.get(number) else { return Ok(()) };
+        match decide_init(&metadata.entry, metadata.pending.is_some(), init, env)? {
             TransactionDecision::Write(change) => {
-                self.write(number, change, Then::Initialised(request), env);
+                self.write(number, change, DeferredEvent::Initialized(request), env);
             }
             TransactionDecision::Abort => self.abort(number, Some(request), env)?,
             TransactionDecision::Answer(_) => {}
@@ -287,9 +289,9 @@ impl TransactionCoordinator {
         }
         let entry = TransactionEntry::new(env.take_producer_id()?, init.timeout(), env.time);
         let id = init.transactional_id;
-        let number = self.ids.find_or_insert(id, || Held::new(id, entry));
-        if let Some(held) = self.ids.get_mut(number) {
-            self.used.put(number, held);
+        let number = self.ids.find_or_insert(id, || TransactionMetadata::new(id, entry));
+        if let Some(metadata) = self.ids.get_mut(number) {
+            self.used.put(number, metadata);
         }
         Ok(number)
     }
@@ -302,19 +304,19 @@ impl TransactionCoordinator {
         add: &AddPartitions<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let (number, held) = match self.find(add.transactional_id, add.producer) {
+        let (number, metadata) = match self.find(add.transactional_id, add.producer) {
             Ok(found) => found,
             Err(error) => {
                 return self.answer(request, TransactionAnswer::AddPartitions(Err(error)));
             }
         };
-        let is_pending = held.pending.is_some();
+        let is_pending = metadata.pending.is_some();
         let mut list = self.lists.take();
         // The list is borrowed from the coordinator, and so the id is looked up by its number.
-        let Some(held) = self.ids.get(number) else { return };
-        match decide_add_with(&held.entry, is_pending, add, env.time, &mut list) {
+        let Some(metadata) = self.ids.get(number) else { return };
+        match decide_add_with(&metadata.entry, is_pending, add, env.time, &mut list) {
             Ok(TransactionDecision::Write(change)) => {
-                self.write(number, change, Then::Added(request), env);
+                self.write(number, change, DeferredEvent::Added(request), env);
             }
             decision => {
                 self.lists.put_back(list);
@@ -335,14 +337,14 @@ impl TransactionCoordinator {
     ) {
         let found = self.find(end.transactional_id, end.producer);
         let (number, decision) = match found {
-            Ok((number, held)) => {
-                (number, decide_end(&held.entry, held.pending.is_some(), end, env))
+            Ok((number, metadata)) => {
+                (number, decide_end(&metadata.entry, metadata.pending.is_some(), end, env))
             }
             Err(error) => (u32::MAX, Err(error)),
         };
         match decision {
             Ok(TransactionDecision::Write(change)) => {
-                self.write(number, change, Then::Ended(request), env);
+                self.write(number, change, DeferredEvent::Ended(request), env);
             }
             Ok(TransactionDecision::Answer(producer)) => {
                 self.answer(request, TransactionAnswer::EndTransaction(Ok(producer)));
@@ -366,8 +368,8 @@ impl TransactionCoordinator {
         impl Iterator<Item = (&'r TopicName, i32, Result<(), TransactionError>)>,
         TransactionError,
     > {
-        let (_, held) = self.find(add.transactional_id, add.producer)?;
-        let entry = &held.entry;
+        let (_, metadata) = self.find(add.transactional_id, add.producer)?;
+        let entry = &metadata.entry;
         check_producer(&entry.values, add.producer)?;
         if entry.values.state.is_prepared() {
             return Err(TransactionError::Concurrent);
@@ -395,14 +397,14 @@ impl TransactionCoordinator {
         &self,
         transactional_id: &str,
         received: ProducerKey,
-    ) -> Result<(u32, &Held), TransactionError> {
+    ) -> Result<(u32, &TransactionMetadata), TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::NoId);
         }
         self.check_ready()?;
         let number = self.ids.find(transactional_id);
-        let held = number.and_then(|number| Some((number, self.ids.get(number)?)));
-        held.ok_or(TransactionError::UnknownProducer { received })
+        let metadata = number.and_then(|number| Some((number, self.ids.get(number)?)));
+        metadata.ok_or(TransactionError::UnknownProducer { received })
     }
 
     #[inline]

@@ -83,7 +83,7 @@ pub fn decide_init(
         // A repeated request gets the same answer. Deviation: at the final epoch too, where Kafka answers
         // UNKNOWN_SERVER_ERROR, which ends the client.
         Some(expected) if expected.epoch == current.last_producer_epoch => {
-            let repeated = initialised(current, request, env.time);
+            let repeated = initialized(current, request, env.time);
             return Ok(TransactionDecision::Write(change(
                 current,
                 repeated,
@@ -101,13 +101,13 @@ pub fn decide_init(
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         last_producer_epoch: last,
-        ..initialised(current, request, env.time)
+        ..initialized(current, request, env.time)
     };
     Ok(TransactionDecision::Write(change(current, values, PartitionChange::Clear)))
 }
 
 /// The values of an id whose producer starts again, with the epoch unchanged.
-const fn initialised(
+const fn initialized(
     current: &TransactionValues,
     request: &InitProducerId<'_>,
     now: Timestamp,

@@ -6,7 +6,7 @@ use super::coordinator::TransactionCoordinator;
 use super::entry::{EntryChange, PartitionChange, ProducerKey};
 use super::record::{encode_transaction_key, encode_transaction_value};
 use super::request::{TransactionEnv, TransactionError};
-use super::slots::Ticket;
+use super::slots::Key;
 use super::time::NEVER;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
@@ -16,11 +16,11 @@ use crate::transaction_version::TransactionVersion;
 
 /// The name of a write that the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct WriteId(pub(super) Ticket);
+pub struct WriteId(pub(super) Key);
 
 /// The name of a transaction whose markers the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct MarkId(pub(super) Ticket);
+pub struct MarkId(pub(super) Key);
 
 /// What the host has to do. Effects take effect in the order in which they come.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,14 +102,14 @@ const ABORT_AGAIN_MS: i64 = 10_000;
 
 /// What a write is for.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Then {
-    Initialised(RequestId),
+pub(super) enum DeferredEvent {
+    Initialized(RequestId),
     Added(RequestId),
     Ended(RequestId),
     /// The coordinator aborts the transaction. A producer that begins anew has to ask again.
     Aborted(Option<RequestId>),
     /// The last record of a transaction.
-    Completed(Ticket),
+    Completed(Key),
     /// Ids that are not used any more.
     #[default]
     Expired,
@@ -118,7 +118,7 @@ pub(super) enum Then {
 /// A write whose result is not known.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Write {
-    then: Then,
+    event: DeferredEvent,
     /// The id that changes.
     id: u32,
     version: TransactionVersion,
@@ -133,13 +133,13 @@ impl TransactionCoordinator {
         &mut self,
         id: u32,
         change: EntryChange,
-        then: Then,
+        event: DeferredEvent,
         env: &TransactionEnv<'_>,
     ) {
-        let Some(held) = self.ids.get_mut(id) else { return };
-        held.pending = Some(change.values.state);
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        metadata.pending = Some(change.values.state);
         let write = self.writes.insert(|write| {
-            (write.then, write.id, write.version) = (then, id, env.transaction_version);
+            (write.event, write.id, write.version) = (event, id, env.transaction_version);
             write.change = change;
         });
         self.append(write, env);
@@ -148,12 +148,12 @@ impl TransactionCoordinator {
     /// Writes tombstones for ids.
     pub(super) fn write_tombstones(&mut self, expired: Vec<u32>, env: &TransactionEnv<'_>) {
         let write = self.writes.insert(|write| {
-            (write.then, write.expired) = (Then::Expired, expired);
+            (write.event, write.expired) = (DeferredEvent::Expired, expired);
         });
         self.append(write, env);
     }
 
-    fn append(&mut self, write: Ticket, env: &TransactionEnv<'_>) {
+    fn append(&mut self, write: Key, env: &TransactionEnv<'_>) {
         let write = WriteId(write);
         self.effects.push_back(TransactionEffect::Append { write, timestamp: env.time });
     }
@@ -165,13 +165,13 @@ impl TransactionCoordinator {
         let (key, value) = &mut self.buffers;
         let ids = &self.ids;
         let put_key = |id: u32, key: &mut Vec<u8>| {
-            let held = ids.get(id)?;
+            let metadata = ids.get(id)?;
             key.clear();
-            encode_transaction_key(&held.id, key);
-            Some(&held.entry)
+            encode_transaction_key(&metadata.id, key);
+            Some(&metadata.entry)
         };
         let Some(write) = self.writes.get(write.0) else { return };
-        if let Then::Expired = write.then {
+        if let DeferredEvent::Expired = write.event {
             for &id in &write.expired {
                 if put_key(id, key).is_some() {
                     record(key, None);
@@ -194,52 +194,52 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         let Some(write) = self.writes.remove(write.0) else { return };
-        let &mut Write { then, id, .. } = write;
+        let &mut Write { event, id, .. } = write;
         match result {
-            _ if matches!(then, Then::Expired) => {
+            _ if matches!(event, DeferredEvent::Expired) => {
                 let expired = core::mem::take(&mut write.expired);
-                self.buried(&expired, result.is_ok());
+                self.tombstones_written(&expired, result.is_ok());
             }
             Ok(()) => {
-                let Some(held) = self.ids.get_mut(id) else { return };
-                let (values, former) = (&write.change.values, &held.entry.values);
+                let Some(metadata) = self.ids.get_mut(id) else { return };
+                let (values, former) = (&write.change.values, &metadata.entry.values);
                 let is_clock_back = values.updated < former.updated;
                 // One that was set when the transaction began.
-                let has_deadline = values.started == former.started && held.time_out != NEVER;
-                held.entry.take_up(&mut write.change, &mut self.lists);
-                held.pending = None;
+                let has_deadline = values.started == former.started && metadata.timeout != NEVER;
+                metadata.entry.apply_with(&mut write.change, &mut self.lists);
+                metadata.pending = None;
                 if is_clock_back {
-                    self.used.moved_back(id, held);
+                    self.used.moved_back(id, metadata);
                 }
-                if let (Then::Added(_), false) = (then, has_deadline) {
-                    self.watch(id, env.now, env);
+                if let (DeferredEvent::Added(_), false) = (event, has_deadline) {
+                    self.schedule_timeout(id, env.now, env);
                 }
-                self.changed(id, then, env);
+                self.changed(id, event, env);
             }
             Err(code) => {
                 let epoch = write.change.values.producer_epoch;
                 write.change.partitions = PartitionChange::Keep;
-                self.not_changed(id, epoch, then, TransactionError::not_written(code), env);
+                self.not_changed(id, epoch, event, TransactionError::not_written(code), env);
             }
         }
     }
 
     /// A change of an id is in the log.
-    fn changed(&mut self, id: u32, then: Then, env: &mut TransactionEnv<'_>) {
-        match then {
-            Then::Initialised(request) => {
-                let producer = self.ids.get(id).map(|held| held.entry.values.producer());
+    fn changed(&mut self, id: u32, event: DeferredEvent, env: &mut TransactionEnv<'_>) {
+        match event {
+            DeferredEvent::Initialized(request) => {
+                let producer = self.ids.get(id).map(|metadata| metadata.entry.values.producer());
                 let producer = producer.ok_or(TransactionError::UnknownId);
                 self.answer(request, TransactionAnswer::InitProducerId(producer));
             }
-            Then::Added(request) => {
+            DeferredEvent::Added(request) => {
                 self.answer(request, TransactionAnswer::AddPartitions(Ok(())));
             }
-            Then::Ended(_) | Then::Aborted(_) => self.decided(id, then, env),
-            Then::Completed(completion) => {
+            DeferredEvent::Ended(_) | DeferredEvent::Aborted(_) => self.decided(id, event, env),
+            DeferredEvent::Completed(completion) => {
                 self.completions.remove(completion);
             }
-            Then::Expired => {}
+            DeferredEvent::Expired => {}
         }
     }
 
@@ -248,43 +248,49 @@ impl TransactionCoordinator {
         &mut self,
         id: u32,
         epoch: i16,
-        then: Then,
+        event: DeferredEvent,
         error: TransactionError,
         env: &mut TransactionEnv<'_>,
     ) {
-        if let Then::Completed(completion) = then {
+        if let DeferredEvent::Completed(completion) = event {
             self.not_completed(completion, error.code(), env);
             return;
         }
-        let Some(held) = self.ids.get_mut(id) else { return };
-        held.pending = None;
-        let is_abort = matches!(then, Then::Aborted(_));
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        metadata.pending = None;
+        let is_abort = matches!(event, DeferredEvent::Aborted(_));
         // The epoch was raised before the write, and the next try must not raise it again.
-        held.has_failed_fence |= is_abort && held.entry.values.producer_epoch == epoch;
-        self.refuse(then, error);
+        metadata.has_failed_fence |= is_abort && metadata.entry.values.producer_epoch == epoch;
+        self.refuse(event, error);
         let pause = if is_abort { ABORT_AGAIN_MS } else { 0 };
-        self.watch(id, env.now.saturating_add(pause), env);
+        self.schedule_timeout(id, env.now.saturating_add(pause), env);
     }
 
     /// Answers the request that waits for a write, whose record is not in the log, or may not be.
-    pub(super) fn refuse(&mut self, then: Then, error: TransactionError) {
-        let (request, answer) = match then {
-            Then::Initialised(request) | Then::Aborted(Some(request)) => {
+    pub(super) fn refuse(&mut self, event: DeferredEvent, error: TransactionError) {
+        let (request, answer) = match event {
+            DeferredEvent::Initialized(request) | DeferredEvent::Aborted(Some(request)) => {
                 (request, TransactionAnswer::InitProducerId(Err(error)))
             }
-            Then::Added(request) => (request, TransactionAnswer::AddPartitions(Err(error))),
-            Then::Ended(request) => (request, TransactionAnswer::EndTransaction(Err(error))),
-            Then::Aborted(None) | Then::Completed(_) | Then::Expired => return,
+            DeferredEvent::Added(request) => {
+                (request, TransactionAnswer::AddPartitions(Err(error)))
+            }
+            DeferredEvent::Ended(request) => {
+                (request, TransactionAnswer::EndTransaction(Err(error)))
+            }
+            DeferredEvent::Aborted(None) | DeferredEvent::Completed(_) | DeferredEvent::Expired => {
+                return;
+            }
         };
         self.answer(request, answer);
     }
 
     /// Refuses all requests that wait for a write, and forgets the writes.
     pub(super) fn refuse_all(&mut self, error: TransactionError) {
-        let writes: Vec<Ticket> = self.writes.tickets().collect();
+        let writes: Vec<Key> = self.writes.keys().collect();
         for write in writes {
-            if let Some(&mut Write { then, .. }) = self.writes.remove(write) {
-                self.refuse(then, error);
+            if let Some(&mut Write { event, .. }) = self.writes.remove(write) {
+                self.refuse(event, error);
             }
         }
     }

@@ -226,12 +226,12 @@ impl TransactionEntry {
 
     /// Makes a change that is in the log now. O(partitions) if it adds some, else O(1).
     pub fn apply(&mut self, mut change: EntryChange) {
-        self.take_up(&mut change, &mut Lists::default());
+        self.apply_with(&mut change, &mut ListPool::default());
     }
 
     /// As [`apply`](Self::apply). The memory of lists that are not needed any more goes to `lists`.
     #[inline]
-    pub(super) fn take_up(&mut self, change: &mut EntryChange, lists: &mut Lists) {
+    pub(super) fn apply_with(&mut self, change: &mut EntryChange, lists: &mut ListPool) {
         self.values = change.values;
         match core::mem::take(&mut change.partitions) {
             PartitionChange::Keep => {}
@@ -260,9 +260,9 @@ impl TransactionEntry {
 
 /// Emptied lists of partitions, whose memory serves the next transactions.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lists(Vec<Vec<TopicPartition>>);
+pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 
-impl Lists {
+impl ListPool {
     /// Longer lists are given back to the allocator, so that a few large transactions do not hold memory for ever.
     const LONGEST: usize = 64;
 
@@ -293,7 +293,7 @@ pub(super) fn find_partition(
 }
 
 /// Brings partitions that were read into their order, each once.
-pub(super) fn put_in_order(partitions: &mut Vec<TopicPartition>) {
+pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     if !partitions.is_sorted_by(|one, other| one < other) {
         sort(partitions);
         partitions.dedup();
@@ -347,7 +347,7 @@ impl From<TransactionEntry> for StoredEntry {
 #[cfg(feature = "serde")]
 impl From<StoredEntry> for TransactionEntry {
     fn from(StoredEntry::V1 { values, mut partitions }: StoredEntry) -> Self {
-        put_in_order(&mut partitions);
+        sort_partitions(&mut partitions);
         Self { values, partitions }
     }
 }

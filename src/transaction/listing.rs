@@ -12,16 +12,16 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListTransactionsRequest")]
 pub struct TransactionFilter<'a> {
-    /// Lists only ids with one of these producer ids, unless it is empty.
+    /// ListPool only ids with one of these producer ids, unless it is empty.
     pub producer_ids: &'a [i64],
-    /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name); the answer repeats those that
+    /// ListPool only ids in one of these states. Clients send [names](TransactionState::from_name); the answer repeats those that
     /// are unknown.
     pub states: Option<&'a [TransactionState]>,
-    /// Lists only transactions that began more than so many milliseconds ago and are open, or whose markers are missing.
+    /// ListPool only transactions that began more than so many milliseconds ago and are open, or whose markers are missing.
     ///
     /// Deviation: Kafka lists ids without such a transaction too.
     pub longer_than_ms: Option<i64>,
-    /// Lists only ids for which this function returns `true`. Clients send an expression in Java's syntax, for which the host has
+    /// ListPool only ids for which this function returns `true`. Clients send an expression in Java's syntax, for which the host has
     /// the engine.
     pub matches: Option<&'a dyn Fn(&str) -> bool>,
 }
@@ -59,8 +59,8 @@ impl TransactionCoordinator {
         }
         self.check_ready()?;
         let number = self.ids.find(transactional_id);
-        let held = number.and_then(|number| self.ids.get(number));
-        held.map(|held| &held.entry).ok_or(TransactionError::UnknownId)
+        let metadata = number.and_then(|number| self.ids.get(number));
+        metadata.map(|metadata| &metadata.entry).ok_or(TransactionError::UnknownId)
     }
 
     /// `ListTransactions`: the ids that pass the filter, each with its producer and state. O(ids), and
@@ -102,17 +102,21 @@ impl Inspect<'_> {
         &self,
     ) -> impl Iterator<Item = (&str, &TransactionEntry, Option<TransactionState>, bool)> {
         let ids = self.0.ids.iter();
-        ids.map(|held| (&*held.id, &held.entry, held.pending, held.has_failed_fence))
+        ids.map(|metadata| {
+            (&*metadata.id, &metadata.entry, metadata.pending, metadata.has_failed_fence)
+        })
     }
 
     /// Aborts all transactions that have timed out.
     pub fn abort_timed_out(&mut self, env: &mut TransactionEnv<'_>) {
         let open: Vec<u32> = { self.0.ids.iter_mut() }
-            .filter(|(_, held)| held.entry.values.times_out().is_some_and(|at| at <= env.time))
+            .filter(|(_, metadata)| {
+                metadata.entry.values.times_out().is_some_and(|at| at <= env.time)
+            })
             .map(|(id, _)| id)
             .collect();
         for id in open {
-            self.0.time_out(id, env);
+            self.0.timeout(id, env);
         }
     }
 

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use super::entry::{
     EntryChange, NO_EPOCH, NONE, PartitionChange, TransactionEntry, TransactionState,
-    TransactionValues, is_same, put_in_order,
+    TransactionValues, is_same, sort_partitions,
 };
 use crate::codec::{
     Malformed, Reader, put_compact_count, put_compact_text, put_count, put_tag, put_text,
@@ -251,7 +251,7 @@ pub(super) fn decode_value(
     let invalid = TransactionRecordError::Value { field: "state", value: state.into() };
     let state = TransactionState::from_number(state).ok_or(invalid)?;
     let mut partitions = read_partitions(&mut reader, is_flexible, state, topic)?;
-    put_in_order(&mut partitions);
+    sort_partitions(&mut partitions);
     let updated = Timestamp::from_millis(reader.int64("last update")?);
     let started = Timestamp::from_millis(reader.int64("start")?);
     let mut values = TransactionValues {

@@ -15,16 +15,16 @@ pub(super) struct Slots<T> {
 #[derive(Clone, Debug)]
 struct Slot<T> {
     /// How often a thing has come here or gone: odd while there is one.
-    turns: u32,
+    generation: u32,
     it: T,
 }
 
 /// Names a thing in [`Slots`]. Once that has gone, the ticket finds nothing: it is given again after 2^31 others had the same
 /// place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Ticket {
+pub(super) struct Key {
     place: u32,
-    turns: u32,
+    generation: u32,
 }
 
 impl<T: Default> Slots<T> {
@@ -34,47 +34,47 @@ impl<T: Default> Slots<T> {
 
     /// A new thing, which `write` sets: it finds the default, or what was in this place before.
     #[inline]
-    pub(super) fn insert(&mut self, write: impl FnOnce(&mut T)) -> Ticket {
+    pub(super) fn insert(&mut self, write: impl FnOnce(&mut T)) -> Key {
         let place = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { turns: 0, it: T::default() });
+            self.slots.push(Slot { generation: 0, it: T::default() });
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
         let Some(slot) = self.slots.get_mut(place as usize) else {
-            return Ticket { place, turns: 0 };
+            return Key { place, generation: 0 };
         };
         write(&mut slot.it);
-        slot.turns = slot.turns.wrapping_add(1);
-        Ticket { place, turns: slot.turns }
+        slot.generation = slot.generation.wrapping_add(1);
+        Key { place, generation: slot.generation }
     }
 
     #[inline]
-    pub(super) fn get(&self, ticket: Ticket) -> Option<&T> {
-        let slot = self.slots.get(ticket.place as usize)?;
-        if slot.turns == ticket.turns { Some(&slot.it) } else { None }
+    pub(super) fn get(&self, key: Key) -> Option<&T> {
+        let slot = self.slots.get(key.place as usize)?;
+        if slot.generation == key.generation { Some(&slot.it) } else { None }
     }
 
     #[inline]
-    pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut T> {
-        let slot = self.slots.get_mut(ticket.place as usize)?;
-        if slot.turns == ticket.turns { Some(&mut slot.it) } else { None }
+    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+        let slot = self.slots.get_mut(key.place as usize)?;
+        if slot.generation == key.generation { Some(&mut slot.it) } else { None }
     }
 
     /// The thing goes. Returns it where it stands, for the caller to take what it needs.
     #[inline]
-    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<&mut T> {
-        let slot = self.slots.get_mut(ticket.place as usize)?;
-        if slot.turns != ticket.turns {
+    pub(super) fn remove(&mut self, key: Key) -> Option<&mut T> {
+        let slot = self.slots.get_mut(key.place as usize)?;
+        if slot.generation != key.generation {
             return None;
         }
-        slot.turns = slot.turns.wrapping_add(1);
-        self.free.push(ticket.place);
+        slot.generation = slot.generation.wrapping_add(1);
+        self.free.push(key.place);
         Some(&mut slot.it)
     }
 
     /// The tickets of all that is here, in the order of their places.
-    pub(super) fn tickets(&self) -> impl Iterator<Item = Ticket> {
-        let taken = (0..).zip(&self.slots).filter(|(_, slot)| slot.turns % 2 == 1);
-        taken.map(|(place, slot)| Ticket { place, turns: slot.turns })
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        let taken = (0..).zip(&self.slots).filter(|(_, slot)| slot.generation % 2 == 1);
+        taken.map(|(place, slot)| Key { place, generation: slot.generation })
     }
 }
 
@@ -93,6 +93,6 @@ mod tests {
         assert_eq!((slots.get(one), slots.get(next)), (None, Some(&"next")));
         assert_eq!(slots.get_mut(one), None);
         assert_eq!(slots.get_mut(other).copied(), Some("other"));
-        assert_eq!(slots.tickets().collect::<Vec<_>>(), [next, other]);
+        assert_eq!(slots.keys().collect::<Vec<_>>(), [next, other]);
     }
 }

@@ -4,12 +4,12 @@ use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::coordinator::{Held, TransactionCoordinator};
+use super::coordinator::{TransactionCoordinator, TransactionMetadata};
 use super::decision::decide_abort;
-use super::effect::Then;
+use super::effect::DeferredEvent;
 use super::entry::TransactionState;
 use super::request::{TransactionEnv, TransactionError};
-use super::slots::Ticket;
+use super::slots::Key;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
@@ -29,9 +29,9 @@ const PRODUCER_ID_MS: i64 = 1_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Due {
     /// The open transaction of an id may have timed out: the id, and the time of its deadline.
-    TimeOut(u32, Monotonic),
+    Timeout(u32, Monotonic),
     /// The rest of a transaction's end is tried again.
-    Retry(Ticket),
+    Retry(Key),
     /// The coordinator looks for unused ids.
     Expiry,
 }
@@ -40,37 +40,37 @@ pub(super) enum Due {
 #[derive(Clone, Debug)]
 pub(super) struct Deadlines {
     /// Each counts if its id still has this deadline.
-    time_outs: BinaryHeap<Reverse<(Monotonic, u32)>>,
+    timeouts: BinaryHeap<Reverse<(Monotonic, u32)>>,
     /// How many of them may not count any more.
     replaced: usize,
-    pub(super) retries: BTreeSet<(Monotonic, Ticket)>,
+    pub(super) retries: BTreeSet<(Monotonic, Key)>,
     /// There is always one, once the coordinator is loaded.
     pub(super) expiry: Monotonic,
 }
 
 impl Deadlines {
     pub(super) const fn new() -> Self {
-        Self { time_outs: BinaryHeap::new(), replaced: 0, retries: BTreeSet::new(), expiry: NEVER }
+        Self { timeouts: BinaryHeap::new(), replaced: 0, retries: BTreeSet::new(), expiry: NEVER }
     }
 
-    fn next_time_out(&self) -> Option<(Monotonic, u32)> {
-        self.time_outs.peek().map(|&Reverse(first)| first)
+    fn next_timeout(&self) -> Option<(Monotonic, u32)> {
+        self.timeouts.peek().map(|&Reverse(first)| first)
     }
 
     pub(super) fn next(&self) -> Option<Monotonic> {
-        let time_out = self.next_time_out().map_or(NEVER, |(at, _)| at);
+        let timeout = self.next_timeout().map_or(NEVER, |(at, _)| at);
         let retry = self.retries.first().map_or(NEVER, |&(at, _)| at);
-        Some(time_out.min(retry).min(self.expiry)).filter(|&at| at != NEVER)
+        Some(timeout.min(retry).min(self.expiry)).filter(|&at| at != NEVER)
     }
 
     /// Takes the first deadline, if it has come.
     pub(super) fn take(&mut self, now: Monotonic) -> Option<Due> {
         let first = self.next().filter(|&at| at <= now)?;
-        if let Some((at, id)) = self.next_time_out()
+        if let Some((at, id)) = self.next_timeout()
             && at == first
         {
-            self.time_outs.pop();
-            return Some(Due::TimeOut(id, at));
+            self.timeouts.pop();
+            return Some(Due::Timeout(id, at));
         }
         let retry = self.take_retry(first).map(Due::Retry);
         retry.or_else(|| {
@@ -80,13 +80,13 @@ impl Deadlines {
     }
 
     /// Takes the first deadline for something to be tried again, if it has come.
-    pub(super) fn take_retry(&mut self, now: Monotonic) -> Option<Ticket> {
+    pub(super) fn take_retry(&mut self, now: Monotonic) -> Option<Key> {
         self.retries.first().filter(|&&(at, _)| at <= now)?;
         self.retries.pop_first().map(|(_, completion)| completion)
     }
 
     /// Sets the deadline of an id. `counts` says whether an id still has a deadline that was set before.
-    fn set_time_out(
+    fn set_timeout(
         &mut self,
         at: Monotonic,
         id: u32,
@@ -95,11 +95,11 @@ impl Deadlines {
     ) {
         self.replaced += usize::from(is_replacing);
         // A client that shortens its time-out again and again must not fill the memory.
-        if self.replaced > self.time_outs.len() / 2 + 16 {
-            self.time_outs.retain(|&Reverse((at, id))| counts(id, at));
+        if self.replaced > self.timeouts.len() / 2 + 16 {
+            self.timeouts.retain(|&Reverse((at, id))| counts(id, at));
             self.replaced = 0;
         }
-        self.time_outs.push(Reverse((at, id)));
+        self.timeouts.push(Reverse((at, id)));
     }
 }
 
@@ -107,13 +107,13 @@ impl Deadlines {
 ///
 /// An id moves to its step when the expiry looks at it, not whenever it is used. Until then it stands in an earlier one.
 #[derive(Clone, Debug)]
-pub(super) struct UseOrder {
+pub(super) struct ExpirationOrder {
     /// A step has 2^`width` milliseconds.
     width: u32,
     steps: BTreeMap<i32, Vec<u32>>,
 }
 
-impl UseOrder {
+impl ExpirationOrder {
     /// There are some 300 steps until an id expires.
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Steps of four seconds are the shortest whose numbers have 32 bits.
@@ -127,15 +127,15 @@ impl UseOrder {
     }
 
     /// Puts an id where it belongs. The place that it had does not count any more.
-    pub(super) fn put(&mut self, id: u32, held: &mut Held) {
-        held.used = self.step(held.entry.values.updated);
-        self.steps.entry(held.used).or_default().push(id);
+    pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
+        metadata.used = self.step(metadata.entry.values.updated);
+        self.steps.entry(metadata.used).or_default().push(id);
     }
 
     /// The clock went back between two changes of an id, which may stand too far behind now.
-    pub(super) fn moved_back(&mut self, id: u32, held: &mut Held) {
-        if self.step(held.entry.values.updated) < held.used {
-            self.put(id, held);
+    pub(super) fn moved_back(&mut self, id: u32, metadata: &mut TransactionMetadata) {
+        if self.step(metadata.entry.values.updated) < metadata.used {
+            self.put(id, metadata);
         }
     }
 
@@ -158,46 +158,51 @@ impl TransactionCoordinator {
         request: Option<RequestId>,
         env: &mut TransactionEnv<'_>,
     ) -> Result<(), TransactionError> {
-        let Some(held) = self.ids.get_mut(id) else { return Ok(()) };
-        let change = decide_abort(&held.entry, held.has_failed_fence, env)?;
+        let Some(metadata) = self.ids.get_mut(id) else { return Ok(()) };
+        let change = decide_abort(&metadata.entry, metadata.has_failed_fence, env)?;
         if !env.transaction_version.raises_epoch() {
             // The producer is fenced from now on, even if the write fails.
-            held.entry.values.producer_epoch = change.values.producer_epoch;
-            held.entry.values.last_producer_epoch = change.values.last_producer_epoch;
+            metadata.entry.values.producer_epoch = change.values.producer_epoch;
+            metadata.entry.values.last_producer_epoch = change.values.last_producer_epoch;
         }
-        self.write(id, change, Then::Aborted(request), env);
+        self.write(id, change, DeferredEvent::Aborted(request), env);
         Ok(())
     }
 
     /// Sets the deadline at which an open transaction times out, but not before `earliest`.
-    pub(super) fn watch(&mut self, id: u32, earliest: Monotonic, env: &TransactionEnv<'_>) {
-        let Some(held) = self.ids.get_mut(id) else { return };
-        let Some(limit) = held.entry.values.times_out() else { return };
+    pub(super) fn schedule_timeout(
+        &mut self,
+        id: u32,
+        earliest: Monotonic,
+        env: &TransactionEnv<'_>,
+    ) {
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let Some(limit) = metadata.entry.values.times_out() else { return };
         let due = env.now.saturating_add(limit.millis_since(env.time)).max(earliest);
         // An earlier deadline stays. When it comes, it sets this one.
-        if due < held.time_out {
-            let is_replacing = core::mem::replace(&mut held.time_out, due) != NEVER;
+        if due < metadata.timeout {
+            let is_replacing = core::mem::replace(&mut metadata.timeout, due) != NEVER;
             let ids = &self.ids;
-            let counts = |id, at| ids.get(id).is_some_and(|held| held.time_out == at);
-            self.deadlines.set_time_out(due, id, is_replacing, counts);
+            let counts = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout == at);
+            self.deadlines.set_timeout(due, id, is_replacing, counts);
         }
     }
 
     /// Aborts a transaction if it has timed out. While the id has a pending change nothing happens: a transaction that is open
     /// afterwards gets a new deadline.
-    pub(super) fn time_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
-        let Some(held) = self.ids.get_mut(id) else { return };
-        held.time_out = NEVER;
-        if held.pending.is_some() {
+    pub(super) fn timeout(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        metadata.timeout = NEVER;
+        if metadata.pending.is_some() {
             return;
         }
-        match held.entry.values.times_out() {
+        match metadata.entry.values.times_out() {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The client would have no producer id to go on with.
-                Err(_) => self.watch(id, env.now.saturating_add(PRODUCER_ID_MS), env),
+                Err(_) => self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_MS), env),
             },
-            _ => self.watch(id, env.now, env),
+            _ => self.schedule_timeout(id, env.now, env),
         }
     }
 
@@ -207,17 +212,21 @@ impl TransactionCoordinator {
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER);
         for (step, ids) in self.used.take_until(limit) {
             for id in ids {
-                let Some(held) = self.ids.get_mut(id).filter(|held| held.used == step) else {
+                let Some(metadata) = self.ids.get_mut(id).filter(|metadata| metadata.used == step)
+                else {
                     continue;
                 };
                 // Until its tombstone is written it stays where it belongs.
-                self.used.put(id, held);
-                let values = &held.entry.values;
-                if values.updated > limit || held.pending.is_some() || !values.state.may_expire() {
+                self.used.put(id, metadata);
+                let values = &metadata.entry.values;
+                if values.updated > limit
+                    || metadata.pending.is_some()
+                    || !values.state.may_expire()
+                {
                     continue;
                 }
-                held.pending = Some(TransactionState::Dead);
-                let size = held.id.len() + TOMBSTONE;
+                metadata.pending = Some(TransactionState::Dead);
+                let size = metadata.id.len() + TOMBSTONE;
                 if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
                     self.write_tombstones(core::mem::take(&mut expired), env);
                     bytes = BATCH_HEADER;
@@ -232,13 +241,13 @@ impl TransactionCoordinator {
     }
 
     /// The tombstones of these ids are in the log, or the log refused them. In that case the next round tries again.
-    pub(super) fn buried(&mut self, ids: &[u32], is_written: bool) {
+    pub(super) fn tombstones_written(&mut self, ids: &[u32], is_written: bool) {
         for &id in ids {
             if is_written {
                 self.counters.expired += 1;
                 self.ids.remove(id);
-            } else if let Some(held) = self.ids.get_mut(id) {
-                held.pending = None;
+            } else if let Some(metadata) = self.ids.get_mut(id) {
+                metadata.pending = None;
             }
         }
     }
