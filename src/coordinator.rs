@@ -3,11 +3,12 @@
 
 use alloc::collections::BTreeMap;
 use thiserror::Error;
+use tracing::debug;
 
 use crate::error_code::ErrorCode;
 
 /// The partition of a coordinator's log that a group id or transactional id belongs to, by Java's
-/// hash of the text. O(length).
+/// hash of the string. O(length).
 ///
 /// The number of partitions must never change. Ids would get other coordinators, which do not know
 /// them.
@@ -23,13 +24,13 @@ pub fn partition_of(id: &str, partitions: u32) -> u32 {
     hash.checked_rem(partitions).unwrap_or_default()
 }
 
-/// Java's hash of a text. O(length).
+/// Java's hash of a string. O(length).
 pub(crate) fn java_hash(text: &str) -> i32 {
     let units = text.encode_utf16();
     units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// How far a coordinator is with its partition.
+/// The lifecycle state of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     /// It reads the partition.
@@ -71,7 +72,7 @@ pub enum CoordinatorError {
 }
 
 impl CoordinatorError {
-    /// The code that Kafka answers.
+    /// Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Elsewhere { .. } => ErrorCode::NotCoordinator,
@@ -113,18 +114,30 @@ struct Elected<M> {
 pub struct Coordinators<M> {
     partitions: u32,
     elected: BTreeMap<u32, Elected<M>>,
+    /// The highest leader epoch that an election or a resignation has named, by partition.
+    epochs: BTreeMap<u32, i32>,
 }
 
 impl<M> Coordinators<M> {
     /// No coordinators, for a log with so many partitions.
     pub const fn new(partitions: u32) -> Self {
-        Self { partitions, elected: BTreeMap::new() }
+        Self { partitions, elected: BTreeMap::new(), epochs: BTreeMap::new() }
     }
 
     /// This broker leads a partition from this epoch on, and begins to load it. Returns the
-    /// coordinator of an earlier epoch, which the host closes. O(log partitions), like the methods
-    /// below.
+    /// coordinator that the host closes: the one that was there, or `machine` itself if the
+    /// election is stale. An equal epoch loads the partition again. O(log partitions), like the
+    /// methods below.
+    ///
+    /// Deviation: elections and resignations of an earlier epoch are ignored, as by Kafka's group
+    /// coordinator. Its transaction coordinator follows them.
     pub fn elected(&mut self, partition: u32, epoch: i32, machine: M) -> Option<M> {
+        let latest = self.epochs.entry(partition).or_insert(epoch);
+        if epoch < *latest {
+            debug!(partition, epoch, latest, "stale coordinator election ignored");
+            return Some(machine);
+        }
+        *latest = epoch;
         let elected = Elected { epoch, is_loading: true, machine };
         self.elected.insert(partition, elected).map(|former| former.machine)
     }
@@ -141,14 +154,21 @@ impl<M> Coordinators<M> {
         }
     }
 
-    /// Another broker leads the partition from this epoch on, or the partition is deleted (`None`). Returns the machine,
-    /// which the host closes.
+    /// Another broker leads the partition from this epoch on, or the partition is deleted (`None`).
+    /// Returns the coordinator, which the host closes.
     ///
-    /// A machine that is being loaded under this epoch or a later one stays: the news are older than its election.
+    /// A coordinator of this epoch or a later one stays: the resignation is stale. After `None`,
+    /// epochs may start over.
     pub fn resigned(&mut self, partition: u32, epoch: Option<i32>) -> Option<M> {
-        let elected = self.elected.get(&partition)?;
-        if elected.is_loading && epoch.is_some_and(|epoch| elected.epoch >= epoch) {
-            return None;
+        if let Some(epoch) = epoch {
+            let latest = self.epochs.entry(partition).or_insert(epoch);
+            *latest = epoch.max(*latest);
+            if self.elected.get(&partition)?.epoch >= epoch {
+                debug!(partition, epoch, latest, "stale coordinator resignation ignored");
+                return None;
+            }
+        } else {
+            self.epochs.remove(&partition);
         }
         self.elected.remove(&partition).map(|elected| elected.machine)
     }

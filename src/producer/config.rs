@@ -166,6 +166,19 @@ impl ProducerConfig {
         self.hash_seed = seed;
         self
     }
+
+    /// Checks that producers are kept long enough to detect a duplicate: as in Kafka, the
+    /// expiration must be at least 1 ms. The setters check all else. Call it at startup.
+    ///
+    /// # Errors
+    /// [`ProducerConfigError::OutOfRange`].
+    pub const fn validate(&self) -> Result<(), ProducerConfigError> {
+        let (name, value) = ("expiration_ms", self.expiration_ms);
+        if value < 1 {
+            return Err(ProducerConfigError::OutOfRange { name, value, min: 1, max: i64::MAX });
+        }
+        Ok(())
+    }
 }
 
 fn not_negative(name: &'static str, value: i32) -> Result<i32, ProducerConfigError> {

@@ -30,6 +30,7 @@ impl ProducerStates {
         let is_due = |stamp| stamp <= last;
         let due = self.table.count(is_due);
         if due > 0 {
+            debug!(count = due, "producers expired");
             if self.config.names_forgotten {
                 self.forgotten.extend(self.table.due(is_due));
             }

@@ -221,6 +221,8 @@ mod ids;
 mod judge;
 mod recovery;
 mod snapshot;
+mod stats;
+mod support;
 mod table;
 mod transactions;
 mod verification;
@@ -258,6 +260,8 @@ pub use snapshot::{
     SnapshotEntry, deleted_snapshot_file_name, snapshot_file_name, snapshot_offset,
 };
 pub use states::{CommitError, ProducerStates};
+pub use stats::ProducerStats;
+pub use support::TransactionSupport;
 pub use transactions::{
     CompletedTransaction, OngoingTransaction, UnreplicatedTransaction, UnstableOffset,
 };

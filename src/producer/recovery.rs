@@ -148,6 +148,7 @@ impl ProducerStates {
         let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset <= log_start);
         let must_load = log_end != self.map_end_offset();
         if must_load {
+            tracing::info!(log_start, log_end, "producer state must be reloaded after truncation");
             self.clear(log_start);
             self.snapshots.set_last(log_start);
         } else {

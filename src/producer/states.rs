@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use thiserror::Error;
+use tracing::info;
 
 use super::append::{Append, HeldAppend, Stage, Staged, Step};
 use super::batch::{Origin, ProducerBatch};
@@ -241,7 +242,8 @@ impl ProducerStates {
             verify: self.config.verify,
             first_sequence: self.config.first_sequence,
         };
-        let verdict = judge(entry, batch, &circumstances)?;
+        let verdict =
+            judge(entry, batch, &circumstances).inspect_err(|error| log_refusal(batch, error))?;
         if verdict == ProducerVerdict::New {
             let starts = entry.current_transaction().is_none()
                 && batch.is_transactional()
@@ -471,6 +473,12 @@ impl ProducerStates {
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.config = config;
     }
+}
+
+#[cold]
+fn log_refusal(batch: &ProducerBatch, error: &ProducerAppendError) {
+    let &ProducerBatch { producer_id, producer_epoch, .. } = batch;
+    info!(producer_id, producer_epoch, %error, "batch refused");
 }
 
 /// The stamp that expiry goes by.

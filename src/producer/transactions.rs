@@ -173,6 +173,10 @@ impl Transactions {
         self.ongoing.len()
     }
 
+    pub(super) fn unreplicated_count(&self) -> usize {
+        self.unreplicated.by_marker.len()
+    }
+
     pub(super) fn has_unreplicated(&self) -> bool {
         !self.unreplicated.is_empty()
     }

@@ -238,6 +238,10 @@ impl Verifications {
         Self { pending, next_guard: first_guard }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }

@@ -1,54 +1,91 @@
-//! The end of a transaction, from the decision to the last record: markers, and what is tried again.
+//! The end of a transaction, from its decision to its completion: markers and retries.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use tracing::{debug, warn};
 
 use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
-use super::effect::{
-    DeferredEvent, MarkId, MarkOutcome, TransactionAnswer, TransactionEffect, TransactionMarker,
-};
+use super::effect::{MarkId, MarkOutcome, TransactionEffect, TransactionMarker};
 use super::entry::{TransactionState, find_partition};
-use super::request::{TransactionEnv, TransactionError};
+use super::request::TransactionEnv;
 use super::slots::Key;
+use super::write::DeferredEvent;
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
-/// The first pause before something is tried again, and the longest, in milliseconds. Each is twice the one before.
-const PAUSE_MS: (i64, i64) = (50, 1_000);
+/// The first backoff and the longest, in milliseconds. Each is twice the one before.
+const BACKOFF_MS: (i64, i64) = (50, 1_000);
+
+/// How many markers are retried without a backoff, for each partition of the transaction.
+const IMMEDIATE_RETRIES: usize = 16;
 
 /// A transaction whose end is decided and which is not complete.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Completion {
     id: u32,
-    /// When the decision was in the log. The last record has this time.
+    /// When the decision was committed. The last record has this time.
     decided: Timestamp,
-    /// Partitions that refused the marker. It is sent again after the pause.
-    refused: Vec<TopicPartition>,
-    /// The log refused the last record. It is written again after the pause.
+    marked: Marked,
+    /// Partitions whose marker is sent again after the backoff.
+    delayed: Vec<TopicPartition>,
+    immediate_retries_left: usize,
+    /// The log refused the last record. It is written again after the backoff.
     has_failed_write: bool,
-    is_pausing: bool,
-    pause_ms: i64,
+    is_backing_off: bool,
+    backoff_ms: i64,
     step: Step,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// Markers are missing.
-    #[default]
     Marking,
-    /// The last record is on its way.
+    /// The last record is being written.
     Writing,
     /// A later coordinator has taken over, and ends the transaction.
     Fenced,
 }
 
-/// What to do about the answer to a marker.
+/// The indexes of partitions that have their marker and are still in the entry's list.
+///
+/// Removing each from a long list at once would make a transaction quadratic in its partitions.
+#[derive(Clone, Debug, Default)]
+struct Marked(BTreeSet<usize>);
+
+impl Marked {
+    /// From lists up to this length a partition is removed at once.
+    const SHORT: usize = 256;
+    /// Longer lists are compacted when one in so many of their partitions is marked.
+    const SHARE: usize = 32;
+
+    /// The index of a partition that still lacks its marker.
+    fn find_missing(&self, list: &[TopicPartition], topic: &str, partition: i32) -> Option<usize> {
+        find_partition(list, topic, partition).ok().filter(|index| !self.0.contains(index))
+    }
+
+    /// Marks a partition. The list is empty once all are marked. Amortized O(log partitions).
+    fn insert(&mut self, list: &mut Vec<TopicPartition>, index: usize) {
+        if list.len() <= Self::SHORT {
+            list.remove(index);
+            return;
+        }
+        self.0.insert(index);
+        if self.0.len() * Self::SHARE >= list.len() {
+            let mut marked = core::mem::take(&mut self.0).into_iter().peekable();
+            let mut indexes = 0..;
+            list.retain(|_| indexes.next().and_then(|index| marked.next_if_eq(&index)).is_none());
+        }
+    }
+}
+
+/// What to do about the result of a marker.
 enum MarkerAction {
     Done,
-    /// The error passes: send the marker again, to the present leader.
-    Again,
-    /// The error may not pass: send the marker again after a pause.
+    /// The error is retriable: send the marker again, to the current leader.
+    Retry,
+    /// The error is unexpected: send the marker again after a backoff.
     Refused,
     Fenced,
 }
@@ -72,37 +109,33 @@ const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
             | NotEnoughReplicasAfterAppend
             | RequestTimedOut
             | KafkaStorageError,
-        ) => MarkerAction::Again,
+        ) => MarkerAction::Retry,
         MarkOutcome::Answered(TransactionCoordinatorFenced) => MarkerAction::Fenced,
         MarkOutcome::Answered(_) => MarkerAction::Refused,
     }
 }
 
 impl TransactionCoordinator {
-    /// The decision is in the log: the client gets its answer, then the markers go out.
-    pub(super) fn decided(&mut self, id: u32, event: DeferredEvent, env: &TransactionEnv<'_>) {
+    /// The decision is committed: the markers go out.
+    pub(super) fn start_completion(&mut self, id: u32, env: &TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.has_failed_fence = false;
-        let complete = decide_completion(&metadata.entry, env.time).values;
-        metadata.pending = Some(complete.state);
-        let is_marked = metadata.entry.partitions.is_empty();
-        match event {
-            DeferredEvent::Ended(request) => {
-                let has_new_epoch = complete.client_version.raises_epoch();
-                let producer = has_new_epoch.then(|| complete.producer());
-                self.answer(request, TransactionAnswer::EndTransaction(Ok(producer)));
-            }
-            DeferredEvent::Aborted(Some(request)) => {
-                let again = Err(TransactionError::Concurrent);
-                self.answer(request, TransactionAnswer::InitProducerId(again));
-            }
-            _ => {}
-        }
-        let completion = self.completions.insert(|it| {
-            let (decided, pause_ms) = (env.time, PAUSE_MS.0);
-            *it = Completion { id, decided, pause_ms, ..Completion::default() };
+        metadata.pending = Some(decide_completion(&metadata.entry, env.time).values.state);
+        let partitions = metadata.entry.partitions.len();
+        let state = metadata.entry.values.state;
+        debug!(transactional_id = &*metadata.id, %state, partitions, "writing markers");
+        let completion = self.completions.insert(Completion {
+            id,
+            decided: env.time,
+            marked: Marked::default(),
+            delayed: Vec::new(),
+            immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES),
+            has_failed_write: false,
+            is_backing_off: false,
+            backoff_ms: BACKOFF_MS.0,
+            step: Step::Marking,
         });
-        if is_marked {
+        if partitions == 0 {
             self.write_completion(completion, env);
         } else {
             self.mark(completion, None);
@@ -127,15 +160,17 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Reports what happened to a marker, for each partition of a leader's response, or of a request without one. Partitions that
-    /// are not named stay as they are.
+    /// Reports the result of a marker, for each partition of a leader's response, or of a request
+    /// that got none. Partitions that are not named stay as they are.
     ///
-    /// After an error that passes, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator asks for the marker again at once, and the
-    /// host sends it to the present leader. After any other error it waits, 50 ms at first and up to a second, and
-    /// [counts](super::TransactionCounters::refused_markers) the refusal. Deviation: Kafka gives up such a transaction, and its id
-    /// is blocked until another broker coordinates it.
+    /// After a retriable error, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator asks for the
+    /// marker again at once, and the host sends it to the current leader. It backs off, from 50 ms
+    /// up to a second, after 16 such retries for each partition of the transaction, and after any
+    /// other error, which it [counts](super::TransactionCounters::refused_markers). Deviation:
+    /// Kafka never backs off, and gives up after an unexpected error, which blocks the id until
+    /// another broker coordinates it.
     ///
-    /// O(partitions of the transaction), and O(log partitions) for each that is named.
+    /// Amortized O(log partitions) for each partition that is named.
     pub fn marked<'p>(
         &mut self,
         mark: MarkId,
@@ -144,40 +179,47 @@ impl TransactionCoordinator {
     ) {
         let Some(completion) = self.completions.get_mut(mark.0) else { return };
         let Some(metadata) = self.ids.get_mut(completion.id) else { return };
-        let partitions = &mut metadata.entry.partitions;
-        let (mut again, mut is_refused) = (Vec::new(), false);
+        let (transactional_id, partitions) = (&*metadata.id, &mut metadata.entry.partitions);
+        let marked = &mut completion.marked;
+        let (mut retries, mut is_refused) = (Vec::new(), false);
         for (topic, partition, outcome) in outcomes {
-            let Ok(place) = find_partition(partitions, topic, partition) else { continue };
+            let Some(index) = marked.find_missing(partitions, topic, partition) else { continue };
             match marker_action(outcome) {
                 MarkerAction::Done => {
-                    self.places.push(place);
+                    marked.insert(partitions, index);
                     continue;
                 }
-                MarkerAction::Again => {}
+                MarkerAction::Retry => {}
                 MarkerAction::Refused => {
+                    warn!(transactional_id, topic, partition, ?outcome, "marker refused");
                     is_refused = true;
                     self.counters.refused_markers += 1;
                 }
-                MarkerAction::Fenced => completion.step = Step::Fenced,
+                MarkerAction::Fenced => {
+                    warn!(transactional_id, topic, partition, "coordinator fenced");
+                    completion.step = Step::Fenced;
+                }
             }
-            again.extend(partitions.get(place).cloned());
+            retries.extend(partitions.get(index).cloned());
         }
-        take_out(partitions, &mut self.places);
         if completion.step == Step::Fenced {
             return;
         }
-        let is_marked = partitions.is_empty();
-        if !again.is_empty() {
-            // A partition that was named twice may have its marker.
-            again.retain(|it| find_partition(partitions, &it.topic, it.partition).is_ok());
-            if is_refused {
-                completion.refused.append(&mut again);
-                self.pause(mark.0, env);
-            }
-            self.mark(mark.0, Some(&again));
+        if partitions.is_empty() {
+            return self.write_completion(mark.0, env);
         }
-        if is_marked {
-            self.write_completion(mark.0, env);
+        // A partition that was named twice may have its marker.
+        retries.retain(|it| marked.find_missing(partitions, &it.topic, it.partition).is_some());
+        match completion.immediate_retries_left.checked_sub(retries.len()) {
+            _ if retries.is_empty() => {}
+            Some(left) if !is_refused => {
+                completion.immediate_retries_left = left;
+                self.mark(mark.0, Some(&retries));
+            }
+            _ => {
+                completion.delayed.append(&mut retries);
+                self.back_off(mark.0, env);
+            }
         }
     }
 
@@ -196,7 +238,7 @@ impl TransactionCoordinator {
         };
         let Some(metadata) = self.ids.get(id) else { return };
         let change = decide_completion(&metadata.entry, decided);
-        self.write(id, change, DeferredEvent::Completed(completion), env);
+        self.write(id, change, DeferredEvent::Completed(completion), None, env);
     }
 
     /// The log refused the last record. Deviation: after an error that it does not expect, Kafka stops the thread that sends
@@ -216,25 +258,25 @@ impl TransactionCoordinator {
         } else if let Some(it) = self.completions.get_mut(completion) {
             it.has_failed_write = true;
             self.counters.failed_completions += 1;
-            self.pause(completion, env);
+            self.back_off(completion, env);
         }
     }
 
-    fn pause(&mut self, completion: Key, env: &TransactionEnv<'_>) {
+    fn back_off(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
-        if core::mem::replace(&mut it.is_pausing, true) {
+        if core::mem::replace(&mut it.is_backing_off, true) {
             return;
         }
-        self.deadlines.retries.insert((env.now.saturating_add(it.pause_ms), completion));
-        it.pause_ms = (it.pause_ms * 2).min(PAUSE_MS.1);
+        self.deadlines.retries.insert((env.now.saturating_add(it.backoff_ms), completion));
+        it.backoff_ms = (it.backoff_ms * 2).min(BACKOFF_MS.1);
     }
 
-    /// The pause is over: what was refused is tried again.
+    /// The backoff is over: what was refused is tried again.
     pub(super) fn retry(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
-        it.is_pausing = false;
-        let refused = core::mem::take(&mut it.refused);
-        self.mark(completion, Some(&refused));
+        it.is_backing_off = false;
+        let delayed = core::mem::take(&mut it.delayed);
+        self.mark(completion, Some(&delayed));
         self.write_again(completion, env);
     }
 
@@ -245,7 +287,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Does what a round of Kafka's sender does: it writes refused last records again, and sends markers whose pause is over.
+    /// Does what a round of Kafka's sender does: it writes refused last records again, and sends markers whose backoff is over.
     pub(super) fn retry_all(&mut self, env: &TransactionEnv<'_>) {
         let completions: Vec<Key> = self.completions.keys().collect();
         for completion in completions {
@@ -255,24 +297,4 @@ impl TransactionCoordinator {
             self.retry(completion, env);
         }
     }
-}
-
-/// Takes the partitions at these places out of the list, in one pass, and empties `places`.
-fn take_out(partitions: &mut Vec<TopicPartition>, places: &mut Vec<usize>) {
-    if let &mut [place] = places.as_mut_slice() {
-        if place + 1 == partitions.len() {
-            partitions.pop();
-        } else {
-            partitions.remove(place);
-        }
-    } else if !places.is_empty() {
-        places.sort_unstable();
-        let mut next = 0;
-        partitions.retain(|_| {
-            let is_kept = places.binary_search(&next).is_err();
-            next += 1;
-            is_kept
-        });
-    }
-    places.clear();
 }

@@ -1,56 +1,47 @@
-//! The coordinator of the ids of one partition: loading, requests, deadlines, closing.
+//! The coordinator of the ids of one partition: requests, outputs, deadlines and closing.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BinaryHeap, VecDeque};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
+use tracing::{info, warn};
 
 use super::completion::Completion;
+use super::config::TransactionConfig;
 use super::decision::{
     TransactionDecision, check_producer, decide_add_with, decide_end, decide_init,
 };
-use super::effect::{DeferredEvent, TransactionAnswer, TransactionEffect, Write};
-use super::entry::{ListPool, NONE, ProducerKey, TransactionEntry, TransactionState};
-use super::record::{TransactionRecordError, decode_transaction_key, decode_value};
+use super::effect::{TransactionAnswer, TransactionEffect, TransactionOutput, TransactionWrite};
+use super::entry::{ListPool, PartitionChange, ProducerKey, TransactionEntry, TransactionState};
+use super::record::batch_bytes_bound;
 use super::request::{
-    AddPartitions, EndTransaction, InitProducerId, TransactionConfig, TransactionEnv,
-    TransactionError,
+    AddPartitions, EndTransaction, InitProducerId, TransactionEnv, TransactionError,
 };
-use super::slots::Slots;
+use super::slots::{Key, Slots};
+use super::stats::{TransactionCounters, Usage, id_bytes, list_bytes};
 use super::time::{Deadlines, Due, ExpirationOrder, NEVER};
+use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
-use crate::time::{Monotonic, Timestamp};
-use crate::topic::TopicName;
+use crate::time::Monotonic;
+use crate::topic::{TopicName, TopicPartition};
 
-/// A transactional id.
+/// What the coordinator holds of a transactional id.
 #[derive(Clone, Debug)]
 pub(super) struct TransactionMetadata {
     pub(super) id: Box<str>,
     pub(super) entry: TransactionEntry,
-    /// When the coordinator looks whether the open transaction has timed out.
+    /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout: Monotonic,
-    /// The step of [`ExpirationOrder`] in which the id stands.
+    /// The id's step in the [`ExpirationOrder`].
     pub(super) used: i32,
-    /// The state that is on its way to the log, or that waits for markers. Until then the id does not change otherwise.
+    /// The state that is being written, or that waits for markers. It blocks other changes.
     pub(super) pending: Option<TransactionState>,
-    /// The epoch was raised to fence the producer, and the record that says so could not be written.
+    /// The epoch was bumped to fence the producer, and the log refused the record.
     pub(super) has_failed_fence: bool,
-}
-
-impl TransactionMetadata {
-    fn new(id: &str, entry: TransactionEntry) -> Self {
-        Self {
-            id: id.into(),
-            entry,
-            timeout: NEVER,
-            used: i32::MAX,
-            pending: None,
-            has_failed_fence: false,
-        }
-    }
 }
 
 impl Named for TransactionMetadata {
@@ -59,51 +50,40 @@ impl Named for TransactionMetadata {
     }
 }
 
-/// What has happened since a coordinator was made, for metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TransactionCounters {
-    /// Records that could not be read while the partition was loaded.
-    pub unread_records: u64,
-    /// Transactions that were aborted because they were open for too long.
-    pub timed_out: u64,
-    /// Ids that were forgotten because they were not used.
-    pub expired: u64,
-    /// Markers that a partition refused for a reason that may not pass. They are sent again. If the number keeps growing, an
-    /// operator has to look at that partition.
-    pub refused_markers: u64,
-    /// Last records of transactions that the log refused. They are written again.
-    pub failed_completions: u64,
-}
-
-/// The transaction coordinator of one partition of `__transaction_state`, under one coordinator epoch.
+/// The transaction coordinator of one partition of `__transaction_state`, under one coordinator
+/// epoch.
 ///
 /// The [module's page](super) shows how a host drives it.
 #[derive(Clone, Debug)]
 pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
     pub(super) epoch: i32,
-    status: Status,
+    pub(super) status: Status,
+    /// The end of the replayed log, once it is known. Requests are served when it is committed.
+    pub(super) loaded_end_offset: Option<i64>,
+    pub(super) high_watermark: i64,
     pub(super) ids: Registry<TransactionMetadata>,
     pub(super) writes: Slots<Write>,
+    /// Appended writes by the offset of their last record.
+    pub(super) uncommitted: BinaryHeap<Reverse<(i64, Key)>>,
     pub(super) completions: Slots<Completion>,
     pub(super) deadlines: Deadlines,
     pub(super) used: ExpirationOrder,
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
-    /// The names of topics in the records that were read, so that ids share them.
-    topics: HashSet<TopicName, FixedState>,
-    /// A key and a value, whose memory serves the next records.
+    pub(super) usage: Usage,
+    /// The topic names in the replayed records, so that ids share them.
+    pub(super) topics: HashSet<TopicName, FixedState>,
+    /// Reused for the key and the value of each record.
     pub(super) buffers: (Vec<u8>, Vec<u8>),
-    /// Places of partitions that have the marker.
-    pub(super) places: Vec<usize>,
     pub(super) lists: ListPool,
 }
 
 impl TransactionCoordinator {
     /// The coordinator of a partition that this broker leads since leader epoch `epoch`.
     ///
-    /// Requests are refused with `COORDINATOR_LOAD_IN_PROGRESS` until the partition is [loaded](Self::loaded).
+    /// Requests get `COORDINATOR_LOAD_IN_PROGRESS` until the partition is
+    /// [loaded](Self::loaded_at).
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
             ids: Registry::new(config.hash_seed),
@@ -112,101 +92,56 @@ impl TransactionCoordinator {
             config,
             epoch,
             status: Status::Loading,
+            loaded_end_offset: None,
+            high_watermark: 0,
             writes: Slots::new(),
+            uncommitted: BinaryHeap::new(),
             completions: Slots::new(),
             deadlines: Deadlines::new(),
             effects: VecDeque::new(),
             counters: TransactionCounters::default(),
+            usage: Usage::default(),
             buffers: (Vec::new(), Vec::new()),
-            places: Vec::new(),
             lists: ListPool::default(),
         }
     }
 
-    /// Reads the next record of the partition. Call it for each record, from the start of the log to its end, before
-    /// [`loaded`](Self::loaded); afterwards it does nothing. O(bytes).
+    /// Closes the coordinator, because another broker leads the partition, or this one under
+    /// another epoch.
     ///
-    /// # Errors
-    /// [`TransactionRecordError`], and nothing has changed. Go on with the next record. Deviation: Kafka stops at a damaged record
-    /// and does not know the ids behind it.
-    pub fn replay(
-        &mut self,
-        key: &[u8],
-        value: Option<&[u8]>,
-    ) -> Result<(), TransactionRecordError> {
-        if self.status != Status::Loading {
-            return Ok(());
-        }
-        self.read(key, value).inspect_err(|_| self.counters.unread_records += 1)
-    }
-
-    fn read(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TransactionRecordError> {
-        let id = decode_transaction_key(key)?;
-        let Some(value) = value else {
-            if let Some(number) = self.ids.find(id) {
-                self.ids.remove(number);
-            }
-            return Ok(());
-        };
-        let topics = &mut self.topics;
-        let entry = decode_value(value, |name| {
-            topics.get_or_insert_with(name, |name| TopicName::from(name)).clone()
-        })?;
-        let mut entry = Some(entry);
-        let number = self.ids.find_or_insert(id, || {
-            let entry = entry.take();
-            TransactionMetadata::new(
-                id,
-                entry.unwrap_or_else(|| TransactionEntry::new(NONE, 0, Timestamp::default())),
-            )
-        });
-        if let (Some(entry), Some(metadata)) = (entry, self.ids.get_mut(number)) {
-            metadata.entry = entry;
-        }
-        Ok(())
-    }
-
-    /// Reports that the partition was read to its end. From now on the coordinator serves requests.
-    ///
-    /// The markers of transactions whose end is decided go out again. O(ids).
-    pub fn loaded(&mut self, env: &mut TransactionEnv<'_>) {
-        if self.status != Status::Loading {
-            return;
-        }
-        self.status = Status::Ready;
-        self.topics = HashSet::default();
-        let (mut prepared, mut open) = (Vec::new(), Vec::new());
-        for (number, metadata) in self.ids.iter_mut() {
-            self.used.put(number, metadata);
-            match metadata.entry.values.state {
-                TransactionState::Ongoing => open.push(number),
-                state if state.is_prepared() => prepared.push(number),
-                _ => {}
-            }
-        }
-        for number in prepared {
-            self.decided(number, DeferredEvent::Aborted(None), env);
-        }
-        for number in open {
-            self.schedule_timeout(number, env.now, env);
-        }
-        self.deadlines.expiry = env.now.saturating_add(self.config.expiry_interval_ms);
-    }
-
-    /// Ends the coordinator, because another broker leads the partition, or this one under another epoch.
-    ///
-    /// Requests that wait are answered with `NOT_COORDINATOR`, like all that still come. Carry out the last effects, then drop the
-    /// coordinator. Results that come later concern no coordinator. Deviation: Kafka applies some of them to the next one.
-    /// O(requests that wait).
+    /// Waiting and later requests get `NOT_COORDINATOR`. Execute the last outputs, then drop the
+    /// coordinator. Results that come later concern no coordinator. Deviation: Kafka applies some
+    /// of them to the next one. O(waiting requests).
     pub fn close(&mut self) {
+        info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
         self.effects.retain(|effect| matches!(effect, TransactionEffect::Answer { .. }));
-        self.refuse_all(TransactionError::CLOSED);
+        self.abandon_writes();
         self.completions = Slots::new();
         self.deadlines = Deadlines::new();
     }
 
-    /// The next effect. Poll after each call, until there is none. O(1).
+    /// The next output. Poll after each call, until there is none. O(bytes of a write).
+    pub fn poll(&mut self) -> Option<TransactionOutput> {
+        Some(match self.poll_effect()? {
+            TransactionEffect::Append { write, timestamp } => {
+                let mut records = Vec::new();
+                self.records(write, |key, value| {
+                    records.push((key.to_vec(), value.map(<[u8]>::to_vec)));
+                });
+                TransactionOutput::Append(TransactionWrite { id: write, timestamp, records })
+            }
+            TransactionEffect::Answer { request, answer } => {
+                TransactionOutput::Respond { request, response: answer.into() }
+            }
+            TransactionEffect::Mark { mark, marker, partition } => {
+                TransactionOutput::WriteMarker { mark, marker, partition }
+            }
+        })
+    }
+
+    /// As [`poll`](Self::poll), but the host reads the [`records`](Self::records) of a write from
+    /// the coordinator, so that nothing is allocated. O(1).
     #[inline]
     pub fn poll_effect(&mut self) -> Option<TransactionEffect> {
         self.effects.pop_front()
@@ -217,33 +152,29 @@ impl TransactionCoordinator {
         self.deadlines.next()
     }
 
-    /// Handles the earliest deadline, if it has come. Call it until [`next_deadline`](Self::next_deadline) lies in the future.
+    /// Handles the earliest deadline, if it is due. Call it until
+    /// [`next_deadline`](Self::next_deadline) is in the future.
     ///
-    /// It aborts a transaction that was open for too long, tries again what has failed, or forgets unused ids. O(log ids), and
-    /// O(ids) that expire or were last used in the same minutes.
+    /// It aborts a transaction that has timed out, retries what has failed, fails a request whose
+    /// write is not committed in time, or checks up to 4,096 ids for expiration.
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
-        let has_deadline = |id, at| {
-            self.ids.get(id).is_some_and(|metadata: &TransactionMetadata| metadata.timeout == at)
-        };
+        let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout == at);
         match self.deadlines.take(env.now) {
-            Some(Due::Timeout(id, at)) if has_deadline(id, at) => self.timeout(id, env),
+            Some(Due::Timeout(id, at)) if has_deadline(id, at) => self.abort_if_timed_out(id, env),
             None | Some(Due::Timeout(..)) => {}
             Some(Due::Retry(completion)) => self.retry(completion, env),
+            Some(Due::Write(write)) => self.write_timed_out(write),
             Some(Due::Expiry) => {
-                self.expire(env);
-                self.deadlines.expiry = env.now.saturating_add(self.config.expiry_interval_ms);
+                let delay_ms = if self.expire(env) { self.config.expiry_interval_ms } else { 0 };
+                self.deadlines.expiry = env.now.saturating_add(delay_ms);
             }
         }
     }
 
-    /// What has happened since the coordinator was made.
-    pub const fn counters(&self) -> &TransactionCounters {
-        &self.counters
-    }
-
     /// `InitProducerId`: a client starts, and fences the clients that used its id before.
     ///
-    /// If one of them has left a transaction open, the coordinator aborts it, and the new client has to ask again. O(1).
+    /// If one of them has left a transaction open, the coordinator aborts it, and the new client
+    /// has to retry. O(1).
     pub fn init_producer_id(
         &mut self,
         request: RequestId,
@@ -251,7 +182,8 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         if let Err(error) = self.init(request, init, env) {
-            self.answer(request, TransactionAnswer::InitProducerId(Err(error)));
+            log_refusal(init.transactional_id, error);
+            self.fail(DeferredEvent::Initialized, Some(request), error);
         }
     }
 
@@ -263,17 +195,26 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionError> {
         self.config.check(init)?;
         self.check_ready()?;
-        let number = match self.ids.find(init.transactional_id) {
-            Some(number) => number,
+        let id = match self.ids.find(init.transactional_id) {
+            Some(id) => id,
             None => self.add_id(init, env)?,
         };
-        let Some(metadata) = self.ids.get(number) else { return Ok(()) };
-        match decide_init(&metadata.entry, metadata.pending.is_some(), init, env)? {
+        let metadata = self.ids.get(id).ok_or(TransactionError::UnknownId)?;
+        let (values, mut init) = (&metadata.entry.values, *init);
+        if values.state != TransactionState::Ongoing {
+            self.check_pending_writes()?;
+        } else if metadata.has_failed_fence {
+            // The log still has the epoch before the bump. Its producer may retry the abort.
+            let logged =
+                ProducerKey::new(values.producer_id, values.producer_epoch.saturating_sub(1));
+            init.expected = init.expected.filter(|&expected| expected != logged);
+        }
+        match decide_init(&metadata.entry, metadata.pending.is_some(), &init, env)? {
             TransactionDecision::Write(change) => {
-                self.write(number, change, DeferredEvent::Initialized(request), env);
+                self.write(id, change, DeferredEvent::Initialized, Some(request), env);
             }
-            TransactionDecision::Abort => self.abort(number, Some(request), env)?,
-            TransactionDecision::Answer(_) => {}
+            TransactionDecision::Abort => self.abort(id, Some(request), env)?,
+            TransactionDecision::Answer(_) => debug_assert!(false, "every success is written"),
         }
         Ok(())
     }
@@ -287,77 +228,112 @@ impl TransactionCoordinator {
         if ids >= self.config.ids_max {
             return Err(TransactionError::TooManyIds { ids });
         }
+        self.check_bytes(id_bytes(init.transactional_id), self.config.bytes_max / 4 * 3)?;
+        self.check_pending_writes()?;
         let entry = TransactionEntry::new(env.take_producer_id()?, init.timeout(), env.time);
-        let id = init.transactional_id;
-        let number = self.ids.find_or_insert(id, || TransactionMetadata::new(id, entry));
-        if let Some(metadata) = self.ids.get_mut(number) {
-            self.used.put(number, metadata);
-        }
-        Ok(number)
+        Ok(self.insert_id(init.transactional_id, entry))
     }
 
-    /// `AddPartitionsToTxn` for one id, or `AddOffsetsToTxn`: the partitions that a producer is about to write to.
-    /// O(partitions of the transaction).
+    /// Inserts an id that is not known.
+    pub(super) fn insert_id(&mut self, id: &str, entry: TransactionEntry) -> u32 {
+        self.usage.add(id, &entry);
+        self.ids.find_or_insert(id, || TransactionMetadata {
+            id: id.into(),
+            entry,
+            timeout: NEVER,
+            used: i32::MAX,
+            pending: None,
+            has_failed_fence: false,
+        })
+    }
+
+    pub(super) fn remove_id(&mut self, id: u32) {
+        if let Some(metadata) = self.ids.remove(id) {
+            self.usage.remove(&metadata.id, &metadata.entry);
+        }
+    }
+
+    /// `AddPartitionsToTxn` for one id, or `AddOffsetsToTxn`: the partitions that a producer is
+    /// about to write to.
+    ///
+    /// O(partitions of the transaction), since Kafka's record lists them all. So adding 1,000
+    /// partitions one by one writes 2 MB to the log, and adding 10,000 writes 200 MB.
     pub fn add_partitions(
         &mut self,
         request: RequestId,
         add: &AddPartitions<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let (number, metadata) = match self.find(add.transactional_id, add.producer) {
-            Ok(found) => found,
-            Err(error) => {
-                return self.answer(request, TransactionAnswer::AddPartitions(Err(error)));
-            }
-        };
-        let is_pending = metadata.pending.is_some();
         let mut list = self.lists.take();
-        // The list is borrowed from the coordinator, and so the id is looked up by its number.
-        let Some(metadata) = self.ids.get(number) else { return };
-        match decide_add_with(&metadata.entry, is_pending, add, env.time, &mut list) {
-            Ok(TransactionDecision::Write(change)) => {
-                self.write(number, change, DeferredEvent::Added(request), env);
-            }
-            decision => {
-                self.lists.put_back(list);
-                let result = decision.map(|_| ());
-                self.answer(request, TransactionAnswer::AddPartitions(result));
-            }
+        if let Err(error) = self.add(request, add, &mut list, env) {
+            log_refusal(add.transactional_id, error);
+            self.fail(DeferredEvent::Added, Some(request), error);
         }
+        self.lists.put_back(list);
+    }
+
+    fn add(
+        &mut self,
+        request: RequestId,
+        add: &AddPartitions<'_>,
+        list: &mut Vec<TopicPartition>,
+        env: &TransactionEnv<'_>,
+    ) -> Result<(), TransactionError> {
+        let (id, metadata) = self.find(add.transactional_id, add.producer)?;
+        let (entry, is_pending) = (&metadata.entry, metadata.pending.is_some());
+        let TransactionDecision::Write(change) =
+            decide_add_with(entry, is_pending, add, env.time, list)?
+        else {
+            self.respond(request, TransactionAnswer::AddPartitions(Ok(())));
+            return Ok(());
+        };
+        if let PartitionChange::Add(added) = &change.partitions {
+            // Deviation: Kafka leaves this to the log, which may accept the partitions and then
+            // refuse the slightly larger record that ends the transaction.
+            let bytes = batch_bytes_bound(&metadata.id, [&entry.partitions, added]);
+            let max = self.config.batch_max_bytes;
+            if bytes > max {
+                return Err(TransactionError::RecordTooLarge { bytes, max });
+            }
+            self.check_bytes(list_bytes(added), self.config.bytes_max)?;
+        }
+        self.check_pending_writes()?;
+        self.write(id, change, DeferredEvent::Added, Some(request), env);
+        Ok(())
     }
 
     /// `EndTxn`: a client commits or aborts its transaction.
     ///
-    /// The answer comes when the decision is in the log, and the markers follow. O(partitions of the transaction).
+    /// The response comes when the decision is committed, and the markers follow. O(partitions of
+    /// the transaction).
     pub fn end_transaction(
         &mut self,
         request: RequestId,
         end: &EndTransaction<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let found = self.find(end.transactional_id, end.producer);
-        let (number, decision) = match found {
-            Ok((number, metadata)) => {
-                (number, decide_end(&metadata.entry, metadata.pending.is_some(), end, env))
+        let decided = self.find(end.transactional_id, end.producer).and_then(|(id, metadata)| {
+            Ok((id, decide_end(&metadata.entry, metadata.pending.is_some(), end, env)?))
+        });
+        match decided {
+            Ok((id, TransactionDecision::Write(change))) => {
+                self.write(id, change, DeferredEvent::Ended, Some(request), env);
             }
-            Err(error) => (u32::MAX, Err(error)),
-        };
-        match decision {
-            Ok(TransactionDecision::Write(change)) => {
-                self.write(number, change, DeferredEvent::Ended(request), env);
+            Ok((_, TransactionDecision::Answer(producer))) => {
+                self.respond(request, TransactionAnswer::EndTransaction(Ok(producer)));
             }
-            Ok(TransactionDecision::Answer(producer)) => {
-                self.answer(request, TransactionAnswer::EndTransaction(Ok(producer)));
+            Ok((_, TransactionDecision::Abort)) => debug_assert!(false, "only a start fences"),
+            Err(error) => {
+                log_refusal(end.transactional_id, error);
+                self.fail(DeferredEvent::Ended, Some(request), error);
             }
-            Ok(TransactionDecision::Abort) => {}
-            Err(error) => self.answer(request, TransactionAnswer::EndTransaction(Err(error))),
         }
     }
 
     /// Whether each of these partitions is in the producer's transaction. A partition's leader asks this before it takes a
     /// transactional batch, by `AddPartitionsToTxn` with `verifyOnly`.
     ///
-    /// A partition that is being added counts when its record is in the log. O(log partitions) for each.
+    /// A partition that is being added counts when its record is committed. O(log partitions) for each.
     ///
     /// # Errors
     /// [`TransactionError`], for all partitions.
@@ -402,13 +378,45 @@ impl TransactionCoordinator {
             return Err(TransactionError::NoId);
         }
         self.check_ready()?;
-        let number = self.ids.find(transactional_id);
-        let metadata = number.and_then(|number| Some((number, self.ids.get(number)?)));
+        let index = self.ids.find(transactional_id);
+        let metadata = index.and_then(|index| Some((index, self.ids.get(index)?)));
         metadata.ok_or(TransactionError::UnknownProducer { received })
     }
 
-    #[inline]
-    pub(super) fn answer(&mut self, request: RequestId, answer: TransactionAnswer) {
+    const fn check_bytes(&self, more: usize, max: usize) -> Result<(), TransactionError> {
+        let bytes = self.usage.bytes;
+        if bytes + more > max { Err(TransactionError::TooManyBytes { bytes }) } else { Ok(()) }
+    }
+
+    const fn check_pending_writes(&self) -> Result<(), TransactionError> {
+        let writes = self.writes.len();
+        if writes >= self.config.pending_writes_max {
+            return Err(TransactionError::TooManyPendingWrites { writes });
+        }
+        Ok(())
+    }
+
+    pub(super) fn respond(&mut self, request: RequestId, answer: TransactionAnswer) {
         self.effects.push_back(TransactionEffect::Answer { request, answer });
+    }
+}
+
+/// Logs the refusals that an operator would ask about.
+fn log_refusal(transactional_id: &str, error: TransactionError) {
+    match error {
+        TransactionError::Fenced { received, current } => info!(
+            transactional_id,
+            producer_id = received.id,
+            producer_epoch = received.epoch,
+            current_epoch = current.epoch,
+            "request of a fenced producer refused"
+        ),
+        TransactionError::TooManyIds { .. }
+        | TransactionError::TooManyBytes { .. }
+        | TransactionError::TooManyPendingWrites { .. }
+        | TransactionError::RecordTooLarge { .. } => {
+            warn!(transactional_id, %error, "request refused at a limit");
+        }
+        _ => {}
     }
 }

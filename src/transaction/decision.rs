@@ -68,27 +68,31 @@ pub fn decide_init(
             return Err(fenced(expected));
         }
     }
-    match current.state {
-        TransactionState::Ongoing => return Ok(TransactionDecision::Abort),
-        state if state.is_prepared() => return Err(TransactionError::Concurrent),
+    match (current.state, request.expected) {
+        // Deviation: Kafka aborts before it compares epochs, so that a fenced producer aborts and
+        // fences its successor.
+        (TransactionState::Ongoing, Some(expected)) if expected != current.producer() => {
+            return Err(fenced(expected));
+        }
+        (TransactionState::Ongoing, _) => return Ok(TransactionDecision::Abort),
+        (state, _) if state.is_prepared() => return Err(TransactionError::Concurrent),
         _ => {}
     }
 
-    // The former epoch, by which this request is recognised if the client repeats it.
+    // The previous epoch, by which this request is recognized if the client retries it.
     let last = match request.expected {
         None => NO_EPOCH,
         Some(expected) if expected.epoch == current.producer_epoch || is_new => {
             current.producer_epoch
         }
-        // A repeated request gets the same answer. Deviation: at the final epoch too, where Kafka answers
-        // UNKNOWN_SERVER_ERROR, which ends the client.
-        Some(expected) if expected.epoch == current.last_producer_epoch => {
-            let repeated = initialized(current, request, env.time);
-            return Ok(TransactionDecision::Write(change(
-                current,
-                repeated,
-                PartitionChange::Clear,
-            )));
+        // A retry gets the same response. Deviation: at the final epoch too, where Kafka returns
+        // UNKNOWN_SERVER_ERROR, which is fatal for the client.
+        Some(expected) if expected.epoch == last_epoch(current) => {
+            let values = TransactionValues {
+                last_producer_epoch: expected.epoch,
+                ..initialized(current, request, env.time)
+            };
+            return Ok(TransactionDecision::Write(change(current, values, PartitionChange::Clear)));
         }
         Some(expected) => return Err(fenced(expected)),
     };
@@ -103,7 +107,30 @@ pub fn decide_init(
         last_producer_epoch: last,
         ..initialized(current, request, env.time)
     };
-    Ok(TransactionDecision::Write(change(current, values, PartitionChange::Clear)))
+    let mut change = change(current, values, PartitionChange::Clear);
+    if request.expected.is_none() {
+        // The previous producer id lets its owner retry, so a successor does not record it. This
+        // differs from Kafka only if the successor gets a new producer id.
+        change.values.previous_producer_id = producer.id;
+    }
+    Ok(TransactionDecision::Write(change))
+}
+
+/// The epoch with which a producer that missed the last epoch bump may retry.
+///
+/// Deviation: the log does not store it, so Kafka fences such a producer after a load. Here it is
+/// derived where the record allows: after an end of a transaction that bumped the epoch, and after
+/// a change of the producer id.
+const fn last_epoch(values: &TransactionValues) -> i16 {
+    let previous = values.previous_producer_id;
+    let is_complete =
+        matches!(values.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort);
+    match values.producer_epoch {
+        _ if values.last_producer_epoch != NO_EPOCH => values.last_producer_epoch,
+        0 if previous != NONE && previous != values.producer_id => FINAL_EPOCH,
+        epoch @ 1..=FINAL_EPOCH if is_complete && values.client_version.raises_epoch() => epoch - 1,
+        _ => NO_EPOCH,
+    }
 }
 
 /// The values of an id whose producer starts again, with the epoch unchanged.

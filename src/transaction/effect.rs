@@ -1,42 +1,115 @@
-//! What the coordinator asks of its host, and what follows when a write has ended.
+//! What the coordinator asks of its host: writes, responses and markers.
 
 use alloc::vec::Vec;
 
-use super::coordinator::TransactionCoordinator;
-use super::entry::{EntryChange, PartitionChange, ProducerKey};
-use super::record::{encode_transaction_key, encode_transaction_value};
-use super::request::{TransactionEnv, TransactionError};
+use super::entry::ProducerKey;
+use super::request::TransactionError;
 use super::slots::Key;
-use super::time::NEVER;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 use crate::transaction_version::TransactionVersion;
 
-/// The name of a write that the coordinator waits for.
+/// The id of a write that the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WriteId(pub(super) Key);
 
-/// The name of a transaction whose markers the coordinator waits for.
+/// The id of a transaction whose markers the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MarkId(pub(super) Key);
 
-/// What the host has to do. Effects take effect in the order in which they come.
+/// What the host has to do, from [`poll`](super::TransactionCoordinator::poll). Execute outputs in
+/// the order in which they come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionOutput {
+    /// Append these records to the coordinator's partition, in one batch. Then call
+    /// [`appended_at`](super::TransactionCoordinator::appended_at).
+    Append(TransactionWrite),
+    /// Send the response to a request.
+    Respond {
+        /// The host's id of the request.
+        request: RequestId,
+        /// The response.
+        response: TransactionResponse,
+    },
+    /// Have a partition's leader write a marker, as for [`TransactionEffect::Mark`]. Then call
+    /// [`marked`](super::TransactionCoordinator::marked).
+    WriteMarker {
+        /// The id of the transaction, for `marked`.
+        mark: MarkId,
+        /// The marker.
+        marker: TransactionMarker,
+        /// The partition that lacks the marker.
+        partition: TopicPartition,
+    },
+}
+
+/// The records of one batch for `__transaction_state`. It borrows nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the ids of a write stay pending until its result is reported"]
+pub struct TransactionWrite {
+    pub(super) id: WriteId,
+    pub(super) timestamp: Timestamp,
+    pub(super) records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl TransactionWrite {
+    /// The id under which the host reports the result.
+    pub const fn id(&self) -> WriteId {
+        self.id
+    }
+
+    /// The timestamp of the records.
+    pub const fn timestamp(&self) -> Timestamp {
+        self.timestamp
+    }
+
+    /// The key and the value of each record. A tombstone has no value.
+    pub fn records(&self) -> impl ExactSizeIterator<Item = (&[u8], Option<&[u8]>)> + Clone {
+        self.records.iter().map(|(key, value)| (key.as_slice(), value.as_deref()))
+    }
+}
+
+/// The response to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionResponse {
+    /// To `InitProducerId`, with the client's new producer id and epoch.
+    InitProducerId(Result<ProducerKey, TransactionError>),
+    /// To `AddPartitionsToTxn` or `AddOffsetsToTxn`, for all partitions alike.
+    AddPartitions(Result<(), TransactionError>),
+    /// To `EndTxn`, from version 5 on with the client's next producer id and epoch.
+    EndTransaction(Result<Option<ProducerKey>, TransactionError>),
+}
+
+impl From<TransactionAnswer> for TransactionResponse {
+    fn from(answer: TransactionAnswer) -> Self {
+        match answer {
+            TransactionAnswer::InitProducerId(result) => Self::InitProducerId(result),
+            TransactionAnswer::AddPartitions(result) => Self::AddPartitions(result),
+            TransactionAnswer::EndTransaction(result) => Self::EndTransaction(result),
+        }
+    }
+}
+
+/// A [`TransactionOutput`] that allocates nothing, from
+/// [`poll_effect`](super::TransactionCoordinator::poll_effect).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum TransactionEffect {
-    /// Write the [records](super::TransactionCoordinator::records) of this write to the coordinator's partition, in one batch
-    /// that all in-sync replicas acknowledge. Then call [`appended`](super::TransactionCoordinator::appended).
+    /// Write the [records](super::TransactionCoordinator::records) of this write to the coordinator's partition, in one batch.
+    /// Then call [`appended_at`](super::TransactionCoordinator::appended_at).
     Append {
-        /// The name of the write.
+        /// The id of the write.
         write: WriteId,
         /// The timestamp of the records.
         timestamp: Timestamp,
     },
-    /// Answer a request.
+    /// Send the response to a request.
     Answer {
-        /// The host's name for the request.
+        /// The host's id of the request.
         request: RequestId,
         /// The answer.
         answer: TransactionAnswer,
@@ -47,7 +120,7 @@ pub enum TransactionEffect {
     /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 takes such a partition for a deleted one
     /// (KAFKA-20734). Its part of the transaction stays undecided until the producer's next transaction decides it.
     Mark {
-        /// The name of the transaction, for `marked`.
+        /// The id of the transaction, for `marked`.
         mark: MarkId,
         /// The marker.
         marker: TransactionMarker,
@@ -56,7 +129,8 @@ pub enum TransactionEffect {
     },
 }
 
-/// The answer to a request.
+/// The response to a request, in a [`TransactionEffect`].
+#[doc(alias = "response")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum TransactionAnswer {
@@ -94,204 +168,4 @@ pub enum MarkOutcome {
     Lost,
     /// The partition was deleted. One without a leader still exists, and its marker has to wait.
     Deleted,
-}
-
-/// How long a transaction that has timed out stays open after its abort could not be written, in milliseconds. Kafka's
-/// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
-const ABORT_AGAIN_MS: i64 = 10_000;
-
-/// What a write is for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) enum DeferredEvent {
-    Initialized(RequestId),
-    Added(RequestId),
-    Ended(RequestId),
-    /// The coordinator aborts the transaction. A producer that begins anew has to ask again.
-    Aborted(Option<RequestId>),
-    /// The last record of a transaction.
-    Completed(Key),
-    /// Ids that are not used any more.
-    #[default]
-    Expired,
-}
-
-/// A write whose result is not known.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Write {
-    event: DeferredEvent,
-    /// The id that changes.
-    id: u32,
-    version: TransactionVersion,
-    change: EntryChange,
-    /// The ids that expire.
-    expired: Vec<u32>,
-}
-
-impl TransactionCoordinator {
-    /// Writes a change of an id. Until the result is known the id does not change otherwise.
-    pub(super) fn write(
-        &mut self,
-        id: u32,
-        change: EntryChange,
-        event: DeferredEvent,
-        env: &TransactionEnv<'_>,
-    ) {
-        let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.pending = Some(change.values.state);
-        let write = self.writes.insert(|write| {
-            (write.event, write.id, write.version) = (event, id, env.transaction_version);
-            write.change = change;
-        });
-        self.append(write, env);
-    }
-
-    /// Writes tombstones for ids.
-    pub(super) fn write_tombstones(&mut self, expired: Vec<u32>, env: &TransactionEnv<'_>) {
-        let write = self.writes.insert(|write| {
-            (write.event, write.expired) = (DeferredEvent::Expired, expired);
-        });
-        self.append(write, env);
-    }
-
-    fn append(&mut self, write: Key, env: &TransactionEnv<'_>) {
-        let write = WriteId(write);
-        self.effects.push_back(TransactionEffect::Append { write, timestamp: env.time });
-    }
-
-    /// Calls `record` with the key and the value of each record of a write. A tombstone has no value.
-    ///
-    /// Call it before [`appended`](Self::appended), which ends the write. O(bytes).
-    pub fn records(&mut self, write: WriteId, mut record: impl FnMut(&[u8], Option<&[u8]>)) {
-        let (key, value) = &mut self.buffers;
-        let ids = &self.ids;
-        let put_key = |id: u32, key: &mut Vec<u8>| {
-            let metadata = ids.get(id)?;
-            key.clear();
-            encode_transaction_key(&metadata.id, key);
-            Some(&metadata.entry)
-        };
-        let Some(write) = self.writes.get(write.0) else { return };
-        if let DeferredEvent::Expired = write.event {
-            for &id in &write.expired {
-                if put_key(id, key).is_some() {
-                    record(key, None);
-                }
-            }
-        } else if let Some(entry) = put_key(write.id, key) {
-            value.clear();
-            encode_transaction_value(entry, &write.change, write.version, value);
-            record(key, Some(value));
-        }
-    }
-
-    /// Reports the end of a write: it is in the log, or the log refused it with this code.
-    ///
-    /// Each id has at most one write at a time. Writes of different ids may end in any order. O(partitions of the transaction).
-    pub fn appended(
-        &mut self,
-        write: WriteId,
-        result: Result<(), ErrorCode>,
-        env: &mut TransactionEnv<'_>,
-    ) {
-        let Some(write) = self.writes.remove(write.0) else { return };
-        let &mut Write { event, id, .. } = write;
-        match result {
-            _ if matches!(event, DeferredEvent::Expired) => {
-                let expired = core::mem::take(&mut write.expired);
-                self.tombstones_written(&expired, result.is_ok());
-            }
-            Ok(()) => {
-                let Some(metadata) = self.ids.get_mut(id) else { return };
-                let (values, former) = (&write.change.values, &metadata.entry.values);
-                let is_clock_back = values.updated < former.updated;
-                // One that was set when the transaction began.
-                let has_deadline = values.started == former.started && metadata.timeout != NEVER;
-                metadata.entry.apply_with(&mut write.change, &mut self.lists);
-                metadata.pending = None;
-                if is_clock_back {
-                    self.used.moved_back(id, metadata);
-                }
-                if let (DeferredEvent::Added(_), false) = (event, has_deadline) {
-                    self.schedule_timeout(id, env.now, env);
-                }
-                self.changed(id, event, env);
-            }
-            Err(code) => {
-                let epoch = write.change.values.producer_epoch;
-                write.change.partitions = PartitionChange::Keep;
-                self.not_changed(id, epoch, event, TransactionError::not_written(code), env);
-            }
-        }
-    }
-
-    /// A change of an id is in the log.
-    fn changed(&mut self, id: u32, event: DeferredEvent, env: &mut TransactionEnv<'_>) {
-        match event {
-            DeferredEvent::Initialized(request) => {
-                let producer = self.ids.get(id).map(|metadata| metadata.entry.values.producer());
-                let producer = producer.ok_or(TransactionError::UnknownId);
-                self.answer(request, TransactionAnswer::InitProducerId(producer));
-            }
-            DeferredEvent::Added(request) => {
-                self.answer(request, TransactionAnswer::AddPartitions(Ok(())));
-            }
-            DeferredEvent::Ended(_) | DeferredEvent::Aborted(_) => self.decided(id, event, env),
-            DeferredEvent::Completed(completion) => {
-                self.completions.remove(completion);
-            }
-            DeferredEvent::Expired => {}
-        }
-    }
-
-    /// The log refused a change of an id, which would have had this epoch.
-    fn not_changed(
-        &mut self,
-        id: u32,
-        epoch: i16,
-        event: DeferredEvent,
-        error: TransactionError,
-        env: &mut TransactionEnv<'_>,
-    ) {
-        if let DeferredEvent::Completed(completion) = event {
-            self.not_completed(completion, error.code(), env);
-            return;
-        }
-        let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.pending = None;
-        let is_abort = matches!(event, DeferredEvent::Aborted(_));
-        // The epoch was raised before the write, and the next try must not raise it again.
-        metadata.has_failed_fence |= is_abort && metadata.entry.values.producer_epoch == epoch;
-        self.refuse(event, error);
-        let pause = if is_abort { ABORT_AGAIN_MS } else { 0 };
-        self.schedule_timeout(id, env.now.saturating_add(pause), env);
-    }
-
-    /// Answers the request that waits for a write, whose record is not in the log, or may not be.
-    pub(super) fn refuse(&mut self, event: DeferredEvent, error: TransactionError) {
-        let (request, answer) = match event {
-            DeferredEvent::Initialized(request) | DeferredEvent::Aborted(Some(request)) => {
-                (request, TransactionAnswer::InitProducerId(Err(error)))
-            }
-            DeferredEvent::Added(request) => {
-                (request, TransactionAnswer::AddPartitions(Err(error)))
-            }
-            DeferredEvent::Ended(request) => {
-                (request, TransactionAnswer::EndTransaction(Err(error)))
-            }
-            DeferredEvent::Aborted(None) | DeferredEvent::Completed(_) | DeferredEvent::Expired => {
-                return;
-            }
-        };
-        self.answer(request, answer);
-    }
-
-    /// Refuses all requests that wait for a write, and forgets the writes.
-    pub(super) fn refuse_all(&mut self, error: TransactionError) {
-        let writes: Vec<Key> = self.writes.keys().collect();
-        for write in writes {
-            if let Some(&mut Write { event, .. }) = self.writes.remove(write) {
-                self.refuse(event, error);
-            }
-        }
-    }
 }

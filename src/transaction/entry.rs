@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
 use crate::transaction_version::TransactionVersion;
 
-/// Where a producer id, an epoch or a time would stand, if there were one.
+/// No producer id, or no time.
 pub(super) const NONE: i64 = -1;
 
 /// "No epoch" of a producer.
@@ -224,16 +224,16 @@ impl TransactionEntry {
         find_partition(&self.partitions, topic, partition).is_ok()
     }
 
-    /// Makes a change that is in the log now. O(partitions) if it adds some, else O(1).
-    pub fn apply(&mut self, mut change: EntryChange) {
-        self.apply_with(&mut change, &mut ListPool::default());
+    /// Applies a committed change. O(partitions) if it adds some, else O(1).
+    pub fn apply(&mut self, change: EntryChange) {
+        self.apply_with(change, &mut ListPool::default());
     }
 
     /// As [`apply`](Self::apply). The memory of lists that are not needed any more goes to `lists`.
     #[inline]
-    pub(super) fn apply_with(&mut self, change: &mut EntryChange, lists: &mut ListPool) {
+    pub(super) fn apply_with(&mut self, change: EntryChange, lists: &mut ListPool) {
         self.values = change.values;
-        match core::mem::take(&mut change.partitions) {
+        match change.partitions {
             PartitionChange::Keep => {}
             PartitionChange::Clear => lists.put_back(core::mem::take(&mut self.partitions)),
             PartitionChange::Add(added) if self.partitions.is_empty() => self.partitions = added,
@@ -248,8 +248,8 @@ impl TransactionEntry {
     fn add(&mut self, added: &mut Vec<TopicPartition>) {
         if added.len() == 1 {
             for it in added.drain(..) {
-                let place = find_partition(&self.partitions, &it.topic, it.partition);
-                self.partitions.insert(place.unwrap_or_else(|place| place), it);
+                let index = find_partition(&self.partitions, &it.topic, it.partition);
+                self.partitions.insert(index.unwrap_or_else(|index| index), it);
             }
         } else {
             self.partitions.append(added);
@@ -258,13 +258,15 @@ impl TransactionEntry {
     }
 }
 
-/// Emptied lists of partitions, whose memory serves the next transactions.
+/// Emptied lists of partitions for reuse, so that a transaction allocates nothing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 
 impl ListPool {
     /// Longer lists are given back to the allocator, so that a few large transactions do not hold memory for ever.
     const LONGEST: usize = 64;
+    /// The most lists that are kept.
+    const LISTS_MAX: usize = 1_024;
 
     #[inline]
     pub(super) fn take(&mut self) -> Vec<TopicPartition> {
@@ -272,14 +274,14 @@ impl ListPool {
     }
 
     pub(super) fn put_back(&mut self, mut list: Vec<TopicPartition>) {
-        if (1..=Self::LONGEST).contains(&list.capacity()) {
+        if (1..=Self::LONGEST).contains(&list.capacity()) && self.0.len() < Self::LISTS_MAX {
             list.clear();
             self.0.push(list);
         }
     }
 }
 
-/// The place of a partition in an ordered list, or the one where it belongs.
+/// The index of a partition in an ordered list, or the one where it belongs.
 pub(super) fn find_partition(
     partitions: &[TopicPartition],
     topic: &str,
@@ -292,7 +294,7 @@ pub(super) fn find_partition(
     })
 }
 
-/// Brings partitions that were read into their order, each once.
+/// Sorts partitions that were read, and removes duplicates.
 pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     if !partitions.is_sorted_by(|one, other| one < other) {
         sort(partitions);
@@ -300,7 +302,7 @@ pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     }
 }
 
-/// Whether two names are the same. Names from the host's metadata share their text, which is seen without reading it.
+/// Whether two names are the same. Names from the host's metadata share their string, which is seen without reading it.
 pub(super) fn is_same(one: &TopicName, other: &TopicName) -> bool {
     ptr::eq(one.as_str(), other.as_str()) || one == other
 }

@@ -1,4 +1,4 @@
-//! `DescribeTransactions` and `ListTransactions`, and what replays of Kafka's own steps look at.
+//! `DescribeTransactions` and `ListTransactions`, and hooks for conformance tests.
 
 use crate::sort::sort;
 use alloc::vec::Vec;
@@ -12,17 +12,17 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListTransactionsRequest")]
 pub struct TransactionFilter<'a> {
-    /// ListPool only ids with one of these producer ids, unless it is empty.
+    /// Lists only ids with one of these producer ids, unless it is empty.
     pub producer_ids: &'a [i64],
-    /// ListPool only ids in one of these states. Clients send [names](TransactionState::from_name); the answer repeats those that
+    /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name); the response repeats those that
     /// are unknown.
     pub states: Option<&'a [TransactionState]>,
-    /// ListPool only transactions that began more than so many milliseconds ago and are open, or whose markers are missing.
+    /// Lists only transactions that began more than so many milliseconds ago and are open, or whose markers are missing.
     ///
     /// Deviation: Kafka lists ids without such a transaction too.
     pub longer_than_ms: Option<i64>,
-    /// ListPool only ids for which this function returns `true`. Clients send an expression in Java's syntax, for which the host has
-    /// the engine.
+    /// Lists only ids for which this function returns `true`. Clients send a regular expression in RE2's syntax, which Kafka
+    /// compiles with RE2J. Use an engine that does not backtrack.
     pub matches: Option<&'a dyn Fn(&str) -> bool>,
 }
 
@@ -49,7 +49,10 @@ impl TransactionFilter<'_> {
 }
 
 impl TransactionCoordinator {
-    /// `DescribeTransactions` for one id: the state that is in the log. O(1).
+    /// `DescribeTransactions` for one id: the committed state. O(1).
+    ///
+    /// While markers are being written, the entry lists the partitions that lack one. Above 256
+    /// partitions the list is updated in steps, and up to 1 in 32 of them may have the marker.
     ///
     /// # Errors
     /// [`TransactionError::NoId`], [`TransactionError::UnknownId`], or the coordinator does not serve requests.
@@ -58,8 +61,8 @@ impl TransactionCoordinator {
             return Err(TransactionError::NoId);
         }
         self.check_ready()?;
-        let number = self.ids.find(transactional_id);
-        let metadata = number.and_then(|number| self.ids.get(number));
+        let index = self.ids.find(transactional_id);
+        let metadata = index.and_then(|index| self.ids.get(index));
         metadata.map(|metadata| &metadata.entry).ok_or(TransactionError::UnknownId)
     }
 
@@ -84,7 +87,7 @@ impl TransactionCoordinator {
         Ok(ids.map(|it| (&*it.id, it.entry.values.producer(), it.entry.values.state)))
     }
 
-    /// What replays of Kafka's own steps need, and hosts do not.
+    /// Hooks for conformance tests. Hosts do not need them.
     #[doc(hidden)]
     pub const fn inspect(&mut self) -> Inspect<'_> {
         Inspect(self)
@@ -116,13 +119,13 @@ impl Inspect<'_> {
             .map(|(id, _)| id)
             .collect();
         for id in open {
-            self.0.timeout(id, env);
+            self.0.abort_if_timed_out(id, env);
         }
     }
 
     /// Forgets ids that are not used.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
-        self.0.expire(env);
+        while !self.0.expire(env) {}
     }
 
     /// Writes again what was refused, and sends markers whose pause is over.

@@ -1,12 +1,12 @@
 //! The transactions of producers (KIP-98, KIP-890): which transaction a producer is in, how it ends, and which partitions still
-//! have to hear of the end.
+//! lack its marker.
 //!
 //! Start at [`TransactionCoordinator`]. A producer names itself with a *transactional id*. The coordinator of that id
 //!
 //! 1. gives the producer an id and an epoch, which fence the producers that used the transactional id before,
 //! 2. remembers which partitions belong to the open transaction,
-//! 3. ends the transaction: it writes down the decision, then has a marker written to each of those partitions,
-//! 4. aborts transactions that stay open for too long, and forgets transactional ids that are no longer used.
+//! 3. ends the transaction: it logs the decision, then has a marker written to each of those partitions,
+//! 4. aborts transactions that stay open for too long, and expires transactional ids that are no longer used.
 //!
 //! All of this is stored in the topic `__transaction_state`. Each partition of that topic has a coordinator of its own, on the
 //! broker that leads the partition. How the log of a partition treats transactional batches and markers is decided by
@@ -18,7 +18,8 @@
 //! | --- | --- |
 //! | id | a transactional id, which a client chooses |
 //! | producer | a producer id with an epoch. The last epoch that a client gets is 32766; then a new producer id follows |
-//! | decision | the record that says how a transaction ends. Once it is in the log, the outcome does not change |
+//! | decision | the record that says how a transaction ends. Once it is committed, the outcome does not change |
+//! | appended, committed | a write is appended when it is in the leader's log, and committed when the high watermark has passed it |
 //! | marker | the control record that ends a transaction in the log of one partition |
 //! | completion | the last record of a transaction, written when every partition has the marker |
 //! | pending | a change of the id is being written, or markers are missing. Most requests get `CONCURRENT_TRANSACTIONS` until then |
@@ -26,14 +27,14 @@
 //!
 //! # From the election to a committed transaction
 //!
-//! The coordinator does no I/O. Calls return at once, and what has to be done comes as [effects](TransactionEffect). The host
-//! carries them out in order and reports the results.
+//! The coordinator does no I/O. Calls return at once, and what has to be done comes as [outputs](TransactionOutput). The host
+//! executes them in order and reports the results.
 //!
 //! ```
 //! use kafka_coordination::transaction::{
 //!     AddPartitions, EndTransaction, InitProducerId, MarkOutcome, ProducerKey, TopicPartitions,
-//!     TransactionAnswer, TransactionConfig, TransactionCoordinator, TransactionEffect,
-//!     TransactionEnv,
+//!     TransactionConfig, TransactionCoordinator, TransactionEnv, TransactionOutput,
+//!     TransactionResponse,
 //! };
 //! use kafka_coordination::{
 //!     ErrorCode, Monotonic, RequestId, Timestamp, TopicName, TransactionVersion,
@@ -42,33 +43,36 @@
 //! /// The records of one partition of `__transaction_state`.
 //! type Log = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 //!
-//! /// Carries out the effects. In this example every write and every marker succeeds at once.
-//! fn carry_out(
+//! /// Executes the outputs. In this example every write and every marker succeeds at once.
+//! fn execute(
 //!     coordinator: &mut TransactionCoordinator,
 //!     log: &mut Log,
 //!     env: &mut TransactionEnv<'_>,
-//! ) -> Vec<TransactionAnswer> {
-//!     let mut answers = Vec::new();
-//!     while let Some(effect) = coordinator.poll_effect() {
-//!         match effect {
-//!             // To the log, with acks=all.
-//!             TransactionEffect::Append { write, .. } => {
-//!                 coordinator.records(write, |key, value| {
+//! ) -> Vec<TransactionResponse> {
+//!     let mut responses = Vec::new();
+//!     while let Some(output) = coordinator.poll() {
+//!         match output {
+//!             TransactionOutput::Append(write) => {
+//!                 let base_offset = log.len() as i64;
+//!                 for (key, value) in write.records() {
 //!                     log.push((key.to_vec(), value.map(<[u8]>::to_vec)));
-//!                 });
-//!                 coordinator.appended(write, Ok(()), env);
+//!                 }
+//!                 coordinator.appended_at(write.id(), Ok(base_offset), env);
+//!                 // Without followers, the high watermark is the end of the log.
+//!                 coordinator.committed(log.len() as i64, env);
 //!             }
 //!             // To the client that sent the request.
-//!             TransactionEffect::Answer { answer, .. } => answers.push(answer),
+//!             TransactionOutput::Respond { response, .. } => responses.push(response),
 //!             // `WriteTxnMarkers` to the leader of the partition.
-//!             TransactionEffect::Mark { mark, partition, .. } => {
+//!             TransactionOutput::WriteMarker { mark, partition, .. } => {
 //!                 let outcome = MarkOutcome::Answered(ErrorCode::None);
 //!                 let marked = (partition.topic.as_str(), partition.partition, outcome);
 //!                 coordinator.marked(mark, [marked], env);
 //!             }
+//!             other => unimplemented!("{other:?}"),
 //!         }
 //!     }
-//!     answers
+//!     responses
 //! }
 //!
 //! let mut log = Log::new();
@@ -88,7 +92,8 @@
 //!         eprintln!("left out: {error}");
 //!     }
 //! }
-//! coordinator.loaded(env);
+//! let (log_end_offset, high_watermark) = (0, 0);
+//! coordinator.loaded_at(log_end_offset, high_watermark, env);
 //!
 //! // A producer starts.
 //! let transactional_id = "payments-0";
@@ -100,9 +105,9 @@
 //!     expected: None,
 //! };
 //! coordinator.init_producer_id(RequestId(1), &init, env);
-//! let answers = carry_out(&mut coordinator, &mut log, env);
+//! let responses = execute(&mut coordinator, &mut log, env);
 //! let producer = ProducerKey::new(4_000, 0);
-//! assert_eq!(answers, [TransactionAnswer::InitProducerId(Ok(producer))]);
+//! assert_eq!(responses, [TransactionResponse::InitProducerId(Ok(producer))]);
 //!
 //! // It writes to two partitions, and commits.
 //! let client_version = TransactionVersion::V2;
@@ -110,15 +115,15 @@
 //! let partitions = &[TopicPartitions { topic, partitions: &[0, 1] }];
 //! let add = AddPartitions { transactional_id, producer, partitions, client_version };
 //! coordinator.add_partitions(RequestId(2), &add, env);
-//! let answers = carry_out(&mut coordinator, &mut log, env);
-//! assert_eq!(answers, [TransactionAnswer::AddPartitions(Ok(()))]);
+//! let responses = execute(&mut coordinator, &mut log, env);
+//! assert_eq!(responses, [TransactionResponse::AddPartitions(Ok(()))]);
 //!
 //! let end = EndTransaction { transactional_id, producer, commit: true, client_version };
 //! coordinator.end_transaction(RequestId(3), &end, env);
-//! let answers = carry_out(&mut coordinator, &mut log, env);
+//! let responses = execute(&mut coordinator, &mut log, env);
 //! // The client goes on with the next epoch.
 //! let next = ProducerKey::new(4_000, 1);
-//! assert_eq!(answers, [TransactionAnswer::EndTransaction(Ok(Some(next)))]);
+//! assert_eq!(responses, [TransactionResponse::EndTransaction(Ok(Some(next)))]);
 //! // The start, the partitions, the decision and the completion have a record each.
 //! assert_eq!(log.len(), 4);
 //! ```
@@ -129,13 +134,14 @@
 //!
 //! | when | then |
 //! | --- | --- |
-//! | the broker is elected for a partition | call [`new`](TransactionCoordinator::new), [`replay`](TransactionCoordinator::replay) for each record, and [`loaded`](TransactionCoordinator::loaded) |
+//! | the broker is elected for a partition | call [`new`](TransactionCoordinator::new), [`replay`](TransactionCoordinator::replay) for each record, and [`loaded_at`](TransactionCoordinator::loaded_at) |
 //! | a request comes | find the coordinator with [`Coordinators`](crate::Coordinators), then call [`init_producer_id`](TransactionCoordinator::init_producer_id), [`add_partitions`](TransactionCoordinator::add_partitions), [`verify`](TransactionCoordinator::verify), [`end_transaction`](TransactionCoordinator::end_transaction), [`describe`](TransactionCoordinator::describe) or [`list`](TransactionCoordinator::list) |
-//! | after each call | [poll](TransactionCoordinator::poll_effect) the effects, and carry them out |
-//! | a write has ended | call [`appended`](TransactionCoordinator::appended) |
-//! | a leader has answered `WriteTxnMarkers`, or did not | call [`marked`](TransactionCoordinator::marked) |
+//! | after each call | [poll](TransactionCoordinator::poll) the outputs, and execute them |
+//! | the log has appended or refused a write | call [`appended_at`](TransactionCoordinator::appended_at) |
+//! | the high watermark has moved, in this leader epoch | call [`committed`](TransactionCoordinator::committed) |
+//! | a leader has responded to `WriteTxnMarkers`, or did not | call [`marked`](TransactionCoordinator::marked) |
 //! | [`next_deadline`](TransactionCoordinator::next_deadline) has come | call [`handle_timeout`](TransactionCoordinator::handle_timeout) |
-//! | another broker is elected, or this one in a later epoch | call [`close`](TransactionCoordinator::close), carry out the last effects, and drop the coordinator |
+//! | another broker is elected, or this one in a later epoch | call [`close`](TransactionCoordinator::close), execute the last outputs, and drop the coordinator |
 //!
 //! With the feature `wire`, the module `wire::transaction` converts the messages of the crate `kafka-protocol`.
 //!
@@ -145,43 +151,49 @@
 //! # Invariants
 //!
 //! - TX-1: the records in the log give the entries of the coordinator, except for what is in memory only.
-//! - TX-2: at most one record of an id is on its way.
-//! - TX-3: an id is pending exactly while a record is on its way, or its end is not complete.
-//! - TX-4: a producer that starts gets a pair of id and epoch that was never answered before, unless it repeats a request.
-//! - TX-5: the pairs that are answered for an id only grow: a higher epoch, or a new producer id.
+//! - TX-2: at most one record of an id is being written.
+//! - TX-3: an id is pending exactly while a record is being written, or its end is not complete.
+//! - TX-4: a producer that starts gets a pair of id and epoch that was never returned before, unless it repeats a request.
+//! - TX-5: the pairs that are returned for an id only grow: a higher epoch, or a new producer id.
 //! - TX-6: no client gets an epoch above 32766.
-//! - TX-7: all markers of a transaction say the same, under every coordinator.
+//! - TX-7: all markers of a transaction have the same outcome, under every coordinator.
 //! - TX-8: each partition that was added gets the marker, unless it was deleted.
-//! - TX-9: when a commit is answered without an error, the decision is in the log and stays.
+//! - TX-9: when `EndTxn` succeeds, its decision is committed.
 //! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have different epochs.
 //! - TX-11: once a producer has started, requests of earlier ones get an error.
 //! - TX-12: a refused request changes nothing that another request can see, except for what [`TransactionError`] names.
 //! - TX-13: results of writes and markers of another coordinator change nothing.
-//! - TX-14: every request is answered exactly once.
+//! - TX-14: every request gets exactly one response.
 //! - TX-15: when nothing fails any more, every transaction whose end is decided becomes complete.
 //! - TX-16: states follow one another as in Kafka.
 //! - TX-17: an id with an open transaction does not expire; a transaction is aborted when its time is over.
-//! - TX-18: the previous producer id in a record is that of the entry before it.
+//! - TX-18: the previous producer id in a record is that of the entry before it, unless a new producer has taken over.
 //! - TX-19: encoding and decoding a record undo each other.
 //! - TX-20: equal inputs give equal outputs, in the same order.
 
 mod completion;
+mod config;
 mod coordinator;
 mod decision;
 mod effect;
 mod entry;
 mod listing;
+mod load;
 mod record;
 mod request;
 mod slots;
+mod stats;
 mod time;
+mod write;
 
-pub use coordinator::{TransactionCoordinator, TransactionCounters};
+pub use config::{TransactionConfig, TransactionConfigError};
+pub use coordinator::TransactionCoordinator;
 pub use decision::{
     TransactionDecision, decide_abort, decide_add, decide_completion, decide_end, decide_init,
 };
 pub use effect::{
-    MarkId, MarkOutcome, TransactionAnswer, TransactionEffect, TransactionMarker, WriteId,
+    MarkId, MarkOutcome, TransactionAnswer, TransactionEffect, TransactionMarker,
+    TransactionOutput, TransactionResponse, TransactionWrite, WriteId,
 };
 pub use entry::{
     EntryChange, PartitionChange, ProducerKey, TransactionEntry, TransactionState,
@@ -195,6 +207,7 @@ pub use record::{
     encode_transaction_key, encode_transaction_value,
 };
 pub use request::{
-    AddPartitions, EndTransaction, InitProducerId, ProducerIdSlot, TopicPartitions,
-    TransactionConfig, TransactionEnv, TransactionError,
+    AddPartitions, EndTransaction, InitProducerId, ProducerIdSlot, TopicPartitions, TransactionEnv,
+    TransactionError,
 };
+pub use stats::{TransactionCounters, TransactionStats};

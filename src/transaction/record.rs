@@ -8,8 +8,8 @@ use super::entry::{
     TransactionValues, is_same, sort_partitions,
 };
 use crate::codec::{
-    Malformed, Reader, put_compact_count, put_compact_text, put_count, put_tag, put_text,
-    put_uvarint,
+    HEADER as BATCH_HEADER, Malformed, Reader, put_compact_count, put_compact_text, put_count,
+    put_tag, put_text, put_uvarint,
 };
 use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
@@ -125,6 +125,23 @@ pub fn encode_transaction_value(
     if is_flexible {
         put_tagged_fields(values, out);
     }
+}
+
+/// An upper bound of the bytes of a batch with any record of a transaction that has these
+/// partitions, in either format. O(partitions).
+pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) -> usize {
+    /// The framing of the record and its key, the fixed fields, and all tagged fields.
+    const RECORD: usize = 27 + 38 + 25;
+    /// The length of a topic's name, the number of its partitions, and its tagged fields.
+    const TOPIC: usize = 9;
+    let topics = partitions
+        .into_iter()
+        .flat_map(|list| list.chunk_by(|one, other| is_same(&one.topic, &other.topic)));
+    let bytes = topics.map(|partitions| {
+        let name = partitions.first().map_or(0, |it| it.topic.len());
+        TOPIC + name + size_of::<i32>() * partitions.len()
+    });
+    BATCH_HEADER + RECORD + id.len() + bytes.sum::<usize>()
 }
 
 fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {

@@ -1,129 +1,12 @@
-//! What clients ask of a transaction coordinator, what they may ask, and why a request is refused.
+//! The requests of a transaction coordinator, and their errors.
 
 use thiserror::Error;
 
-use super::entry::{NO_EPOCH, NO_TIMEOUT, NONE, ProducerKey, TransactionState};
+use super::entry::{NO_TIMEOUT, ProducerKey, TransactionState};
 use crate::error_code::ErrorCode;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 use crate::transaction_version::TransactionVersion;
-
-/// The settings of a [`TransactionCoordinator`](super::TransactionCoordinator).
-///
-/// The defaults are Kafka's. Limits that Kafka does not have are off.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionConfig {
-    pub(super) timeout_max_ms: i32,
-    pub(super) expiration_ms: i64,
-    pub(super) expiry_interval_ms: i64,
-    pub(super) two_phase_commit: bool,
-    pub(super) batch_max_bytes: usize,
-    pub(super) ids_max: usize,
-    pub(super) hash_seed: u64,
-}
-
-impl Default for TransactionConfig {
-    fn default() -> Self {
-        Self {
-            timeout_max_ms: 900_000,
-            expiration_ms: 604_800_000,
-            expiry_interval_ms: 3_600_000,
-            two_phase_commit: false,
-            batch_max_bytes: 1_048_588,
-            ids_max: usize::MAX,
-            hash_seed: 0,
-        }
-    }
-}
-
-impl TransactionConfig {
-    /// Sets the longest time-out that a client may choose for its transactions, in milliseconds. Kafka's
-    /// `transaction.max.timeout.ms`, by default 900000.
-    #[must_use]
-    pub const fn with_timeout_max_ms(mut self, timeout_ms: i32) -> Self {
-        self.timeout_max_ms = timeout_ms;
-        self
-    }
-
-    /// Sets how long an unused id is remembered, in milliseconds. Kafka's `transactional.id.expiration.ms`, by default
-    /// 604800000, which is seven days.
-    #[must_use]
-    pub const fn with_expiration_ms(mut self, expiration_ms: i64) -> Self {
-        self.expiration_ms = expiration_ms;
-        self
-    }
-
-    /// Sets how often the coordinator looks for unused ids, in milliseconds, at least 1. Kafka's
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`, by default 3600000.
-    #[must_use]
-    pub const fn with_expiry_interval_ms(mut self, interval_ms: i64) -> Self {
-        self.expiry_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
-        self
-    }
-
-    /// Sets whether clients may have transactions without a time-out. Kafka's `transaction.two.phase.commit.enable`, by
-    /// default `false`.
-    #[must_use]
-    pub const fn with_two_phase_commit(mut self, is_enabled: bool) -> Self {
-        self.two_phase_commit = is_enabled;
-        self
-    }
-
-    /// Sets the size limit of a write, in bytes: the log's `max.message.bytes`, by default 1048588. Only ids that expire
-    /// share a write, and the limit decides how many.
-    #[must_use]
-    pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
-        self.batch_max_bytes = bytes;
-        self
-    }
-
-    /// Sets how many ids are remembered at most, by default without limit. A new id beyond the limit is refused with
-    /// `POLICY_VIOLATION`. Clients choose their ids, and each id stays until it expires.
-    #[must_use]
-    pub const fn with_ids_max(mut self, ids: usize) -> Self {
-        self.ids_max = ids;
-        self
-    }
-
-    /// Sets the seed of the hash table of ids, by default 0. Clients choose the keys of that table, so draw the seed at random.
-    /// No answer depends on it.
-    #[must_use]
-    pub const fn with_hash_seed(mut self, seed: u64) -> Self {
-        self.hash_seed = seed;
-        self
-    }
-
-    /// Checks a request against these settings.
-    ///
-    /// Kafka does this before it looks for the coordinator of the id. A host that does the same returns the same error as Kafka
-    /// for a request that is wrong in both ways. The coordinator checks again.
-    ///
-    /// # Errors
-    /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`], [`TransactionError::TwoPhaseCommit`],
-    /// [`TransactionError::KeepPrepared`] and [`TransactionError::Timeout`], the first that applies.
-    pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
-        let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
-        if let Some(received) = expected
-            && (received.id == NONE || received.epoch == NO_EPOCH)
-        {
-            return Err(TransactionError::HalfProducer { received });
-        }
-        if request.transactional_id.is_empty() {
-            return Err(TransactionError::NoId);
-        }
-        if enable_two_phase_commit && !self.two_phase_commit {
-            return Err(TransactionError::TwoPhaseCommit);
-        }
-        if request.keep_prepared {
-            return Err(TransactionError::KeepPrepared);
-        }
-        let max_ms = self.timeout_max_ms;
-        if !enable_two_phase_commit && (timeout_ms <= 0 || timeout_ms > max_ms) {
-            return Err(TransactionError::Timeout { timeout_ms, max_ms });
-        }
-        Ok(())
-    }
-}
 
 /// The next producer id, or the reason why there is none.
 ///
@@ -220,7 +103,7 @@ pub struct EndTransaction<'a> {
 
 /// Why a request is refused.
 ///
-/// A refused request changes nothing, with two exceptions: a new id stays known if its first record cannot be written, and below
+/// A refused request changes nothing, with one exception: below
 /// level 2 of `transaction.version` a producer stays fenced if the abort of its transaction cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -286,6 +169,29 @@ pub enum TransactionError {
         /// The number of known ids.
         ids: usize,
     },
+    /// The request would take the coordinator beyond its
+    /// [limit on bytes](super::TransactionConfig::with_bytes_max).
+    #[error("the coordinator holds {bytes} bytes, and has no room for more")]
+    TooManyBytes {
+        /// The bytes that the coordinator holds.
+        bytes: usize,
+    },
+    /// The log is so far behind that the
+    /// [limit on pending writes](super::TransactionConfig::with_pending_writes_max) is reached.
+    #[error("{writes} writes are not committed yet")]
+    TooManyPendingWrites {
+        /// The number of pending writes.
+        writes: usize,
+    },
+    /// With the new partitions, the records of the transaction would not fit into
+    /// [a batch](super::TransactionConfig::with_batch_max_bytes).
+    #[error("the transaction's record would take up to {bytes} bytes, more than {max}")]
+    RecordTooLarge {
+        /// An upper bound of the batch's size.
+        bytes: usize,
+        /// The size limit of a batch.
+        max: usize,
+    },
     /// `DescribeTransactions` names an id that is unknown.
     #[error("no such transactional id")]
     UnknownId,
@@ -316,7 +222,10 @@ impl TransactionError {
             Self::Concurrent => ErrorCode::ConcurrentTransactions,
             Self::State { .. } => ErrorCode::InvalidTxnState,
             Self::NotInTransaction => ErrorCode::TransactionAbortable,
-            Self::TooManyIds { .. } => ErrorCode::PolicyViolation,
+            Self::TooManyIds { .. } | Self::TooManyBytes { .. } | Self::RecordTooLarge { .. } => {
+                ErrorCode::PolicyViolation
+            }
+            Self::TooManyPendingWrites { .. } => ErrorCode::CoordinatorNotAvailable,
             Self::UnknownId => ErrorCode::TransactionalIdNotFound,
             Self::Loading => ErrorCode::CoordinatorLoadInProgress,
             Self::NoProducerId { code } | Self::NotWritten { code } => *code,

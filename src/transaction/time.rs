@@ -1,23 +1,25 @@
-//! What is due when: transactions that are open for too long, and ids that are no longer used.
+//! Deadlines: transaction timeouts, retries, write timeouts and the expiration of ids.
 
-use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use alloc::vec::Vec;
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use alloc::vec::{self, Vec};
 use core::cmp::Reverse;
+use tracing::info;
 
 use super::coordinator::{TransactionCoordinator, TransactionMetadata};
 use super::decision::decide_abort;
-use super::effect::DeferredEvent;
 use super::entry::TransactionState;
 use super::request::{TransactionEnv, TransactionError};
 use super::slots::Key;
+use super::write::DeferredEvent;
+use crate::codec::HEADER as BATCH_HEADER;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
 /// The time of a deadline that does not exist.
 pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// The bytes of a batch before its first record.
-const BATCH_HEADER: usize = 61;
+/// The most ids that one call checks for expiration.
+const EXPIRATION_CHUNK: usize = 4_096;
 
 /// The most bytes of a tombstone without its id: versions, lengths, offset, attributes, and neither value nor headers.
 const TOMBSTONE: usize = 28;
@@ -32,6 +34,8 @@ pub(super) enum Due {
     Timeout(u32, Monotonic),
     /// The rest of a transaction's end is tried again.
     Retry(Key),
+    /// An appended write was not committed in time.
+    Write(Key),
     /// The coordinator looks for unused ids.
     Expiry,
 }
@@ -39,18 +43,26 @@ pub(super) enum Due {
 /// Deadlines, in the order in which they come.
 #[derive(Clone, Debug)]
 pub(super) struct Deadlines {
-    /// Each counts if its id still has this deadline.
+    /// Each is valid if its id still has this deadline.
     timeouts: BinaryHeap<Reverse<(Monotonic, u32)>>,
-    /// How many of them may not count any more.
+    /// How many of them may be stale.
     replaced: usize,
     pub(super) retries: BTreeSet<(Monotonic, Key)>,
+    /// Appended writes, in the order of their deadlines. The first one is not committed.
+    pub(super) writes: VecDeque<(Monotonic, Key)>,
     /// There is always one, once the coordinator is loaded.
     pub(super) expiry: Monotonic,
 }
 
 impl Deadlines {
     pub(super) const fn new() -> Self {
-        Self { timeouts: BinaryHeap::new(), replaced: 0, retries: BTreeSet::new(), expiry: NEVER }
+        Self {
+            timeouts: BinaryHeap::new(),
+            replaced: 0,
+            retries: BTreeSet::new(),
+            writes: VecDeque::new(),
+            expiry: NEVER,
+        }
     }
 
     fn next_timeout(&self) -> Option<(Monotonic, u32)> {
@@ -60,7 +72,8 @@ impl Deadlines {
     pub(super) fn next(&self) -> Option<Monotonic> {
         let timeout = self.next_timeout().map_or(NEVER, |(at, _)| at);
         let retry = self.retries.first().map_or(NEVER, |&(at, _)| at);
-        Some(timeout.min(retry).min(self.expiry)).filter(|&at| at != NEVER)
+        let write = self.writes.front().map_or(NEVER, |&(at, _)| at);
+        Some(timeout.min(retry).min(write).min(self.expiry)).filter(|&at| at != NEVER)
     }
 
     /// Takes the first deadline, if it has come.
@@ -71,6 +84,9 @@ impl Deadlines {
         {
             self.timeouts.pop();
             return Some(Due::Timeout(id, at));
+        }
+        if self.writes.front().is_some_and(|&(at, _)| at == first) {
+            return self.writes.pop_front().map(|(_, write)| Due::Write(write));
         }
         let retry = self.take_retry(first).map(Due::Retry);
         retry.or_else(|| {
@@ -85,18 +101,18 @@ impl Deadlines {
         self.retries.pop_first().map(|(_, completion)| completion)
     }
 
-    /// Sets the deadline of an id. `counts` says whether an id still has a deadline that was set before.
+    /// Sets the deadline of an id. `is_valid` returns whether an id still has a deadline that was set before.
     fn set_timeout(
         &mut self,
         at: Monotonic,
         id: u32,
         is_replacing: bool,
-        counts: impl Fn(u32, Monotonic) -> bool,
+        is_valid: impl Fn(u32, Monotonic) -> bool,
     ) {
         self.replaced += usize::from(is_replacing);
         // A client that shortens its time-out again and again must not fill the memory.
         if self.replaced > self.timeouts.len() / 2 + 16 {
-            self.timeouts.retain(|&Reverse((at, id))| counts(id, at));
+            self.timeouts.retain(|&Reverse((at, id))| is_valid(id, at));
             self.replaced = 0;
         }
         self.timeouts.push(Reverse((at, id)));
@@ -105,20 +121,22 @@ impl Deadlines {
 
 /// Ids by the time of their last change, in steps of some minutes.
 ///
-/// An id moves to its step when the expiry looks at it, not whenever it is used. Until then it stands in an earlier one.
+/// An id moves to its step when a sweep checks it, not whenever it is used. Until then it is in an earlier one.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
     /// A step has 2^`width` milliseconds.
     width: u32,
     steps: BTreeMap<i32, Vec<u32>>,
+    /// The steps that the running sweep still has to check.
+    sweep: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
 
 impl ExpirationOrder {
     /// There are some 300 steps until an id expires.
     pub(super) fn new(expiration_ms: i64) -> Self {
-        // Steps of four seconds are the shortest whose numbers have 32 bits.
+        // Steps of four seconds are the shortest whose indexes have 32 bits.
         let width = (expiration_ms / 256).max(1).ilog2().max(12);
-        Self { width, steps: BTreeMap::new() }
+        Self { width, steps: BTreeMap::new(), sweep: VecDeque::new() }
     }
 
     fn step(&self, time: Timestamp) -> i32 {
@@ -126,32 +144,45 @@ impl ExpirationOrder {
         i32::try_from(step).unwrap_or(if step < 0 { i32::MIN } else { i32::MAX })
     }
 
-    /// Puts an id where it belongs. The place that it had does not count any more.
+    /// Puts an id into the step of its last change. Its entry in any other step is stale.
     pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         metadata.used = self.step(metadata.entry.values.updated);
         self.steps.entry(metadata.used).or_default().push(id);
     }
 
-    /// The clock went back between two changes of an id, which may stand too far behind now.
+    /// The clock went back between two changes of an id, which may be in too late a step now.
     pub(super) fn moved_back(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         if self.step(metadata.entry.values.updated) < metadata.used {
             self.put(id, metadata);
         }
     }
 
-    /// Takes out all steps up to that of `time`.
-    fn take_until(&mut self, time: Timestamp) -> BTreeMap<i32, Vec<u32>> {
+    /// Starts a sweep over all steps up to that of `time`, unless one is running.
+    fn start_sweep(&mut self, time: Timestamp) {
         let last = self.step(time);
-        if self.steps.first_key_value().is_none_or(|(&first, _)| first > last) {
-            return BTreeMap::new();
+        if self.sweep.is_empty() {
+            while let Some(first) = self.steps.first_entry().filter(|first| *first.key() <= last) {
+                let (step, ids) = first.remove_entry();
+                self.sweep.push_back((step, ids.into_iter()));
+            }
         }
-        let later = last.checked_add(1).map(|next| self.steps.split_off(&next));
-        core::mem::replace(&mut self.steps, later.unwrap_or_default())
+    }
+
+    /// The next id of the sweep, with the step in which it was.
+    fn next_in_sweep(&mut self) -> Option<(i32, u32)> {
+        loop {
+            let (step, ids) = self.sweep.front_mut()?;
+            if let Some(id) = ids.next() {
+                return Some((*step, id));
+            }
+            self.sweep.pop_front();
+        }
     }
 }
 
 impl TransactionCoordinator {
-    /// Aborts an open transaction whose id has no pending change.
+    /// Aborts an open transaction whose id has no pending change. `request` is the
+    /// `InitProducerId` that causes it; without one the transaction has timed out.
     pub(super) fn abort(
         &mut self,
         id: u32,
@@ -160,12 +191,20 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionError> {
         let Some(metadata) = self.ids.get_mut(id) else { return Ok(()) };
         let change = decide_abort(&metadata.entry, metadata.has_failed_fence, env)?;
+        let values = &mut metadata.entry.values;
+        info!(
+            transactional_id = &*metadata.id,
+            producer_id = values.producer_id,
+            producer_epoch = values.producer_epoch,
+            reason = if request.is_some() { "producer initialized again" } else { "timeout" },
+            "aborting transaction and fencing its producer"
+        );
         if !env.transaction_version.raises_epoch() {
             // The producer is fenced from now on, even if the write fails.
-            metadata.entry.values.producer_epoch = change.values.producer_epoch;
-            metadata.entry.values.last_producer_epoch = change.values.last_producer_epoch;
+            values.producer_epoch = change.values.producer_epoch;
+            values.last_producer_epoch = change.values.last_producer_epoch;
         }
-        self.write(id, change, DeferredEvent::Aborted(request), env);
+        self.write(id, change, DeferredEvent::Aborted, request, env);
         Ok(())
     }
 
@@ -183,14 +222,14 @@ impl TransactionCoordinator {
         if due < metadata.timeout {
             let is_replacing = core::mem::replace(&mut metadata.timeout, due) != NEVER;
             let ids = &self.ids;
-            let counts = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout == at);
-            self.deadlines.set_timeout(due, id, is_replacing, counts);
+            let is_valid = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout == at);
+            self.deadlines.set_timeout(due, id, is_replacing, is_valid);
         }
     }
 
     /// Aborts a transaction if it has timed out. While the id has a pending change nothing happens: a transaction that is open
     /// afterwards gets a new deadline.
-    pub(super) fn timeout(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
+    pub(super) fn abort_if_timed_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.timeout = NEVER;
         if metadata.pending.is_some() {
@@ -206,49 +245,34 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes tombstones for unused ids.
-    pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) {
+    /// Writes tombstones for the next chunk of unused ids. Returns whether the sweep is finished.
+    pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
         let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER);
-        for (step, ids) in self.used.take_until(limit) {
-            for id in ids {
-                let Some(metadata) = self.ids.get_mut(id).filter(|metadata| metadata.used == step)
-                else {
-                    continue;
-                };
-                // Until its tombstone is written it stays where it belongs.
-                self.used.put(id, metadata);
-                let values = &metadata.entry.values;
-                if values.updated > limit
-                    || metadata.pending.is_some()
-                    || !values.state.may_expire()
-                {
-                    continue;
-                }
-                metadata.pending = Some(TransactionState::Dead);
-                let size = metadata.id.len() + TOMBSTONE;
-                if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
-                    self.write_tombstones(core::mem::take(&mut expired), env);
-                    bytes = BATCH_HEADER;
-                }
-                bytes += size;
-                expired.push(id);
+        self.used.start_sweep(limit);
+        for _ in 0..EXPIRATION_CHUNK {
+            let Some((step, id)) = self.used.next_in_sweep() else { break };
+            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.used == step) else {
+                continue;
+            };
+            // It stays in the order until its tombstone is committed.
+            self.used.put(id, metadata);
+            let values = &metadata.entry.values;
+            if values.updated > limit || metadata.pending.is_some() || !values.state.may_expire() {
+                continue;
             }
+            metadata.pending = Some(TransactionState::Dead);
+            let size = metadata.id.len() + TOMBSTONE;
+            if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
+                self.write_tombstones(core::mem::take(&mut expired), env);
+                bytes = BATCH_HEADER;
+            }
+            bytes += size;
+            expired.push(id);
         }
         if !expired.is_empty() {
             self.write_tombstones(expired, env);
         }
-    }
-
-    /// The tombstones of these ids are in the log, or the log refused them. In that case the next round tries again.
-    pub(super) fn tombstones_written(&mut self, ids: &[u32], is_written: bool) {
-        for &id in ids {
-            if is_written {
-                self.counters.expired += 1;
-                self.ids.remove(id);
-            } else if let Some(metadata) = self.ids.get_mut(id) {
-                metadata.pending = None;
-            }
-        }
+        self.used.sweep.is_empty()
     }
 }

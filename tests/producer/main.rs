@@ -13,11 +13,15 @@
 
 mod appends;
 mod entry;
+#[cfg(feature = "std")]
+#[path = "../support/events.rs"]
+mod events;
 mod expiry;
 mod export;
 mod log;
 #[cfg(feature = "std")]
 mod model;
+mod operations;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;

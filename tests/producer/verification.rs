@@ -74,3 +74,28 @@ fn pending_verifications_are_bounded_too() {
     log.states.clear_verifications();
     assert!(log.states.start_verification(3, 0, 0, bump, now).is_ok());
 }
+
+#[test]
+fn errors_of_a_coordinator_are_translated_for_the_request_version() {
+    use kafka_coordination::producer::TransactionSupport;
+    // The coordinator's error, then those of Produce 10 to 12, and of TxnOffsetCommit 3 to 5.
+    for (error, produce, commit) in [
+        (13, [19, 19, 19], [14, 14, 14]),
+        (14, [19, 19, 19], [14, 14, 14]),
+        (15, [19, 19, 19], [15, 15, 15]),
+        (16, [19, 19, 19], [16, 16, 16]),
+        (31, [48, 48, 48], [48, 48, 48]),
+        (49, [49, 49, 49], [49, 49, 49]),
+        (51, [19, 19, 51], [51, 51, 51]),
+        (90, [47, 47, 47], [47, 47, 47]),
+        (120, [48, 120, 120], [48, 120, 120]),
+    ] {
+        let error = ErrorCode::from_code(error).unwrap();
+        let producers = [10, 11, 12].map(TransactionSupport::of_produce);
+        let committers = [3, 4, 5].map(TransactionSupport::of_txn_offset_commit);
+        assert_eq!(producers.map(|it| it.produce_error(error).code()), produce);
+        assert_eq!(committers.map(|it| it.offset_commit_error(error).code()), commit);
+        assert_eq!(producers.map(TransactionSupport::adds_partitions), [false, false, true]);
+        assert_eq!(committers, producers);
+    }
+}

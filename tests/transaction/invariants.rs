@@ -425,7 +425,7 @@ fn a_fenced_producer_gets_errors_for_ever() {
     });
 }
 
-/// TX-12. A new id stays known, and below version 2 a producer stays fenced.
+/// TX-12. Below version 2 a producer stays fenced.
 #[test]
 fn a_refused_request_changes_nothing() {
     hold(|history| {
@@ -436,9 +436,14 @@ fn a_refused_request_changes_nothing() {
                 Event::Appended { records, result: Err(_), .. } => &records[0].id,
                 _ => continue,
             };
-            if let (Some(before), Some(after)) = (before.get(id), step.ids.get(id)) {
-                assert_eq!(before.entry, after.entry);
-            }
+            // An id has no epoch while its first record is being written.
+            let entry = |ids: &BTreeMap<Id, Known>| {
+                let known = ids
+                    .get(id)
+                    .filter(|it| it.entry.values.producer_epoch != -1 || it.pending.is_none());
+                known.map(|known| known.entry.clone())
+            };
+            assert_eq!(entry(before), entry(&step.ids));
         }
     });
 }
@@ -546,7 +551,7 @@ impl History {
     }
 }
 
-/// TX-18.
+/// TX-18. A successor records its own producer id, so that the former owner cannot retry.
 #[test]
 fn a_record_has_the_producer_id_before_it() {
     hold(|history| {
@@ -554,7 +559,10 @@ fn a_record_has_the_producer_id_before_it() {
             for Record { id, entry } in step.writes.iter().flatten() {
                 if let Some(entry) = entry {
                     let now = step.ids[id].entry.values.producer_id;
-                    assert_eq!(entry.values.previous_producer_id, now);
+                    let is_successor =
+                        matches!(step.event, Event::Asked { asked: Asked::Init(None), .. });
+                    let previous = if is_successor { entry.values.producer_id } else { now };
+                    assert_eq!(entry.values.previous_producer_id, previous);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! The transaction coordinator.
 //!
 //! - [`invariants`]: what holds after each step of a coordinator, one test an invariant, by its number.
+//! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the [`host`].
 //! - `rows`: entries as the feature `serde` stores them.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
@@ -23,10 +24,17 @@
     reason = "tests have the standard library"
 )]
 
+#[cfg(feature = "std")]
+#[path = "../support/events.rs"]
+mod events;
 mod exactly_once;
+mod fencing;
 mod history;
+mod host;
 mod invariants;
+mod limits;
 mod partition;
+mod replication;
 #[cfg(feature = "serde")]
 mod rows;
 #[path = "../support/seed.rs"]

@@ -11,37 +11,28 @@ use crate::batch::Refusal;
 use crate::broker::{Broker, lock};
 use crate::topics::Topic;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::producer::{EpochBump, Guard};
+use kafka_coordination::producer::{Guard, TransactionSupport};
 use kafka_coordination::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 
-/// What a client knows of transactions, by the version of its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Client {
-    /// It adds partitions before it writes to them.
-    Old,
-    /// It knows `TRANSACTION_ABORTABLE` too.
-    Abortable,
-    /// It leaves it to the leader to add partitions, and has a new epoch in each transaction.
-    New,
+/// The kind and version of the request that starts a transaction in a partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Client {
+    support: TransactionSupport,
+    /// Translates the coordinator's error for this kind of request.
+    translate: fn(TransactionSupport, ErrorCode) -> ErrorCode,
 }
 
 impl Client {
     /// That of a produce request.
     pub(crate) const fn producing(version: i16) -> Self {
-        match version {
-            ..=10 => Self::Old,
-            11 => Self::Abortable,
-            _ => Self::New,
-        }
+        let support = TransactionSupport::of_produce(version);
+        Self { support, translate: TransactionSupport::produce_error }
     }
 
     /// That of a request to commit offsets.
     pub(crate) const fn committing_offsets(version: i16) -> Self {
-        match version {
-            ..=3 => Self::Old,
-            4 => Self::Abortable,
-            _ => Self::New,
-        }
+        let support = TransactionSupport::of_txn_offset_commit(version);
+        Self { support, translate: TransactionSupport::offset_commit_error }
     }
 }
 
@@ -69,14 +60,13 @@ impl Transactions {
         let text = "the topic has no such partition";
         let unknown = Refusal::new(ErrorCode::UnknownTopicOrPartition, text);
         let log = topic.log(partition).ok_or(unknown)?;
-        let is_new = client == Client::New;
-        let bump = if is_new { EpochBump::Supported } else { EpochBump::Unsupported };
+        let bump = client.support.epoch_bump();
         let started = lock(log).start_verification(producer, sequence, bump, broker.timestamp())?;
         let Some(guard) = started else { return Ok(None) };
 
         let partitions = &[TopicPartitions { topic: &topic.name, partitions: &[partition] }];
         let add = AddPartitions { transactional_id, producer, partitions, client_version: VERSION };
-        let agreed = if is_new {
+        let agreed = if client.support.adds_partitions() {
             self.add_partitions(broker, &add)
         } else {
             self.ask(|coordinator| coordinator.verify(&add)?.try_for_each(|(_, _, result)| result))
@@ -86,22 +76,8 @@ impl Transactions {
                 lock(log).abandon_verification(producer.id, guard);
             }
             let text = "the coordinator does not know of this transaction here";
-            Refusal::new(told_to_client(error, client), text)
+            Refusal::new((client.translate)(client.support, error), text)
         })?;
         Ok(Some(guard))
-    }
-}
-
-/// What a client is told for the coordinator's answer: codes that it knows how to go on from.
-fn told_to_client(error: ErrorCode, client: Client) -> ErrorCode {
-    match error {
-        // Tried again without asking for the partition's leader.
-        ErrorCode::CoordinatorLoadInProgress
-        | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
-        ErrorCode::ConcurrentTransactions if client < Client::New => ErrorCode::NotEnoughReplicas,
-        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if client < Client::Abortable => ErrorCode::InvalidTxnState,
-        other => other,
     }
 }

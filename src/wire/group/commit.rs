@@ -193,9 +193,10 @@ fn committed(
 
 /// A `TxnOffsetCommit` request until it is answered.
 ///
-/// Before the coordinator is [asked](Self::ask), the host has the coordinator of the [transaction](Self::transactional_id) verify
-/// that the transaction includes the group's partition of `__consumer_offsets`. If that fails, the host passes
-/// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code that it would answer a produce request with.
+/// Before the coordinator is [asked](Self::ask), the host has the coordinator of the [transaction](Self::transactional_id) add
+/// the group's partition of `__consumer_offsets` to the transaction, or up to version 4 verify that it is there. If that fails, the host passes
+/// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code from
+/// [`TransactionSupport::offset_commit_error`](crate::producer::TransactionSupport::offset_commit_error).
 #[derive(Clone, Debug)]
 pub struct PendingTxnCommit {
     /// Without its topics.

@@ -54,7 +54,7 @@ pub fn transaction_state(
 ///     now: Timestamp,
 /// ) -> Result<ListTransactionsResponse, TransactionError> {
 ///     let filters = ListFilters::new(request);
-///     // An engine for Java's expressions stands here, for `filters.pattern()`.
+///     // An engine for RE2's syntax goes here, for `filters.pattern()`.
 ///     let matches = |id: &str| filters.pattern().is_none_or(|pattern| id == pattern);
 ///     let filter = filters.filter(&matches);
 ///     let listed = coordinator.list(&filter, now)?;
@@ -93,7 +93,7 @@ impl<'m> ListFilters<'m> {
         }
     }
 
-    /// The expression, in Java's syntax, that a whole transactional id has to match. A host answers one that it cannot read with
+    /// The regular expression that a whole transactional id has to match. It has RE2's syntax, since Kafka compiles it with RE2J: use an engine that does not backtrack. A host refuses one that does not compile with
     /// `INVALID_REGULAR_EXPRESSION`.
     pub const fn pattern(&self) -> Option<&'m str> {
         self.pattern

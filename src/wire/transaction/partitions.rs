@@ -1,5 +1,6 @@
 //! `AddPartitionsToTxn`: one transaction of a client, or several that a partition's leader adds or verifies.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -18,6 +19,10 @@ use crate::transaction_version::TransactionVersion;
 
 /// The first version that brokers send, with many transactions.
 const BATCHED: i16 = 4;
+
+/// The topics that clients may not add to a transaction.
+const INTERNAL_TOPICS: [&str; 3] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// One transaction of an `AddPartitionsToTxn` request.
 ///
@@ -108,6 +113,9 @@ impl<'m> AddedPartitions<'m> {
     /// Checks every partition by `find`, which returns the topic's name as the host's metadata has it, or an error such as
     /// `UNKNOWN_TOPIC_OR_PARTITION` or `TOPIC_AUTHORIZATION_FAILED`. Returns a name for each topic. O(partitions).
     ///
+    /// Up to version 3, which clients send, Kafka's internal topics get
+    /// `TOPIC_AUTHORIZATION_FAILED` without a call of `find`, also on a broker without ACLs.
+    ///
     /// # Errors
     /// If `find` refuses a partition, none is added: the errors for all partitions, in their order, with
     /// `OPERATION_NOT_ATTEMPTED` for those that `find` takes.
@@ -118,8 +126,13 @@ impl<'m> AddedPartitions<'m> {
         let (mut names, mut errors, mut is_refused) = (Vec::new(), Vec::new(), false);
         for topic in self.topics {
             let mut name = None;
+            let is_allowed = self.is_batched || !INTERNAL_TOPICS.contains(&topic.name.as_str());
             for &partition in &topic.partitions {
-                let found = find(&topic.name, partition);
+                let found = if is_allowed {
+                    find(&topic.name, partition)
+                } else {
+                    Err(ErrorCode::TopicAuthorizationFailed)
+                };
                 is_refused |= found.is_err();
                 errors.push(match found {
                     Ok(found) => {
@@ -233,26 +246,62 @@ impl AddPartitionsReply {
 
 /// The `AddPartitionsToTxn` request, of version 4 or 5, by which a partition's leader adds partitions to transactions, or only
 /// verifies that they are there. Each transaction comes with its `verifyOnly`.
+///
+/// A request names each transactional id once, so the partitions of equal ids are merged. If their
+/// producers or `verifyOnly` differ, only the higher epoch is sent, or of equal epochs the later
+/// transaction. The results are then for that producer alone: as Kafka does, fail the other with
+/// `INVALID_PRODUCER_EPOCH` if its epoch is lower, and else as if there were no response.
 pub fn add_partitions_request<'a>(
     transactions: impl IntoIterator<Item = (AddPartitions<'a>, bool)>,
 ) -> AddPartitionsToTxnRequest {
-    let topic = |it: &TopicPartitions<'_>| {
-        AddPartitionsToTxnTopic::default()
-            .with_name(text(it.topic).into())
-            .with_partitions(it.partitions.to_vec())
-    };
-    let transactions = transactions.into_iter().map(|(add, verify_only)| {
+    let mut merged: Vec<(AddPartitions<'a>, bool, Vec<TopicPartitions<'a>>)> = Vec::new();
+    let mut indexes = BTreeMap::new();
+    for (add, verify_only) in transactions {
+        let index = *indexes.entry(add.transactional_id).or_insert(merged.len());
+        match merged.get_mut(index) {
+            None => merged.push((add, verify_only, add.partitions.to_vec())),
+            Some((known, verifies, topics))
+                if known.producer == add.producer && *verifies == verify_only =>
+            {
+                topics.extend(add.partitions);
+            }
+            Some((known, ..))
+                if known.producer.id == add.producer.id
+                    && known.producer.epoch > add.producer.epoch => {}
+            Some(known) => *known = (add, verify_only, add.partitions.to_vec()),
+        }
+    }
+    let transactions = merged.into_iter().map(|(add, verify_only, topics)| {
         AddPartitionsToTxnTransaction::default()
             .with_transactional_id(id(add.transactional_id))
             .with_producer_id(add.producer.id.into())
             .with_producer_epoch(add.producer.epoch)
             .with_verify_only(verify_only)
-            .with_topics(add.partitions.iter().map(topic).collect())
+            .with_topics(merge_topics(&topics))
     });
     AddPartitionsToTxnRequest::default().with_transactions(transactions.collect())
 }
 
+/// Each topic and each of its partitions once, in the order of their first occurrence.
+fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> {
+    let mut merged = Vec::new();
+    let (mut indexes, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    for &TopicPartitions { topic, partitions } in topics {
+        let index = *indexes.entry(topic).or_insert_with(|| {
+            merged.push(AddPartitionsToTxnTopic::default().with_name(text(topic).into()));
+            merged.len() - 1
+        });
+        if let Some(merged) = merged.get_mut(index) {
+            merged.partitions.extend(partitions.iter().filter(|&&it| seen.insert((index, it))));
+        }
+    }
+    merged
+}
+
 /// The results in a response to [`add_partitions_request`]: transactional id, topic, partition, and the code for it.
+///
+/// These are the coordinator's codes, which the producer must not get as they are: translate them
+/// with [`TransactionSupport`](crate::producer::TransactionSupport).
 ///
 /// # Errors
 /// The coordinator's broker refused the request as a whole.

@@ -3,11 +3,13 @@
 //! - [`coordinator`]: a scenario, step by step, through a router and the coordinators behind it.
 //! - [`requests`]: what clients and brokers ask.
 //! - [`markers`]: the ends of transactions, on their way to the leaders of partitions.
+//! - [`repairs`]: where the crate differs from the vectors on purpose.
 //! - [`listing`]: what tools ask.
 
 mod coordinator;
 mod listing;
 mod markers;
+mod repairs;
 mod requests;
 
 use crate::fields::{Fields, integer, same};

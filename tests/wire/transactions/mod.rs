@@ -432,3 +432,38 @@ fn a_block_of_producer_ids_is_taken_only_if_it_is_one() {
     let refused = response.with_error_code(ErrorCode::StaleBrokerEpoch.code());
     assert_eq!(allocated_producer_ids(&refused), Err(ErrorCode::StaleBrokerEpoch));
 }
+
+#[test]
+fn a_leader_names_each_transactional_id_once() {
+    let orders = orders();
+    let topics = [&[0][..], &[1, 0], &[2]]
+        .map(|partitions| [TopicPartitions { topic: &orders, partitions }]);
+    let sent = |producers: [ProducerKey; 3]| {
+        let client_version = TransactionVersion::V2;
+        let adds = producers.into_iter().zip(&topics).map(|(producer, partitions)| {
+            (AddPartitions { transactional_id: ID, producer, partitions, client_version }, false)
+        });
+        let request = add_partitions_request(adds);
+        let [transaction] = &request.transactions[..] else { panic!("{request:?}") };
+        let [topic] = &transaction.topics[..] else { panic!("{request:?}") };
+        (transaction.producer_epoch, topic.partitions.clone())
+    };
+    assert_eq!(sent([PRODUCER; 3]), (5, vec![0, 1, 2]));
+    assert_eq!(sent([PRODUCER, ProducerKey::new(PRODUCER.id, 6), PRODUCER]), (6, vec![1, 0]));
+}
+
+#[test]
+fn only_brokers_add_internal_topics() {
+    let topic = &TopicName::from("__transaction_state");
+    let partitions = &[TopicPartitions { topic, partitions: &[0] }];
+    let client_version = TransactionVersion::V2;
+    let add =
+        AddPartitions { transactional_id: ID, producer: PRODUCER, partitions, client_version };
+    let mut request = add_partitions_request([(add, false)]);
+    request.v3_and_below_topics = request.transactions[0].topics.clone();
+    let check = |version| {
+        added_partitions(&request, version).next().unwrap().check(|topic, _| Ok(topic.into()))
+    };
+    assert_eq!(check(3), Err(vec![ErrorCode::TopicAuthorizationFailed]));
+    assert_eq!(check(4), Ok(vec![topic.clone()]));
+}

@@ -1,0 +1,44 @@
+//! Gauges of a partition's producer state, for a host's metrics.
+
+use super::entry::ProducerEntry;
+use super::states::ProducerStates;
+use super::transactions::UnreplicatedTransaction;
+use super::verification::Verification;
+
+/// What a [`ProducerStates`] holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProducerStats {
+    /// Known producer ids.
+    pub producers: usize,
+    /// Transactions without a marker.
+    pub ongoing_transactions: usize,
+    /// Transactions whose marker is not below the high watermark.
+    pub unreplicated_transactions: usize,
+    /// Verifications that wait for a coordinator, or for their batch.
+    pub verifications: usize,
+    /// An estimate of the memory of all these.
+    pub bytes: usize,
+}
+
+impl ProducerStates {
+    /// What the state holds. O(1).
+    pub fn stats(&self) -> ProducerStats {
+        /// A producer id, with its entries in the hash table and in the order of expiration.
+        const KEY: usize = 40;
+        let producers = self.table.len();
+        let ongoing_transactions = self.transactions.ongoing_count();
+        let unreplicated_transactions = self.transactions.unreplicated_count();
+        let verifications = self.verifications.len();
+        let transactions = ongoing_transactions + unreplicated_transactions;
+        ProducerStats {
+            producers,
+            ongoing_transactions,
+            unreplicated_transactions,
+            verifications,
+            bytes: producers * (KEY + size_of::<ProducerEntry>())
+                + transactions * (KEY + size_of::<UnreplicatedTransaction>())
+                + verifications * (KEY + size_of::<Verification>()),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! KIP-890 by request version: whether a partition's leader adds or verifies, and which errors the
+//! client can handle.
+
+use super::verification::EpochBump;
+use crate::error_code::ErrorCode;
+
+/// What a client supports of KIP-890, by the version of its request.
+///
+/// Before the first transactional batch of a partition, its leader sends `AddPartitionsToTxn` to
+/// the transaction coordinator. This type decides on `verifyOnly`, and translates a failure. Pass
+/// `NETWORK_EXCEPTION` if there was no response.
+///
+/// | coordinator's error | `Produce` | `TxnOffsetCommit` |
+/// | --- | --- | --- |
+/// | no response | `NOT_ENOUGH_REPLICAS` | `COORDINATOR_LOAD_IN_PROGRESS` |
+/// | `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR` | `NOT_ENOUGH_REPLICAS` | unchanged |
+/// | `CONCURRENT_TRANSACTIONS` | `NOT_ENOUGH_REPLICAS` up to version 11 | unchanged |
+/// | `PRODUCER_FENCED` | `INVALID_PRODUCER_EPOCH` | the same |
+/// | `TRANSACTION_ABORTABLE` | `INVALID_TXN_STATE` up to version 10 | `INVALID_TXN_STATE` up to version 3 |
+/// | `CLUSTER_AUTHORIZATION_FAILED` | `INVALID_TXN_STATE` | the same |
+///
+/// From `Produce` 12 on, Kafka's leader retries `CONCURRENT_TRANSACTIONS` every 20 ms, for 100 ms,
+/// before it returns that error. This only saves the client its own, longer backoff.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[doc(alias = "TransactionSupportedOperation")]
+#[non_exhaustive]
+pub enum TransactionSupport {
+    /// The client adds partitions itself, and the leader verifies.
+    Legacy,
+    /// The same, and the client knows `TRANSACTION_ABORTABLE`.
+    AbortableError,
+    /// Transaction version 2: the leader adds partitions, and each transaction has a new epoch.
+    AddPartitions,
+}
+
+impl TransactionSupport {
+    /// That of a `Produce` request.
+    pub const fn of_produce(version: i16) -> Self {
+        match version {
+            ..=10 => Self::Legacy,
+            11 => Self::AbortableError,
+            _ => Self::AddPartitions,
+        }
+    }
+
+    /// That of a `TxnOffsetCommit` request.
+    pub const fn of_txn_offset_commit(version: i16) -> Self {
+        match version {
+            ..=3 => Self::Legacy,
+            4 => Self::AbortableError,
+            _ => Self::AddPartitions,
+        }
+    }
+
+    /// Whether the leader adds the partition to the transaction. Otherwise it only verifies.
+    pub const fn adds_partitions(self) -> bool {
+        matches!(self, Self::AddPartitions)
+    }
+
+    /// The argument for [`start_verification`](super::ProducerStates::start_verification).
+    pub const fn epoch_bump(self) -> EpochBump {
+        if self.adds_partitions() { EpochBump::Supported } else { EpochBump::Unsupported }
+    }
+
+    /// The error in the `Produce` response for this error of the coordinator.
+    pub const fn produce_error(self, error: ErrorCode) -> ErrorCode {
+        match error {
+            // Clients retry it without a metadata refresh.
+            ErrorCode::NetworkException
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
+            ErrorCode::ConcurrentTransactions if !self.adds_partitions() => {
+                ErrorCode::NotEnoughReplicas
+            }
+            other => self.known_error(other),
+        }
+    }
+
+    /// The error in the `TxnOffsetCommit` response for this error of the coordinator.
+    pub const fn offset_commit_error(self, error: ErrorCode) -> ErrorCode {
+        match error {
+            // Clients retry it without looking for their coordinator again.
+            ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
+            other => self.known_error(other),
+        }
+    }
+
+    const fn known_error(self, error: ErrorCode) -> ErrorCode {
+        match (error, self) {
+            (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,
+            (ErrorCode::ClusterAuthorizationFailed, _)
+            | (ErrorCode::TransactionAbortable, Self::Legacy) => ErrorCode::InvalidTxnState,
+            _ => error,
+        }
+    }
+}

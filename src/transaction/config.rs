@@ -1,0 +1,195 @@
+//! The config of a transaction coordinator, and the checks of requests against it.
+
+use thiserror::Error;
+
+use super::entry::{NO_EPOCH, NONE};
+use super::request::{InitProducerId, TransactionError};
+
+/// The config of a [`TransactionCoordinator`](super::TransactionCoordinator).
+///
+/// The defaults are Kafka's. The limits that Kafka does not have apply to one coordinator, and
+/// refuse new requests only: loading a log and ending a transaction always work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionConfig {
+    pub(super) timeout_max_ms: i32,
+    pub(super) expiration_ms: i64,
+    pub(super) expiry_interval_ms: i64,
+    pub(super) write_timeout_ms: i64,
+    pub(super) two_phase_commit: bool,
+    pub(super) batch_max_bytes: usize,
+    pub(super) ids_max: usize,
+    pub(super) bytes_max: usize,
+    pub(super) pending_writes_max: usize,
+    pub(super) hash_seed: u64,
+}
+
+/// Why a [`TransactionConfig`] is not [valid](TransactionConfig::validate).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TransactionConfigError {
+    /// A duration or a limit is zero or negative.
+    #[error("{name} must be at least 1")]
+    NotPositive {
+        /// The name of the config's setter, without `with_`.
+        name: &'static str,
+    },
+}
+
+impl Default for TransactionConfig {
+    fn default() -> Self {
+        Self {
+            timeout_max_ms: 900_000,
+            expiration_ms: 604_800_000,
+            expiry_interval_ms: 3_600_000,
+            write_timeout_ms: 5_000,
+            two_phase_commit: false,
+            batch_max_bytes: 1_048_588,
+            ids_max: 1_000_000,
+            bytes_max: 256 << 20,
+            pending_writes_max: 100_000,
+            hash_seed: 0,
+        }
+    }
+}
+
+impl TransactionConfig {
+    /// Sets the longest timeout that a client may choose for its transactions, in milliseconds.
+    /// Kafka's `transaction.max.timeout.ms`, by default 900000.
+    #[must_use]
+    pub const fn with_timeout_max_ms(mut self, timeout_ms: i32) -> Self {
+        self.timeout_max_ms = timeout_ms;
+        self
+    }
+
+    /// Sets how long an unused id is kept, in milliseconds. Kafka's
+    /// `transactional.id.expiration.ms`, by default 604800000, which is seven days.
+    #[must_use]
+    pub const fn with_expiration_ms(mut self, expiration_ms: i64) -> Self {
+        self.expiration_ms = expiration_ms;
+        self
+    }
+
+    /// Sets how often the coordinator looks for unused ids, in milliseconds, at least 1. Kafka's
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`, by default 3600000.
+    #[must_use]
+    pub const fn with_expiry_interval_ms(mut self, interval_ms: i64) -> Self {
+        self.expiry_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
+        self
+    }
+
+    /// Sets how long a request waits for its [appended](super::TransactionCoordinator::appended_at)
+    /// write to be committed, in milliseconds, by default 5000. The request then gets
+    /// `COORDINATOR_NOT_AVAILABLE`, and the write stays appended.
+    #[must_use]
+    pub const fn with_write_timeout_ms(mut self, timeout_ms: i64) -> Self {
+        self.write_timeout_ms = timeout_ms;
+        self
+    }
+
+    /// Sets whether clients may have transactions without a timeout. Kafka's
+    /// `transaction.two.phase.commit.enable`, by default `false`.
+    #[must_use]
+    pub const fn with_two_phase_commit(mut self, is_enabled: bool) -> Self {
+        self.two_phase_commit = is_enabled;
+        self
+    }
+
+    /// Sets the size limit of a write, in bytes: the log's `max.message.bytes`, by default 1048588.
+    ///
+    /// It decides how many tombstones share a write, and how many partitions a transaction can
+    /// have: about 260,000 by default, since each record lists them all with 4 bytes each.
+    #[must_use]
+    pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
+        self.batch_max_bytes = bytes;
+        self
+    }
+
+    /// Sets the limit on transactional ids, by default 1,000,000. Clients choose their ids, and
+    /// each id stays until it expires.
+    ///
+    /// Deviation: a new id beyond the limit is refused with `POLICY_VIOLATION`. Kafka has no limit.
+    #[must_use]
+    pub const fn with_ids_max(mut self, ids: usize) -> Self {
+        self.ids_max = ids;
+        self
+    }
+
+    /// Sets the limit on [`bytes`](super::TransactionStats::bytes), by default 256 MiB.
+    ///
+    /// New partitions are refused with `POLICY_VIOLATION` at the limit, and new ids at three
+    /// quarters of it, so that idle ids leave room for the transactions of known ones.
+    #[must_use]
+    pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
+        self.bytes_max = bytes;
+        self
+    }
+
+    /// Sets the limit on writes that are not committed yet, by default 100,000. At the limit,
+    /// `InitProducerId` and `AddPartitionsToTxn` get `COORDINATOR_NOT_AVAILABLE`, which clients
+    /// retry.
+    #[must_use]
+    pub const fn with_pending_writes_max(mut self, writes: usize) -> Self {
+        self.pending_writes_max = writes;
+        self
+    }
+
+    /// Sets the seed of the hash table of ids, by default 0. Clients choose the keys of that table,
+    /// so draw the seed at random. No response depends on it.
+    #[must_use]
+    pub const fn with_hash_seed(mut self, seed: u64) -> Self {
+        self.hash_seed = seed;
+        self
+    }
+
+    /// Checks that a coordinator with this config can serve clients. Call it at startup.
+    ///
+    /// # Errors
+    /// [`TransactionConfigError`], for the first invalid value.
+    pub fn validate(&self) -> Result<(), TransactionConfigError> {
+        let values = [
+            ("timeout_max_ms", self.timeout_max_ms > 0),
+            ("expiration_ms", self.expiration_ms > 0),
+            ("write_timeout_ms", self.write_timeout_ms > 0),
+            ("batch_max_bytes", self.batch_max_bytes > 0),
+            ("ids_max", self.ids_max > 0),
+            ("bytes_max", self.bytes_max > 0),
+            ("pending_writes_max", self.pending_writes_max > 0),
+        ];
+        match values.into_iter().find(|(_, is_positive)| !is_positive) {
+            Some((name, _)) => Err(TransactionConfigError::NotPositive { name }),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a request against this config.
+    ///
+    /// Kafka does this before it looks for the coordinator of the id. A host that does the same
+    /// returns the same error as Kafka for a request that is wrong in both ways. The coordinator
+    /// checks again.
+    ///
+    /// # Errors
+    /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`], [`TransactionError::TwoPhaseCommit`],
+    /// [`TransactionError::KeepPrepared`] and [`TransactionError::Timeout`], the first that applies.
+    pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
+        let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
+        if let Some(received) = expected
+            && (received.id == NONE || received.epoch == NO_EPOCH)
+        {
+            return Err(TransactionError::HalfProducer { received });
+        }
+        if request.transactional_id.is_empty() {
+            return Err(TransactionError::NoId);
+        }
+        if enable_two_phase_commit && !self.two_phase_commit {
+            return Err(TransactionError::TwoPhaseCommit);
+        }
+        if request.keep_prepared {
+            return Err(TransactionError::KeepPrepared);
+        }
+        let max_ms = self.timeout_max_ms;
+        if !enable_two_phase_commit && (timeout_ms <= 0 || timeout_ms > max_ms) {
+            return Err(TransactionError::Timeout { timeout_ms, max_ms });
+        }
+        Ok(())
+    }
+}

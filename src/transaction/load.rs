@@ -1,0 +1,112 @@
+//! Loading a partition of `__transaction_state`.
+
+use alloc::vec::Vec;
+use hashbrown::HashSet;
+use tracing::{info, warn};
+
+use super::coordinator::TransactionCoordinator;
+use super::entry::TransactionState;
+use super::record::{TransactionRecordError, decode_transaction_key, decode_value};
+use super::request::TransactionEnv;
+use crate::coordinator::Status;
+use crate::topic::TopicName;
+
+impl TransactionCoordinator {
+    /// Replays the next record of the partition. Call it for each record, from the start of the log
+    /// to its end, before [`loaded_at`](Self::loaded_at); afterwards it does nothing. O(bytes).
+    ///
+    /// # Errors
+    /// [`TransactionRecordError`], and nothing has changed. Go on with the next record. Deviation:
+    /// Kafka stops at a damaged record and does not know the ids behind it.
+    pub fn replay(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), TransactionRecordError> {
+        if self.status != Status::Loading || self.loaded_end_offset.is_some() {
+            return Ok(());
+        }
+        self.apply_record(key, value).inspect_err(|error| {
+            warn!(%error, "record of __transaction_state skipped");
+            self.counters.unread_records += 1;
+        })
+    }
+
+    fn apply_record(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), TransactionRecordError> {
+        let id = decode_transaction_key(key)?;
+        let topics = &mut self.topics;
+        let topic = |name: &str| topics.get_or_insert_with(name, |it| TopicName::from(it)).clone();
+        let entry = value.map(|value| decode_value(value, topic)).transpose()?;
+        match (self.ids.find_mut(id), entry) {
+            (Some((_, metadata)), Some(entry)) => {
+                self.usage.remove(id, &metadata.entry);
+                self.usage.add(id, &entry);
+                metadata.entry = entry;
+            }
+            (Some((index, _)), None) => self.remove_id(index),
+            (None, Some(entry)) => {
+                self.insert_id(id, entry);
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Reports that the partition was replayed up to `log_end_offset`, and where its high watermark
+    /// is. O(ids).
+    ///
+    /// The coordinator starts once all that it has replayed is committed: at once, or with the call
+    /// of [`committed`](Self::committed) that reaches `log_end_offset`. Until then requests get
+    /// `COORDINATOR_LOAD_IN_PROGRESS`. It starts by sending the markers of decided transactions.
+    ///
+    /// Deviation: Kafka starts at once. If a decision is then lost in a failover, the partitions of
+    /// one transaction can get both commit and abort markers.
+    pub fn loaded_at(
+        &mut self,
+        log_end_offset: i64,
+        high_watermark: i64,
+        env: &mut TransactionEnv<'_>,
+    ) {
+        if self.status == Status::Loading && self.loaded_end_offset.is_none() {
+            self.loaded_end_offset = Some(log_end_offset);
+            self.committed(high_watermark, env);
+        }
+    }
+
+    /// As [`loaded_at`](Self::loaded_at), for a log that is committed to its end. A new leader's
+    /// high watermark is often behind that end: call this only when it has caught up.
+    pub fn loaded(&mut self, env: &mut TransactionEnv<'_>) {
+        if self.status != Status::Loading {
+            return;
+        }
+        self.status = Status::Ready;
+        self.topics = HashSet::default();
+        let (mut prepared, mut ongoing) = (Vec::new(), Vec::new());
+        for (id, metadata) in self.ids.iter_mut() {
+            self.used.put(id, metadata);
+            match metadata.entry.values.state {
+                TransactionState::Ongoing => ongoing.push(id),
+                state if state.is_prepared() => prepared.push(id),
+                _ => {}
+            }
+        }
+        info!(
+            coordinator_epoch = self.epoch,
+            ids = self.ids.len(),
+            ongoing = ongoing.len(),
+            completing = prepared.len(),
+            "transaction coordinator loaded"
+        );
+        for id in prepared {
+            self.start_completion(id, env);
+        }
+        for id in ongoing {
+            self.schedule_timeout(id, env.now, env);
+        }
+        self.deadlines.expiry = env.now.saturating_add(self.config.expiry_interval_ms);
+    }
+}

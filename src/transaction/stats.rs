@@ -1,0 +1,93 @@
+//! Gauges and counters, for a host's metrics.
+
+use alloc::vec::Vec;
+
+use super::coordinator::{TransactionCoordinator, TransactionMetadata};
+use super::entry::{TransactionEntry, TransactionState};
+use crate::topic::TopicPartition;
+
+/// What has happened since a coordinator was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionCounters {
+    /// Records that were skipped while the partition was loaded.
+    pub unread_records: u64,
+    /// Transactions that were aborted because they timed out.
+    pub timed_out: u64,
+    /// Ids that expired.
+    pub expired: u64,
+    /// Markers that a partition refused with an unexpected error. They are sent again. If the
+    /// number keeps growing, an operator has to look at that partition.
+    pub refused_markers: u64,
+    /// Last records of transactions that the log refused. They are written again.
+    pub failed_completions: u64,
+}
+
+/// What a coordinator holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionStats {
+    /// Transactional ids.
+    pub ids: usize,
+    /// Transactions in the state `Ongoing`.
+    pub ongoing: usize,
+    /// Transactions whose end is decided, and that wait for markers or for their last record.
+    pub completing: usize,
+    /// Writes that are neither committed nor refused.
+    pub pending_writes: usize,
+    /// An estimate of the memory of ids, their partitions and pending writes. Topic names are
+    /// shared with the host's metadata, and not counted.
+    pub bytes: usize,
+    /// What has happened since the coordinator was created.
+    pub counters: TransactionCounters,
+}
+
+/// Sums over all ids and pending writes, updated with each change.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Usage {
+    pub(super) bytes: usize,
+    ongoing: usize,
+}
+
+impl Usage {
+    pub(super) fn add(&mut self, id: &str, entry: &TransactionEntry) {
+        self.bytes += id_bytes(id) + list_bytes(&entry.partitions);
+        self.ongoing += usize::from(entry.values.state == TransactionState::Ongoing);
+    }
+
+    pub(super) fn remove(&mut self, id: &str, entry: &TransactionEntry) {
+        self.bytes -= id_bytes(id) + list_bytes(&entry.partitions);
+        self.ongoing -= usize::from(entry.values.state == TransactionState::Ongoing);
+    }
+}
+
+/// The memory of an id without partitions.
+pub(super) const fn id_bytes(id: &str) -> usize {
+    /// Its entries in the hash table, the expiration order and the heap of timeouts.
+    const INDEXES: usize = 48;
+    size_of::<TransactionMetadata>() + INDEXES + id.len()
+}
+
+/// The memory of a list. Removing partitions from it does not change this.
+pub(super) const fn list_bytes(list: &Vec<TopicPartition>) -> usize {
+    list.capacity() * size_of::<TopicPartition>()
+}
+
+impl TransactionCoordinator {
+    /// What the coordinator holds, and what has happened since it was created. O(1).
+    pub const fn stats(&self) -> TransactionStats {
+        TransactionStats {
+            ids: self.ids.len(),
+            ongoing: self.usage.ongoing,
+            completing: self.completions.len(),
+            pending_writes: self.writes.len(),
+            bytes: self.usage.bytes,
+            counters: self.counters,
+        }
+    }
+
+    /// The counters of [`stats`](Self::stats).
+    pub const fn counters(&self) -> &TransactionCounters {
+        &self.counters
+    }
+}

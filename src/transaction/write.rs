@@ -1,0 +1,344 @@
+//! A write, from the decision until it is committed or refused, and the event deferred until then.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use tracing::{debug, warn};
+
+use super::coordinator::TransactionCoordinator;
+use super::decision::decide_completion;
+use super::effect::{TransactionAnswer, TransactionEffect, WriteId};
+use super::entry::{EntryChange, NO_EPOCH, PartitionChange};
+use super::record::{encode_transaction_key, encode_transaction_value};
+use super::request::{TransactionEnv, TransactionError};
+use super::slots::Key;
+use super::stats::list_bytes;
+use super::time::NEVER;
+use crate::error_code::ErrorCode;
+use crate::request_id::RequestId;
+use crate::transaction_version::TransactionVersion;
+
+/// How long a transaction that has timed out stays open after the log refused its abort, in
+/// milliseconds. Kafka's `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+const ABORT_BACKOFF_MS: i64 = 10_000;
+
+/// What happens when a change is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DeferredEvent {
+    Initialized,
+    Added,
+    Ended,
+    /// The coordinator aborts the transaction. An `InitProducerId` that caused it has to retry.
+    Aborted,
+    /// The last record of a transaction.
+    Completed(Key),
+}
+
+/// A write that is neither committed nor refused.
+#[derive(Clone, Debug)]
+pub(super) struct Write {
+    content: Content,
+    is_appended: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Content {
+    Change(Transition),
+    /// The ids that expire.
+    Tombstones(Vec<u32>),
+}
+
+/// A pending change of one id.
+#[derive(Clone, Debug)]
+struct Transition {
+    id: u32,
+    change: EntryChange,
+    /// Decides the format of the record.
+    version: TransactionVersion,
+    event: DeferredEvent,
+    /// The request that still waits for the result.
+    request: Option<RequestId>,
+}
+
+impl Write {
+    const fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.content {
+                Content::Change(transition) => match &transition.change.partitions {
+                    PartitionChange::Add(added) => list_bytes(added),
+                    PartitionChange::Keep | PartitionChange::Clear => 0,
+                },
+                Content::Tombstones(ids) => ids.capacity() * size_of::<u32>(),
+            }
+    }
+}
+
+impl TransactionCoordinator {
+    /// Writes a change of an id. Until the result is known the id does not change otherwise.
+    pub(super) fn write(
+        &mut self,
+        id: u32,
+        change: EntryChange,
+        event: DeferredEvent,
+        request: Option<RequestId>,
+        env: &TransactionEnv<'_>,
+    ) {
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        metadata.pending = Some(change.values.state);
+        let version = env.transaction_version;
+        self.start_write(Content::Change(Transition { id, change, version, event, request }), env);
+    }
+
+    pub(super) fn write_tombstones(&mut self, ids: Vec<u32>, env: &TransactionEnv<'_>) {
+        self.start_write(Content::Tombstones(ids), env);
+    }
+
+    fn start_write(&mut self, content: Content, env: &TransactionEnv<'_>) {
+        let write = Write { content, is_appended: false };
+        self.usage.bytes += write.bytes();
+        let write = WriteId(self.writes.insert(write));
+        self.effects.push_back(TransactionEffect::Append { write, timestamp: env.time });
+    }
+
+    fn take_write(&mut self, key: Key) -> Option<Content> {
+        let write = self.writes.remove(key)?;
+        self.usage.bytes -= write.bytes();
+        self.drop_stale_write_deadlines();
+        Some(write.content)
+    }
+
+    fn drop_stale_write_deadlines(&mut self) {
+        let deadlines = &mut self.deadlines.writes;
+        while deadlines.front().is_some_and(|&(_, key)| self.writes.get(key).is_none()) {
+            deadlines.pop_front();
+        }
+    }
+
+    /// Calls `record` with the key and the value of each record of a write. A tombstone has no
+    /// value. Call it before the write's result is reported. O(bytes).
+    pub fn records(&mut self, write: WriteId, mut record: impl FnMut(&[u8], Option<&[u8]>)) {
+        let (key, value) = &mut self.buffers;
+        let put_key = |id: u32, key: &mut Vec<u8>| {
+            let metadata = self.ids.get(id)?;
+            key.clear();
+            encode_transaction_key(&metadata.id, key);
+            Some(&metadata.entry)
+        };
+        match self.writes.get(write.0).map(|write| &write.content) {
+            None => {}
+            Some(Content::Tombstones(ids)) => {
+                for &id in ids {
+                    if put_key(id, key).is_some() {
+                        record(key, None);
+                    }
+                }
+            }
+            Some(Content::Change(Transition { id, change, version, .. })) => {
+                if let Some(entry) = put_key(*id, key) {
+                    value.clear();
+                    encode_transaction_value(entry, change, *version, value);
+                    record(key, Some(value));
+                }
+            }
+        }
+    }
+
+    /// Reports that a write is *appended* to the leader's log, with the offset of its first record,
+    /// or that the log has refused it. It takes effect when it is [`committed`](Self::committed).
+    ///
+    /// If neither is known, [close](Self::close) the coordinator and load the partition again.
+    /// Writes may be reported in any order. O(log pending writes).
+    pub fn appended_at(
+        &mut self,
+        write: WriteId,
+        result: Result<i64, ErrorCode>,
+        env: &mut TransactionEnv<'_>,
+    ) {
+        let Some(pending) = self.writes.get_mut(write.0).filter(|it| !it.is_appended) else {
+            return;
+        };
+        let base_offset = match result {
+            Ok(base_offset) => base_offset,
+            Err(code) => return self.appended(write, Err(code), env),
+        };
+        pending.is_appended = true;
+        let records = match &pending.content {
+            Content::Change(_) => 1,
+            Content::Tombstones(ids) => i64::try_from(ids.len()).unwrap_or(i64::MAX),
+        };
+        self.uncommitted.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
+        let deadline = env.now.saturating_add(self.config.write_timeout_ms);
+        self.deadlines.writes.push_back((deadline, write.0));
+        self.committed(self.high_watermark, env);
+    }
+
+    /// Reports the partition's high watermark, whenever it moves. The writes below it are
+    /// *committed*: their responses and markers follow. O(writes that are committed).
+    ///
+    /// Only a high watermark of the coordinator's own leader epoch counts. A broker that has become
+    /// a follower truncates its log, and its high watermark then passes another leader's records.
+    /// Reporting that would acknowledge lost writes: [close](Self::close) the coordinator first.
+    pub fn committed(&mut self, high_watermark: i64, env: &mut TransactionEnv<'_>) {
+        self.high_watermark = self.high_watermark.max(high_watermark);
+        if self.loaded_end_offset.is_some_and(|end| end <= self.high_watermark) {
+            self.loaded(env);
+        }
+        while let Some(&Reverse((last_offset, write))) = self.uncommitted.peek()
+            && last_offset < self.high_watermark
+        {
+            self.uncommitted.pop();
+            self.appended(WriteId(write), Ok(()), env);
+        }
+    }
+
+    /// Reports that a write is *committed*, not merely appended, or that it has failed with this
+    /// code.
+    ///
+    /// This is for hosts whose log completes a write once it is replicated. Others call
+    /// [`appended_at`](Self::appended_at) and [`committed`](Self::committed). Writes may be
+    /// reported in any order. O(partitions of the transaction).
+    pub fn appended(
+        &mut self,
+        write: WriteId,
+        result: Result<(), ErrorCode>,
+        env: &mut TransactionEnv<'_>,
+    ) {
+        match (self.take_write(write.0), result) {
+            (None, _) => {}
+            (Some(Content::Change(transition)), Ok(())) => self.complete(transition, env),
+            (Some(Content::Change(transition)), Err(code)) => {
+                self.roll_back(&transition, code, env);
+            }
+            (Some(Content::Tombstones(ids)), Ok(())) => {
+                debug!(ids = ids.len(), "transactional ids expired");
+                for id in ids {
+                    self.counters.expired += 1;
+                    self.remove_id(id);
+                }
+            }
+            // The next sweep tries again.
+            (Some(Content::Tombstones(ids)), Err(code)) => {
+                warn!(ids = ids.len(), %code, "tombstones of transactional ids refused");
+                for id in ids {
+                    if let Some(metadata) = self.ids.get_mut(id) {
+                        metadata.pending = None;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Applies a committed change. The response goes out before the markers.
+    fn complete(&mut self, transition: Transition, env: &TransactionEnv<'_>) {
+        let Transition { id, change, event, request, .. } = transition;
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let (values, before) = (change.values, metadata.entry.values);
+        let has_deadline = values.started == before.started && metadata.timeout != NEVER;
+        self.usage.remove(&metadata.id, &metadata.entry);
+        metadata.entry.apply_with(change, &mut self.lists);
+        self.usage.add(&metadata.id, &metadata.entry);
+        metadata.pending = None;
+        if before.producer_epoch == NO_EPOCH {
+            self.used.put(id, metadata);
+        } else if values.updated < before.updated {
+            self.used.moved_back(id, metadata);
+        }
+        let response = match event {
+            DeferredEvent::Initialized => {
+                debug!(
+                    transactional_id = &*metadata.id,
+                    producer_id = values.producer_id,
+                    producer_epoch = values.producer_epoch,
+                    "producer initialized"
+                );
+                TransactionAnswer::InitProducerId(Ok(values.producer()))
+            }
+            DeferredEvent::Added => TransactionAnswer::AddPartitions(Ok(())),
+            DeferredEvent::Ended => {
+                let next = decide_completion(&metadata.entry, env.time).values.producer();
+                let has_new_epoch = values.client_version.raises_epoch();
+                TransactionAnswer::EndTransaction(Ok(has_new_epoch.then_some(next)))
+            }
+            DeferredEvent::Aborted => {
+                TransactionAnswer::InitProducerId(Err(TransactionError::Concurrent))
+            }
+            DeferredEvent::Completed(completion) => {
+                self.completions.remove(completion);
+                return;
+            }
+        };
+        if let Some(request) = request {
+            self.respond(request, response);
+        }
+        if values.state.is_prepared() {
+            self.start_completion(id, env);
+        } else if !has_deadline {
+            self.schedule_timeout(id, env.now, env);
+        }
+    }
+
+    /// Drops a change that the log has refused.
+    fn roll_back(&mut self, transition: &Transition, code: ErrorCode, env: &TransactionEnv<'_>) {
+        let &Transition { id, ref change, event, request, .. } = transition;
+        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let state = change.values.state;
+        warn!(transactional_id = &*metadata.id, %state, %code, "transaction record refused");
+        let error = TransactionError::not_written(code);
+        if let DeferredEvent::Completed(completion) = event {
+            return self.not_completed(completion, error.code(), env);
+        }
+        metadata.pending = None;
+        let (is_abort, epoch) =
+            (event == DeferredEvent::Aborted, metadata.entry.values.producer_epoch);
+        // The epoch was bumped before the write, and the next attempt must not bump it again.
+        metadata.has_failed_fence |= is_abort && epoch == change.values.producer_epoch;
+        self.fail(event, request, error);
+        if event == DeferredEvent::Initialized && epoch == NO_EPOCH {
+            // Deviation: Kafka keeps a new id whose first record was refused, with epoch -1.
+            self.remove_id(id);
+        } else {
+            let backoff_ms = if is_abort { ABORT_BACKOFF_MS } else { 0 };
+            self.schedule_timeout(id, env.now.saturating_add(backoff_ms), env);
+        }
+    }
+
+    /// Fails the request of a write that is not committed in time. The write stays appended.
+    pub(super) fn write_timed_out(&mut self, key: Key) {
+        self.drop_stale_write_deadlines();
+        if let Some(Write { content: Content::Change(transition), .. }) = self.writes.get_mut(key) {
+            let (event, request) = (transition.event, transition.request.take());
+            let transactional_id = self.ids.get(transition.id).map(|metadata| &*metadata.id);
+            warn!(transactional_id, "transaction record not committed in time");
+            self.fail(event, request, TransactionError::not_written(ErrorCode::RequestTimedOut));
+        }
+    }
+
+    /// Responds with an error to the request, if there is one, that would have led to this event.
+    pub(super) fn fail(
+        &mut self,
+        event: DeferredEvent,
+        request: Option<RequestId>,
+        error: TransactionError,
+    ) {
+        let Some(request) = request else { return };
+        let response = match event {
+            DeferredEvent::Initialized | DeferredEvent::Aborted => {
+                TransactionAnswer::InitProducerId(Err(error))
+            }
+            DeferredEvent::Added => TransactionAnswer::AddPartitions(Err(error)),
+            DeferredEvent::Ended | DeferredEvent::Completed(_) => {
+                TransactionAnswer::EndTransaction(Err(error))
+            }
+        };
+        self.respond(request, response);
+    }
+
+    /// Drops all pending writes, and fails their requests with `NOT_COORDINATOR`.
+    pub(super) fn abandon_writes(&mut self) {
+        self.uncommitted.clear();
+        for key in self.writes.keys().collect::<Vec<_>>() {
+            if let Some(Content::Change(transition)) = self.take_write(key) {
+                self.fail(transition.event, transition.request, TransactionError::CLOSED);
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The rules that recognize steps in which the crate repairs what the vectors record of Kafka.
+
+use super::coordinator::Replay;
+use crate::fields::{Fields, integer};
+use kafka_coordination::transaction::{ProducerKey, TransactionState, TransactionValues};
+use serde_json::Value;
+
+/// Kafka keeps a new id whose first write is refused. The comparison goes on without that id.
+pub(super) const UNWRITTEN_ID: &str = "a refused first write leaves no id";
+
+/// The vectors reload a partition by an election or a resignation that is stale.
+pub(super) const STALE_EPOCH: &str = "a stale election or resignation is ignored";
+
+/// The format of transaction version 0 lacks that field, so there only the entry differs, once the
+/// record is written.
+pub(super) const SUCCESSOR: &str = "a successor does not record the previous producer id";
+
+const FINAL_EPOCH: i16 = i16::MAX - 1;
+
+/// Whether an entry of Kafka's is that of an id whose first write was refused.
+pub(super) fn is_unwritten(entry: &Value) -> bool {
+    entry["producer_epoch"] == -1 && entry["pending"].is_null()
+}
+
+impl Replay {
+    /// The repair that allows this step to differ, judged by the state before it.
+    pub(super) fn repair(&mut self, step: &Fields<'_>) -> Result<Option<&'static str>, String> {
+        let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
+        let sees_unwritten_id = match step.text("op")? {
+            "init_producer_id" => {
+                let expected = match (step.find("producer_id"), step.find("producer_epoch")) {
+                    (Some(id), Some(epoch)) => {
+                        Some(ProducerKey::new(integer(id)?, integer(epoch)?))
+                    }
+                    _ => None,
+                };
+                let entry = self.coordinators.find(id).ok().and_then(|it| it.describe(id).ok());
+                return Ok(entry.and_then(|entry| init_repair(&entry.values, expected)));
+            }
+            "list" | "expire_transactional_ids" => self.entries.values().any(is_unwritten),
+            _ => self.entries.get(id).is_some_and(is_unwritten),
+        };
+        Ok(sees_unwritten_id.then_some("Kafka uses an id whose first write was refused"))
+    }
+
+    /// The producer id that Kafka has kept for the id of this `InitProducerId`, and the crate has
+    /// to take anew.
+    pub(super) fn kept_producer_id(&mut self, step: &Fields<'_>) -> Result<Option<i64>, String> {
+        let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
+        match self.entries.get(id) {
+            Some(entry) if is_unwritten(entry) && step.text("op")? == "init_producer_id" => {
+                self.recreated.insert(id.to_owned());
+                integer(&entry["producer_id"]).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+fn init_repair(values: &TransactionValues, expected: Option<ProducerKey>) -> Option<&'static str> {
+    let Some(expected) = expected else {
+        let is_rotated = values.producer_epoch >= FINAL_EPOCH && values.state.may_expire();
+        return is_rotated.then_some(SUCCESSOR);
+    };
+    if values.state == TransactionState::Ongoing {
+        return (expected != values.producer()).then_some("a fenced producer aborts nothing");
+    }
+    let is_complete =
+        matches!(values.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort);
+    let is_bumped = is_complete
+        && values.client_version.raises_epoch()
+        && expected.epoch.checked_add(1) == Some(values.producer_epoch);
+    let is_rotated = values.previous_producer_id != values.producer_id
+        && (expected.epoch, values.producer_epoch) == (FINAL_EPOCH, 0);
+    let is_retry = values.last_producer_epoch == -1 && (is_bumped || is_rotated);
+    is_retry.then_some("a retry is recognized after a load")
+}

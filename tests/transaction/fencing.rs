@@ -1,0 +1,124 @@
+//! Which `InitProducerId` is a retry and which comes from a fenced producer, also after a load.
+
+use crate::host::{DONE, Host, Response, TIMEOUT_MS};
+use kafka_coordination::transaction::{ProducerKey, TransactionError, TransactionState};
+use kafka_coordination::{ErrorCode, TransactionVersion};
+
+const FENCED: Response = Some(Err(ErrorCode::ProducerFenced));
+const CONCURRENT: Response = Some(Err(ErrorCode::ConcurrentTransactions));
+const EXHAUSTED: ProducerKey = ProducerKey::new(500, i16::MAX - 1);
+
+#[test]
+fn a_fenced_producer_does_not_abort_its_successor() {
+    for version in [TransactionVersion::V0, TransactionVersion::V2] {
+        let mut host = Host::default();
+        host.version = version;
+        let (first, second) = (host.start("a"), host.start("a"));
+        let current = host.init("a", Some(second)).unwrap().unwrap().unwrap();
+        host.add("a", current, &[0]);
+        let records = host.log.len();
+        for stale in [first, second, ProducerKey::new(current.id, current.epoch + 1)] {
+            assert_eq!(host.init("a", Some(stale)), FENCED);
+        }
+        assert_eq!(host.log.len(), records);
+        assert!(matches!(host.commit("a", current), Some(Ok(_))));
+    }
+}
+
+#[test]
+fn a_new_producer_or_the_current_one_aborts_the_open_transaction() {
+    for names_itself in [false, true] {
+        let mut host = Host::default();
+        let producer = host.start("a");
+        host.add("a", producer, &[0]);
+        assert_eq!(host.init("a", names_itself.then_some(producer)), CONCURRENT);
+        assert_eq!(host.state("a"), TransactionState::PrepareAbort);
+    }
+}
+
+#[test]
+fn an_abort_that_the_log_refused_can_be_retried_with_the_same_epoch() {
+    let mut host = Host::default();
+    host.version = TransactionVersion::V0;
+    let producer = host.start("a");
+    host.add("a", producer, &[0]);
+    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    assert_eq!(host.init("a", Some(producer)), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    host.refusal = None;
+    assert_eq!(host.init("a", Some(producer)), CONCURRENT);
+    assert_eq!(host.state("a"), TransactionState::PrepareAbort);
+}
+
+#[test]
+fn a_retry_gets_the_same_response_after_a_load() {
+    let time_out: fn(&mut Host, ProducerKey) = |host, producer| {
+        host.add("a", producer, &[0]);
+        host.advance(i64::from(TIMEOUT_MS) + 1);
+    };
+    let commit: fn(&mut Host, ProducerKey) = |host, producer| {
+        host.add("a", producer, &[0]);
+        host.commit("a", producer);
+    };
+    let bump: fn(&mut Host, ProducerKey) = |host, producer| {
+        host.init("a", Some(producer));
+    };
+    let (young, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
+    let bumped = ProducerKey::new(500, 8);
+    for (producer, missed, next) in [
+        (young, time_out, bumped),
+        (young, commit, bumped),
+        (EXHAUSTED, time_out, rotated),
+        (EXHAUSTED, commit, rotated),
+        (EXHAUSTED, bump, rotated),
+    ] {
+        for reloads in [false, true] {
+            let mut host = Host::with_producer("a", producer);
+            missed(&mut host, producer);
+            if reloads {
+                host.reload();
+            }
+            host.report_markers(DONE);
+            if reloads {
+                host.reload();
+            }
+            let older = ProducerKey::new(producer.id, producer.epoch - 1);
+            assert_eq!(host.init("a", Some(older)), FENCED);
+            assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(next))), "{producer:?}");
+        }
+    }
+}
+
+#[test]
+fn a_successor_fences_across_a_load() {
+    for producer in [ProducerKey::new(500, 7), EXHAUSTED] {
+        for times_out in [false, true] {
+            let mut host = Host::with_producer("a", producer);
+            if times_out {
+                host.add("a", producer, &[0]);
+                host.advance(i64::from(TIMEOUT_MS) + 1);
+                host.report_markers(DONE);
+            }
+            let successor = host.start("a");
+            assert_eq!(host.init("a", Some(producer)), FENCED);
+            host.reload();
+            assert_eq!(host.init("a", Some(producer)), FENCED, "{producer:?}");
+            assert_eq!(host.add("a", successor, &[0]), Some(Ok(None)));
+        }
+    }
+}
+
+#[test]
+fn a_refused_first_write_leaves_no_id() {
+    let mut host = Host::default();
+    let empty = host.coordinator.stats();
+    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    assert_eq!(host.init("a", None), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    assert_eq!(host.coordinator.describe("a"), Err(TransactionError::UnknownId));
+    assert_eq!(host.coordinator.stats(), empty);
+
+    host.refusal = None;
+    let producer = host.start("a");
+    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    host.init("a", None);
+    assert_eq!(host.coordinator.describe("a").unwrap().values.producer(), producer);
+}

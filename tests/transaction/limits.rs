@@ -1,0 +1,199 @@
+//! Limits on what clients create, and counted costs.
+
+use crate::host::{DONE, Host, Response, TOPIC};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::transaction::{
+    MarkOutcome, TransactionConfig, TransactionConfigError, TransactionCoordinator,
+    TransactionState,
+};
+
+const REFUSED: Response = Some(Err(ErrorCode::PolicyViolation));
+const WEEK_MS: i64 = 604_800_000;
+
+#[test]
+fn limits_refuse_new_ids_but_not_known_or_loaded_ones() {
+    let config = TransactionConfig::default;
+    for config in [config().with_ids_max(20), config().with_bytes_max(4_000)] {
+        let mut host = Host::new(config);
+        let ids = (0..100).take_while(|id| host.init(&id.to_string(), None) != REFUSED).count();
+        assert!((10..=20).contains(&ids), "{ids}");
+        let producer = host.start("0");
+        assert_eq!(host.add("0", producer, &[0, 1, 2]), Some(Ok(None)));
+
+        host.config = host.config.clone().with_ids_max(1).with_bytes_max(1);
+        let before = host.coordinator.stats();
+        host.reload();
+        assert_eq!((host.coordinator.stats().ids, host.coordinator.stats().ongoing), (ids, 1));
+        assert_eq!(host.coordinator.stats().bytes, before.bytes);
+        assert_eq!(host.add("0", producer, &[3]), REFUSED);
+        assert_eq!(host.add("0", producer, &[2]), Some(Ok(None)));
+        assert!(matches!(host.commit("0", producer), Some(Ok(_))));
+        assert_eq!(host.coordinator.stats().completing, 1);
+        host.report_markers(DONE);
+        host.advance(WEEK_MS);
+        let stats = host.coordinator.stats();
+        assert_eq!((stats.ids, stats.ongoing, stats.completing, stats.bytes), (0, 0, 0, 0));
+    }
+}
+
+#[test]
+fn a_stalled_log_refuses_new_work_but_not_the_end_of_a_transaction() {
+    let mut host = Host::new(TransactionConfig::default().with_pending_writes_max(2));
+    let (open, idle) = (host.start("open"), host.start("idle"));
+    host.add("open", open, &[0]);
+    host.is_stalled = true;
+    assert_eq!((host.init("a", None), host.init("b", None)), (None, None));
+    let (busy, before) = (Some(Err(ErrorCode::CoordinatorNotAvailable)), host.coordinator.stats());
+    assert_eq!(host.init("c", None), busy);
+    assert_eq!(host.init("idle", None), busy);
+    assert_eq!(host.add("idle", idle, &[0]), busy);
+    assert_eq!((host.coordinator.stats(), before.pending_writes), (before, 2));
+    assert_eq!(host.commit("open", open), None);
+    host.replicate();
+    assert_eq!(host.state("open"), TransactionState::PrepareCommit);
+    assert_eq!(host.add("idle", idle, &[0]), Some(Ok(None)));
+}
+
+#[test]
+fn a_transaction_stays_small_enough_to_end() {
+    /// The batch header, and the most framing of one record.
+    const FRAMING: usize = 61 + 15;
+    let mut host = Host::new(TransactionConfig::default().with_batch_max_bytes(1_000));
+    let producer = host.start("a");
+    let added = (0..1_000).take_while(|&it| host.add("a", producer, &[it]) != REFUSED).count();
+    assert!((200..250).contains(&added), "{added}");
+    assert!(matches!(host.commit("a", producer), Some(Ok(_))));
+    for (key, value) in &host.log {
+        assert!(FRAMING + key.len() + value.as_ref().unwrap().len() <= 1_000);
+    }
+}
+
+#[test]
+fn bytes_are_close_to_the_heap() {
+    let mut host = Host::default();
+    let partitions: Vec<i32> = (0..20).collect();
+    for id in (0..2_000).map(|id| format!("payments-{id}")) {
+        let producer = host.start(&id);
+        host.add(&id, producer, &partitions);
+    }
+    let heap = allocation_counter::measure(|| host.reload_beside()).bytes_current as usize;
+    let bytes = host.coordinator.stats().bytes;
+    assert!((heap * 3 / 4..heap * 5 / 4).contains(&bytes), "{bytes} for {heap}");
+}
+
+impl Host {
+    /// Reloads without freeing the present coordinator, so that only allocations count.
+    fn reload_beside(&mut self) {
+        let empty = TransactionCoordinator::new(self.config.clone(), 0);
+        std::mem::forget(std::mem::replace(&mut self.coordinator, empty));
+        self.reload();
+    }
+}
+
+/// Each change of the list's length moves at most all its partitions.
+#[test]
+fn markers_reported_one_by_one_take_linear_work() {
+    for (count, stride) in [(2_000, 1), (20_000, 1), (20_000, 7_919)] {
+        let mut host = Host::default();
+        let producer = host.start("a");
+        host.add("a", producer, &(0..count).collect::<Vec<_>>());
+        host.commit("a", producer);
+        let mark = host.markers[0].0;
+        let listed = |host: &Host| host.coordinator.describe("a").unwrap().partitions.len();
+        let mut moved = 0;
+        for done in 0..count {
+            assert_eq!(host.state("a"), TransactionState::PrepareCommit);
+            let (before, missing) = (listed(&host), (count - done) as usize);
+            assert!(missing <= before && (before - missing) * 32 < before);
+            // A repeated result counts once.
+            let result = (TOPIC, done * stride % count, DONE);
+            host.call(|coordinator, env| coordinator.marked(mark, [result, result], env));
+            moved += if listed(&host) == before { 0 } else { before };
+        }
+        assert_eq!(host.state("a"), TransactionState::CompleteCommit);
+        assert!(moved <= 50 * count as usize, "{moved} moves for {count} partitions");
+    }
+}
+
+#[test]
+fn a_marker_that_keeps_failing_is_retried_with_a_backoff() {
+    let mut host = Host::default();
+    let producer = host.start("a");
+    host.add("a", producer, &[0]);
+    host.commit("a", producer);
+    for _ in 0..=16 {
+        assert_eq!(host.markers.len(), 1);
+        host.report_markers(MarkOutcome::Lost);
+    }
+    for backoff_ms in [50, 100, 200, 400, 800, 1_000, 1_000] {
+        host.advance(backoff_ms - 1);
+        assert!(host.markers.is_empty());
+        host.advance(1);
+        assert_eq!(host.markers.len(), 1);
+        host.report_markers(MarkOutcome::Answered(ErrorCode::NotLeaderOrFollower));
+    }
+    host.advance(1_000);
+    host.report_markers(DONE);
+    assert_eq!(host.state("a"), TransactionState::CompleteCommit);
+}
+
+#[test]
+fn one_call_expires_a_bounded_number_of_ids() {
+    let mut host = Host::default();
+    for id in 0..10_000 {
+        host.start(&id.to_string());
+    }
+    host.advance_clock(WEEK_MS);
+    let mut left = Vec::new();
+    while host.is_due() {
+        host.call(TransactionCoordinator::handle_timeout);
+        left.push(host.coordinator.stats().ids);
+    }
+    assert_eq!(left, [10_000 - 4_096, 10_000 - 8_192, 0]);
+}
+
+#[test]
+fn a_config_that_cannot_serve_is_invalid() {
+    let config = TransactionConfig::default;
+    assert_eq!(config().validate(), Ok(()));
+    for (config, name) in [
+        (config().with_timeout_max_ms(0), "timeout_max_ms"),
+        (config().with_expiration_ms(-1), "expiration_ms"),
+        (config().with_write_timeout_ms(0), "write_timeout_ms"),
+        (config().with_batch_max_bytes(0), "batch_max_bytes"),
+        (config().with_ids_max(0), "ids_max"),
+        (config().with_bytes_max(0), "bytes_max"),
+        (config().with_pending_writes_max(0), "pending_writes_max"),
+    ] {
+        assert_eq!(config.validate(), Err(TransactionConfigError::NotPositive { name }));
+    }
+}
+
+#[cfg(feature = "std")]
+#[test]
+fn an_operator_sees_aborts_fenced_producers_limits_and_skipped_records() {
+    let mut host = Host::new(TransactionConfig::default().with_ids_max(1));
+    let producer = host.start("a");
+    host.add("a", producer, &[0]);
+    let mut events = crate::events::events(|| {
+        host.advance(60_001);
+        host.report_markers(MarkOutcome::Answered(ErrorCode::CorruptMessage));
+        host.advance(50);
+        host.report_markers(DONE);
+        host.add("a", producer, &[0]);
+        host.init("b", None);
+        TransactionCoordinator::new(TransactionConfig::default(), 2).replay(&[], None).unwrap_err();
+    });
+    events.retain(|event| !event.starts_with("DEBUG"));
+    let expected = [
+        r#"INFO aborting transaction and fencing its producer transactional_id="a" producer_id=1000 producer_epoch=0 reason="timeout""#,
+        r#"WARN marker refused transactional_id="a" topic="orders" partition=0"#,
+        r#"INFO request of a fenced producer refused transactional_id="a" producer_id=1000 producer_epoch=0 current_epoch=1"#,
+        r#"WARN request refused at a limit transactional_id="b""#,
+        "WARN record of __transaction_state skipped",
+    ];
+    assert_eq!(events.len(), expected.len(), "{events:#?}");
+    for (event, expected) in events.iter().zip(expected) {
+        assert!(event.starts_with(expected), "{event}");
+    }
+}
