@@ -1,7 +1,7 @@
-//! A consumer and a broker with a fetch session, request by request: what the request lists, which partitions the broker
-//! reads, and which of them the response carries.
+//! A consumer and a broker with a fetch session, request by request: what the request lists, which
+//! partitions the broker reads, and which of them the response carries.
 //!
-//! The broker tells its session cache which partitions change, so it reads no others.
+//! The broker marks changed partitions in its session cache, so it reads no others.
 //!
 //! `cargo run --example fetch`
 
@@ -85,7 +85,7 @@ impl Broker {
         self.cache.mark(ORDERS, "orders", partition, Change::HighWatermark, |_| {});
     }
 
-    /// Answers a request, and says which partitions were read for it.
+    /// Responds to a request, and returns which partitions were read for it.
     fn answer(&mut self, request: &FetchRequest<'_>) -> (Response, Vec<i32>) {
         let now = self.clock.monotonic();
         let context = self.cache.begin(request, &self.image, now);

@@ -1,4 +1,5 @@
-//! Fetch sessions in a broker that has wire types of its own, reads its logs asynchronously and has many connections at once.
+//! Fetch sessions in a broker that has wire types of its own, reads its logs asynchronously and has
+//! many connections at once.
 //!
 //! The function `fetch` is all that ties the session cache to such a broker.
 //!
@@ -57,12 +58,12 @@ struct Broker {
     clock: SystemClock,
     names: BTreeMap<TopicId, TopicName>,
     logs: BTreeMap<(TopicName, i32), Vec<u8>>,
-    /// Locked for single calls, and never while the broker reads. Session ids are drawn at random; a broker takes a
-    /// generator that clients cannot predict.
+    /// Locked for single calls, and never while the broker reads. Session ids are drawn at random;
+    /// a broker takes a generator that clients cannot predict.
     sessions: Mutex<(FetchCache, SeededRandom)>,
 }
 
-/// Answers a fetch request.
+/// Handles a fetch request.
 async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::FetchResponse {
     let (session_id, epoch) = request.session;
     let mut head = FetchRequest::new(request.version, FetchMetadata { session_id, epoch });
@@ -145,7 +146,8 @@ async fn main() {
         logs: BTreeMap::from([((name.clone(), 0), vec![1, 2, 3]), ((name, 1), Vec::new())]),
         sessions: Mutex::new((FetchCache::default(), SeededRandom::new(1))),
     });
-    // A full request for partitions 0 to 2, of which the last is not there. Then one that has read partition 0.
+    // A full request for partitions 0 to 2, of which the last is not there. Then one that has read
+    // partition 0.
     let mut session = (0, 0);
     for partitions in [vec![(0, 0), (1, 0), (2, 0)], vec![(0, 3)]] {
         let wanted = |&(index, offset)| wire::Wanted { index, offset, max_bytes: 1 << 20 };

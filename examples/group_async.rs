@@ -1,5 +1,6 @@
-//! Groups in an asynchronous broker: a task for each partition of `__consumer_offsets`, and an inbox in front of it. While the log
-//! writes, requests go on, and what they write gathers into the next append. `docs/embedding.md` lists what a broker adds.
+//! Groups in an asynchronous broker: a task for each partition of `__consumer_offsets`, and an
+//! inbox in front of it. While the log writes, requests continue, and what they write gathers into
+//! the next append. `docs/embedding.md` lists what a broker adds.
 //!
 //! `cargo run --example group_async`
 
@@ -39,7 +40,7 @@ const ORDERS: TopicId = TopicId::from_u128(7);
 /// What a request does with the coordinator.
 type Call = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send>;
 
-/// A request on its way to a coordinator, and where its answer goes.
+/// A request on its way to a coordinator, and where its response goes.
 struct Request {
     call: Call,
     answer: oneshot::Sender<GroupAnswer>,
@@ -77,13 +78,14 @@ impl Task {
         call(&mut self.groups, &mut env);
     }
 
-    /// Runs until nobody can send a request any more.
+    /// Runs until all senders are dropped.
     async fn run(mut self, mut inbox: mpsc::Receiver<Request>) -> Log {
         // A partition that has records is read first: `GroupCoordinator::replay`.
         self.call(GroupCoordinator::loaded);
         let mut requests = Vec::new();
         loop {
-            // All deadlines that are due, here and not after `sleep`: that takes a millisecond at least, and loses to a busy inbox.
+            // All deadlines that are due, here and not after `sleep`: that takes a millisecond at
+            // least, and loses to a busy inbox.
             let now = self.clock.monotonic();
             while self.groups.next_deadline().is_some_and(|due| due <= now) {
                 self.call(GroupCoordinator::handle_timeout);
@@ -127,10 +129,11 @@ impl Task {
             match effect {
                 GroupEffect::Append(write) => self.append(&write),
                 GroupEffect::Answer { request, answer } => {
-                    // A client that is gone does not want its answer.
+                    // A client that is gone does not want its response.
                     let _ = self.waiting.remove(&request).map(|client| client.send(answer));
                 }
-                // A host that does not look topics up refuses regular expressions: `TopicExpression::compiles`.
+                // A host that does not look topics up refuses regular expressions:
+                // `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
             }
         }
@@ -278,7 +281,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let ended = broker.ask("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
     assert_eq!(ended, Ok(GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
 
-    // Without the broker nobody sends requests, and the tasks end.
+    // Dropping the broker closes the channels, and the tasks end.
     drop(broker);
     let (mut records, mut appends) = (0, 0);
     for task in tasks {

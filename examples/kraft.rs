@@ -1,7 +1,8 @@
-//! Three voters of a metadata quorum in one process: they elect a leader and commit records, the leader is cut off and
-//! replaced, and when it comes back it gives up what was never committed.
+//! Three voters of a metadata quorum in one process: they elect a leader and commit records, the
+//! leader is cut off and replaced, and when it comes back it truncates what was never committed.
 //!
-//! Time and network are the program's own. `examples/controller` is the same with sockets and files.
+//! Time and network are the program's own. `examples/controller` is the same with sockets and
+//! files.
 //!
 //! `cargo run --example kraft`
 
@@ -56,7 +57,7 @@ enum Content {
 struct Quorum {
     nodes: BTreeMap<i32, Node>,
     messages: VecDeque<Message>,
-    /// Requests that a replica has not answered: who sent them, under which name.
+    /// Requests that wait for a replica's response: their senders and correlation ids.
     unanswered: BTreeMap<u64, (i32, Correlation)>,
     requests: u64,
     now: Monotonic,
@@ -112,7 +113,7 @@ impl Node {
         Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_cut_off: false })
     }
 
-    /// Carries out what concerns the log and the state machine. Sending is the network's.
+    /// Executes what concerns the log and the state machine. Sending is the network's.
     fn carry_out(&mut self, effect: ReplicaEffect, now: Monotonic) {
         let Self { replica, random, log, applied, .. } = self;
         match effect {
@@ -198,7 +199,7 @@ impl Quorum {
         println!();
     }
 
-    /// Carries out what a replica wants, until it wants nothing before its next deadline.
+    /// Executes what a replica wants, until it wants nothing before its next deadline.
     fn settle(&mut self, id: i32) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         loop {
@@ -246,13 +247,13 @@ impl Quorum {
         }
     }
 
-    /// Hands a request to a replica, which answers it at once or later.
+    /// Passes a request to a replica, which responds at once or later.
     fn ask(&mut self, from: i32, to: i32, correlation: Correlation, request: &Request) {
         let Some(Node { replica, random, log, .. }) = self.nodes.get_mut(&to) else { return };
         let (id, now) = (RequestId(self.requests), self.now);
         self.requests += 1;
         self.unanswered.insert(id.0, (from, correlation));
-        // The latest versions, in which messages say all that the replicas know.
+        // The latest versions, whose messages have all fields.
         let header = |version| RequestHeader {
             cluster_id: Some("cluster"),
             is_metadata_partition: true,

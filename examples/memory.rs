@@ -1,6 +1,8 @@
-//! A broker that keeps everything in memory behind one lock, a thread a connection, with the messages of `kafka-protocol`.
+//! A broker that keeps everything in memory behind one lock, a thread a connection, with the
+//! messages of `kafka-protocol`.
 //!
-//! It was written without the crate. What brings in fetch sessions and idempotent producers stands between `// [` and `// ]`.
+//! It was written without the crate. What brings in fetch sessions and idempotent producers stands
+//! between `// [` and `// ]`.
 //!
 //! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -37,7 +39,8 @@ use std::time::{Duration, Instant};
 
 /// How many each topic has.
 const PARTITIONS: i32 = 3;
-/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions` and `InitProducerId`.
+/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
+/// and `InitProducerId`.
 const APIS: [[i16; 3]; 6] = [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
 
 #[derive(Default)]
@@ -121,7 +124,7 @@ impl Broker {
         ListOffsetsResponse::default().with_topics(topics.collect())
     }
 
-    /// Whoever asks for a topic gets it.
+    /// Topics are created on first use.
     fn metadata(&mut self, request: &MetadataRequest) -> MetadataResponse {
         let wanted = request.topics.iter().flatten().filter_map(|topic| topic.name.clone());
         let topics = wanted.map(|wanted| {
@@ -157,7 +160,7 @@ impl Broker {
     }
 }
 
-/// The broker's lock, and what is told of appends.
+/// The broker's lock, and the signal of appends.
 type Shared = (Mutex<Broker>, Condvar);
 
 fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse {
@@ -244,7 +247,7 @@ fn answer(shared: &Shared, request: RequestKind, version: i16) -> Option<Respons
     })
 }
 
-/// Answers one request after the other, until the client goes or sends what is none.
+/// Handles one request after the other, until the client disconnects or sends an invalid one.
 fn serve(shared: &Shared, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
     loop {
         let mut length = [0; 4];

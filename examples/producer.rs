@@ -1,5 +1,5 @@
-//! A partition's log that crashes: which of a producer's batches are written, which are known, and how the log builds again
-//! what it knew, from a snapshot and from the batches behind it.
+//! A partition's log that crashes: which of a producer's batches are written, which are known, and
+//! how the log builds again what it knew, from a snapshot and from the batches behind it.
 //!
 //! `cargo run --example producer`
 
@@ -24,7 +24,8 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 struct Disk {
     /// Batches by the segment's base offset.
     segments: BTreeMap<i64, Vec<ProducerBatch>>,
-    /// Files by their offset; [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) has their names.
+    /// Files by their offset;
+    /// [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) has their names.
     snapshots: BTreeMap<i64, Vec<u8>>,
 }
 
@@ -65,7 +66,8 @@ impl Log {
         for offset in log.states.forget_stray_snapshots(segments.iter().copied()) {
             log.disk.snapshots.remove(&offset);
         }
-        // From one snapshot before the newest, so that more batches are known than the last of each producer.
+        // From one snapshot before the newest, so that more batches are known than the last of each
+        // producer.
         let (missing, from) = (MissingSnapshots::Scan, ReloadFrom::OneBefore);
         let mut rebuild = log.states.rebuild(segments, 0, end, missing, from);
         while let Some(step) = rebuild.next_step(&mut log.states) {
@@ -82,7 +84,8 @@ impl Log {
             }
             RebuildStep::Load(offset) => {
                 let bytes = self.disk.snapshots.get(&offset).ok_or("a file is missing")?;
-                // A log that is to survive damage forgets the snapshot on an error, and deletes the file.
+                // A log that is to survive damage forgets the snapshot on an error, and deletes the
+                // file.
                 self.states.load_snapshot(offset, Snapshot::parse(bytes)?.iter(), NOW)?;
             }
             RebuildStep::Write(offset) => self.write_snapshot(offset),
@@ -118,7 +121,7 @@ impl Log {
         }
     }
 
-    /// Takes a batch of ten records from a client, and prints what it is answered.
+    /// Takes a batch of ten records from a client, and prints the response.
     fn produce(&mut self, happens: &str, producer_id: i64, base_sequence: i32) {
         match self.append(producer_id, base_sequence) {
             Ok((ProducerVerdict::Duplicate(known), _)) => {

@@ -1,8 +1,9 @@
-//! Producers as rows of an SQL database, with the decision on one entry ([`judge`] and [`ProducerEntry::apply`]) used
-//! alone, without the machine around it.
+//! Producers as rows of an SQL database, with the decision on one entry ([`judge`] and
+//! [`ProducerEntry::apply`]) used alone, without the machine around it.
 //!
-//! A host that keeps its log in tables needs no snapshots and no replay: the batch and what is known of its producer are
-//! written in one transaction, so that after a crash either both are there or neither.
+//! A host that keeps its log in tables needs no snapshots and no replay: the batch and what is
+//! known of its producer are written in one transaction, so that after a crash either both are
+//! there or neither.
 //!
 //! `cargo run --example sql_rows`
 
@@ -16,7 +17,8 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use std::path::{Path, PathBuf};
 
-/// The log, and what is known of its producers. Two numbers of an entry stand in columns of their own, for [`expire`].
+/// The log, and what is known of its producers. Two numbers of an entry stand in columns of their
+/// own, for [`expire`].
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS batch (
         log INTEGER, base_offset INTEGER, last_offset INTEGER, records BLOB,
@@ -28,7 +30,7 @@ const SCHEMA: &str = "
     );
 ";
 
-/// What a client sends: the header of a record batch, and records that nobody looks into.
+/// What a client sends: the header of a record batch, and records that are never parsed.
 #[derive(Clone, Copy, Debug)]
 struct Produce {
     producer_id: i64,
@@ -39,7 +41,7 @@ struct Produce {
     records: &'static str,
 }
 
-/// What the client is answered.
+/// The response to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
     Written { base_offset: i64 },
@@ -85,7 +87,8 @@ fn append_within(
         }
         ProducerVerdict::NoProducer => {}
         ProducerVerdict::New => {
-            // It says whether a transaction starts or ends with the batch: here are none.
+            // It returns whether a transaction starts or ends with the batch. This example has
+            // none.
             let _ = entry.apply(&batch);
             write_producer(transaction, log, batch.producer_id, &entry)?;
         }

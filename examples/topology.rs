@@ -1,5 +1,5 @@
-//! A push, a crash, a heal and a delete, step by step: what the broker believes, what the plugin holds, and what the
-//! broker does next.
+//! A push, a crash, a heal and a delete, step by step: what the broker believes, what the plugin
+//! holds, and what the broker does next.
 //!
 //! `cargo run --example topology`
 
@@ -173,7 +173,7 @@ impl Broker {
         }
     }
 
-    /// Carries out all there is.
+    /// Executes all there is.
     fn drain(&mut self, happens: &str) {
         let mut happens = happens;
         while let Some(effect) = self.manager.poll_effect() {

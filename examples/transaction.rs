@@ -1,8 +1,9 @@
-//! A producer writes a record to each of two partitions and an offset of its consumer group, and commits all three in one
-//! transaction, although the coordinator crashes.
+//! A producer writes a record to each of two partitions and an offset of its consumer group, and
+//! commits all three in one transaction, although the coordinator crashes.
 //!
-//! The program loses the coordinator before each thing that it asks for, one in each run. The next coordinator reads the log, the
-//! producer asks again, and a reader of committed data finds all three: `cargo run --example transaction`.
+//! The program loses the coordinator before each thing that it asks for, one in each run. The next
+//! coordinator reads the log, the producer asks again, and a reader of committed data finds all
+//! three: `cargo run --example transaction`.
 
 #![allow(clippy::panic, clippy::std_instead_of_alloc, reason = "a program that fails by panicking")]
 
@@ -35,7 +36,7 @@ struct Broker {
     /// The records of `__transaction_state`, each with key and value.
     state_log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     partitions: BTreeMap<TopicPartition, Vec<Entry>>,
-    /// How many effects are carried out before the crash.
+    /// How many effects are executed before the crash.
     steps_left: usize,
 }
 
@@ -54,7 +55,8 @@ impl Broker {
         broker
     }
 
-    /// Calls the coordinator and carries out its effects. Returns the answer, or `None` if the coordinator crashes first.
+    /// Calls the coordinator and executes its effects. Returns the response, or `None` if the
+    /// coordinator crashes first.
     fn call(
         &mut self,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
@@ -109,7 +111,8 @@ impl Broker {
         self.call(TransactionCoordinator::loaded);
     }
 
-    /// Sends a request as a client does: again, as long as there is no answer or one that says so.
+    /// Sends a request as a client does: again, as long as there is no response or a retriable
+    /// error.
     fn ask(
         &mut self,
         call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),

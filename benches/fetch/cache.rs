@@ -55,7 +55,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     }
 }
 
-/// Nothing changed, and the host said so.
+/// Nothing changed, and change tracking is on.
 fn idle_by_changes(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut floor = Changed::new(partitions);

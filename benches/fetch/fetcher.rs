@@ -1,7 +1,8 @@
 //! The fetcher's side: one wish list, from the first partition to the plan.
 //!
-//! *Repeated* is the work of Kafka's `FetchSessionBenchmark`: the share that is updated went to the end of the list
-//! before the first build, and the same list comes for ever. *Changing* alters that share on every build.
+//! *Repeated* is the work of Kafka's `FetchSessionBenchmark`: the share that is updated went to the
+//! end of the list before the first build, and the same list comes forever. *Changing* alters that
+//! share on every build.
 //!
 //! Floor: for each partition a look-up in a plain hash table, a comparison and a mark.
 

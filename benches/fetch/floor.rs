@@ -1,4 +1,5 @@
-//! The least that each work can cost: plain arrays and tables, no API, no more checks than the answer needs.
+//! The least that each work can cost: plain arrays and tables, no API, no more checks than the
+//! response needs.
 
 use crate::cache::{Log, PARTITIONS_A_TOPIC, topic_id};
 use foldhash::fast::FixedState;
@@ -52,7 +53,8 @@ const SEED: u64 = 0x5eed;
 
 /// A topic on the wire, in version 18: its id, a count below 127, the tags.
 const TOPIC_BYTES: u64 = 18;
-/// A partition without its records and their length: index, error, four offsets' worth of fields, the tags.
+/// A partition without its records and their length: index, error, four offsets' worth of fields,
+/// the tags.
 const PARTITION_BYTES: u64 = 36;
 
 fn hash(topic: TopicId, partition: i32) -> u64 {
@@ -103,7 +105,7 @@ impl Floor {
         self.entries[partitions - 1].next = u32::MAX;
     }
 
-    /// Builds the entries and their index anew.
+    /// Builds the entries and their index again.
     pub(crate) fn rebuild(&mut self) {
         let partitions = self.entries.len();
         self.fill(partitions);
@@ -139,7 +141,7 @@ impl Floor {
         self.decide();
     }
 
-    /// Decides, adds up the size of the answer, which quotas are asked about before anything is told, and then tells.
+    /// Decides, computes the size of the response for quotas, and then reports.
     fn decide(&mut self) {
         let (mut bytes, mut topic) = (0, u32::MAX);
         for found in &mut self.found {

@@ -1,6 +1,7 @@
 //! Fetch sessions, beside the least that the same work can cost.
 //!
-//! `cargo bench --bench fetch` prints, before Criterion's own figures, a line a case with the ratio of the two.
+//! `cargo bench --bench fetch` prints, before Criterion's own figures, a line a case with the ratio
+//! of the two.
 
 #![allow(
     clippy::cast_possible_truncation,

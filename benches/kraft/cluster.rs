@@ -272,7 +272,7 @@ impl Cluster {
         }
     }
 
-    /// Carries out what a replica wants, until it wants nothing.
+    /// Executes what a replica wants, until it wants nothing.
     fn settle(&mut self, place: usize) {
         let now = self.now;
         loop {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// A voter that owns its texts.
+/// A voter that owns its strings.
 #[derive(Clone)]
 pub(crate) struct Voter {
     pub(crate) id: i32,

@@ -1,6 +1,7 @@
 //! A follower's fetch, which moves the high watermark: followers fetch the end of the log in turn.
 //!
-//! Floor: the offset is stored, a copy of all offsets is sorted by insertion, and the middle one compared.
+//! Floor: the offset is stored, a copy of all offsets is sorted by insertion, and the middle one
+//! compared.
 
 use crate::ratio::paired;
 use criterion::Criterion;

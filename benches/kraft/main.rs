@@ -1,6 +1,7 @@
 //! The metadata quorum, beside the least that the same work can cost.
 //!
-//! `cargo bench --bench kraft` prints, before Criterion's own figures, a line a case with the ratio of the two.
+//! `cargo bench --bench kraft` prints, before Criterion's own figures, a line a case with the ratio
+//! of the two.
 
 #![allow(
     clippy::expect_used,

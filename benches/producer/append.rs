@@ -1,7 +1,7 @@
 //! One batch of a client: in order, again, and of a new producer.
 //!
-//! Floor: a table from ids to numbers and states in a vector, the order checked first, a duplicate looked for only if it
-//! is wrong.
+//! Floor: a table from ids to numbers and states in a vector, the order checked first, a duplicate
+//! looked for only if it is wrong.
 
 use crate::floor::{Batch as Saved, Slab};
 use crate::ratio::paired;
@@ -105,7 +105,7 @@ impl Visits {
     }
 }
 
-/// Appends one record to the floor; answers whether it was there.
+/// Appends one record to the floor; returns whether it was there.
 fn floor_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
     let saved = Saved {
         last_offset: i64::from(sequence),
@@ -116,7 +116,7 @@ fn floor_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
     black_box(slab.append(producer_id, sequence, saved)).is_some()
 }
 
-/// Appends one record; answers whether it was there.
+/// Appends one record; returns whether it was there.
 fn append(states: &mut ProducerStates, producer_id: i64, sequence: i32) -> bool {
     let batch = ProducerBatch {
         producer_id,

@@ -1,7 +1,8 @@
-//! An expiry pass: nobody is due, and everybody is, which is the work of Kafka's `ProducerStateManagerBench`.
+//! An expiry pass: no producer is due, and all are, which is the work of Kafka's
+//! `ProducerStateManagerBench`.
 //!
-//! Floor: nobody due, a scan of one number a producer; everybody due, the scan and a new table of the survivors, the old
-//! one freed.
+//! Floor: with none due, a scan of one number per producer; with all due, the scan and a new table
+//! of the survivors, the old one freed.
 
 use criterion::{BatchSize, Criterion};
 use foldhash::fast::FixedState;
@@ -77,7 +78,7 @@ fn table(producers: i64) -> HashMap<i64, i64, FixedState> {
     table
 }
 
-/// Producers without batches, all heard of at the same time.
+/// Producers without batches, all last seen at the same time.
 fn loaded(producers: i64) -> ProducerStates {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let entries = (0..producers).map(|producer_id| SnapshotEntry {

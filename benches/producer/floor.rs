@@ -1,5 +1,5 @@
-//! The same work on plain tables and arrays, with nothing around it: no checks beyond what the answer needs, no
-//! transactions, no verification.
+//! The same work on plain tables and arrays, with nothing around it: no checks beyond what the
+//! response needs, no transactions, no verification.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -39,7 +39,8 @@ impl Slab {
         Self { index: HashMap::with_hasher(FixedState::with_seed(SEED)), states: Vec::new() }
     }
 
-    /// Appends a batch of an epoch 0. `None`: it was appended; else the known batch, or an error's place.
+    /// Appends a batch of an epoch 0. `None`: it was appended; else the known batch, or an error's
+    /// place.
     pub(crate) fn append(
         &mut self,
         producer_id: i64,

@@ -1,6 +1,7 @@
 //! Producer states, beside the least that the same work can cost.
 //!
-//! `cargo bench --bench producer` prints, before Criterion's own figures, a line a case with the ratio of the two.
+//! `cargo bench --bench producer` prints, before Criterion's own figures, a line a case with the
+//! ratio of the two.
 
 #![allow(
     clippy::cast_possible_truncation,

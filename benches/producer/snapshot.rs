@@ -1,7 +1,7 @@
 //! A snapshot of 100,000 producers: to bytes, and from bytes to a state.
 //!
-//! Floor of writing: the fields into a reused buffer, and the checksum. Floor of loading: the checksum, and the fields into
-//! new states and a new table.
+//! Floor of writing: the fields into a reused buffer, and the checksum. Floor of loading: the
+//! checksum, and the fields into new states and a new table.
 
 use crate::floor::{Batch, State};
 use crate::ratio::paired;

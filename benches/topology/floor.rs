@@ -1,4 +1,4 @@
-//! The same work on a plain table: no jitter, no checks beyond what the answer needs.
+//! The same work on a plain table: no jitter, no checks beyond what the response needs.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

@@ -1,4 +1,5 @@
-//! Heartbeats of groups at random, of which all have a window: inside of it, after it, and of groups that need none.
+//! Heartbeats of groups at random, of which all have a window: inside of it, after it, and of
+//! groups that need none.
 
 use crate::floor::Windows;
 use crate::ratio::paired;

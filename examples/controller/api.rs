@@ -21,7 +21,7 @@ const OTHERS: [(ApiKey, RangeInclusive<i16>); 3] =
 pub(crate) enum Body {
     /// The quorum.
     Quorum(Box<Received>),
-    /// Something else, which the node answers by itself.
+    /// Another request, which the node handles without the replica.
     Other(ReplyTo, Box<RequestKind>),
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Body {
 pub(crate) enum Decoded {
     /// The node has to look at it.
     Request(Body),
-    /// This is the answer.
+    /// This is the response.
     Answer(Bytes),
 }
 
@@ -43,13 +43,14 @@ pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
 /// Decodes a request.
 ///
 /// # Errors
-/// It makes no sense, or is not served: the connection is to be closed.
+/// It is invalid, or is not served: the connection is to be closed.
 pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let preamble = Preamble::read(&frame)?;
     let Preamble { api_key, api_version: version, .. } = preamble;
     let is_other =
         OTHERS.iter().any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
-    // Replicas name the topic by its id alone: a client that names it asks for the state machine of this node.
+    // Replicas name the topic by its id alone: a client that names it asks for the state machine of
+    // this node.
     let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;
     if is_other || is_read {
         let (_, request) = decode_request(frame)?;
@@ -67,7 +68,8 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     }
 }
 
-/// The offset from which a client wants to read the state machine; none if it asks for something else.
+/// The offset from which a client wants to read the state machine; none if it asks for something
+/// else.
 pub(crate) fn read_from(request: &FetchRequest) -> Option<i64> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Why a client cannot go on.
+/// Why a client cannot continue.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The largest response taken.
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// How long an answer may take. An append is answered when it is committed.
+/// How long a response may take. An append is acknowledged when it is committed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a node.
@@ -34,7 +34,7 @@ impl Client {
         Ok(Self { stream, correlation_id: 0 })
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(crate) async fn call<R: Request>(
         &mut self,
         version: i16,

@@ -1,4 +1,5 @@
-//! A node of a metadata quorum (`KRaft`) over TCP, and the reference for how to embed [`Replica`](kafka_coordination::kraft::Replica).
+//! A node of a metadata quorum (`KRaft`) over TCP, and the reference for how to embed
+//! [`Replica`](kafka_coordination::kraft::Replica).
 //!
 //! ```text
 //! cargo run --release --example controller --features wire -- --id 1 --data-dir /tmp/1 --standalone \
@@ -8,8 +9,9 @@
 //! cargo run --release --example controller --features wire -- --status 127.0.0.1:9093
 //! ```
 //!
-//! It speaks Kafka's protocol and keeps Kafka's files, so it can be a voter beside Kafka's own controllers; see `--help`.
-//! What it has of a controller is the quorum alone: its state machine only collects records.
+//! It uses Kafka's protocol and keeps Kafka's files, so it can be a voter beside Kafka's own
+//! controllers; see `--help`. What it has of a controller is the quorum alone: its state machine
+//! only collects records.
 //!
 //! # How a replica is embedded
 //!
@@ -20,19 +22,22 @@
 //!                                  storage/, machine.rs
 //! ```
 //!
-//! - `node/mod.rs` owns the replica: it hands in requests, responses and the time, and after each carries out what the
-//!   replica asks for, in order. It is one loop on one thread, which may block on the disk; nothing is locked.
+//! - `node/mod.rs` owns the replica: it passes in requests, responses and the time, and after each
+//!   executes what the replica asks for, in order. It is one loop on one thread, which may block on
+//!   the disk; nothing is locked.
 //! - `node/effects.rs` has a line for each effect: the contract of a host.
 //! - `node/requests.rs` and `node/replies.rs` translate between Kafka's messages and the replica's.
-//! - `peers/` has a connection for each node that the replica talks to, and tells it what became of each request.
+//! - `peers/` has a connection for each node that the replica talks to, and reports the outcome of
+//!   each request.
 //! - `storage/recovery.rs` builds again what the replica knew, from files that a crash has left.
 //!
 //! All queues are bounded: a request is not read before there is room for it.
 //!
-//! Two things are its own, so that clients can put records into the log and look for them: `Produce` to partition 0 of
-//! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that name reads what the node's state machine has
-//! (`node/reads.rs`). Nothing else than such an append makes a leader write records of the state machine, so beside
-//! Kafka's controllers it does a quorum's duties and no more.
+//! Two things are its own, so that clients can put records into the log and look for them:
+//! `Produce` to partition 0 of `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by
+//! that name reads what the node's state machine has (`node/reads.rs`). Nothing else than such an
+//! append makes a leader write records of the state machine, so beside Kafka's controllers it does
+//! a quorum's duties and no more.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -107,7 +112,7 @@ async fn run(args: Args) -> Result<bool, Failure> {
     serve(args).await
 }
 
-/// Runs a node until it is told to end, or cannot go on.
+/// Runs a node until it is shut down, or cannot continue.
 async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
@@ -115,7 +120,7 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let connections = args.connections;
     let address = listener.local_addr()?;
     let node = Node::start(&args, address, inputs.clone())?;
-    // Signals are heard from before anybody is told that the node is there.
+    // Signal handlers are installed before the node announces itself.
     let mut signals = Signals::new()?;
     say(&format!("listening on {address}"));
     let mut running = tokio::task::spawn_blocking(move || node.run(received));
@@ -129,12 +134,12 @@ async fn serve(args: Args) -> Result<bool, Failure> {
             Asked::Report => Input::Report,
             Asked::End => Input::ShutDown,
         };
-        // If nobody takes it, the node has just ended.
+        // If the channel is closed, the node has just ended.
         drop(inputs.send(input).await);
     }
 }
 
-/// Prints a line. If nobody reads any more, that is no reason to end.
+/// Prints a line. A closed standard output is no reason to exit.
 fn say(line: &str) {
     drop(writeln!(io::stdout(), "{line}"));
 }

@@ -14,10 +14,10 @@ use tokio::time::{sleep, timeout};
 /// How long a connection may stay silent between two requests (Kafka's `connections.max.idle.ms`).
 const IDLE: Duration = Duration::from_secs(600);
 
-/// How long a peer may take to accept an answer.
+/// How long a peer may take to accept a response.
 const WRITE: Duration = Duration::from_secs(60);
 
-/// Accepts connections for ever; at the limit it accepts the next one when one has ended.
+/// Accepts connections forever; at the limit it accepts the next one when one has ended.
 pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
     let places = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
     loop {
@@ -26,7 +26,7 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
             Ok((stream, _)) => {
                 let node = node.clone();
                 tokio::spawn(async move {
-                    // One that breaks off is no business of anybody else.
+                    // A connection that breaks affects no other.
                     drop(serve(stream, &node).await);
                     drop(place);
                 });
@@ -37,7 +37,7 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
     }
 }
 
-/// Serves one connection until the peer leaves or sends what no answer fits.
+/// Serves one connection until the peer leaves or sends what no response fits.
 async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(request) = timeout(IDLE, frame::read(&mut stream, frame::MAX_REQUEST)).await?? {
@@ -47,7 +47,7 @@ async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<
     Ok(())
 }
 
-/// The answer to a request; none if there is none, or the node has ended.
+/// The response to a request; none if there is none, or the node has ended.
 async fn answer(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
     match api::decode(request).ok()? {
         Decoded::Answer(answer) => Some(answer),

@@ -1,4 +1,4 @@
-//! `--status`: what a quorum says of itself.
+//! `--status`: describes a quorum.
 
 use crate::client::{Client, Failure};
 use crate::{load, say};
@@ -12,10 +12,11 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// The version of `DescribeQuorum` that tells directories and listeners.
+/// The version of `DescribeQuorum` that has directories and listeners.
 const VERSION: i16 = 2;
 
-/// Asks who leads, by the word of these nodes, and prints what the leader says. Whether there is one.
+/// Finds the leader through these nodes, and prints its description. Returns whether there is a
+/// leader.
 pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
     let nodes: Vec<_> = nodes.iter().map(|(_, address)| address.clone()).collect();
     for address in &nodes {
@@ -32,7 +33,7 @@ pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
     print(&describe(&leader).await?)
 }
 
-/// What a node answers to `DescribeQuorum`.
+/// A node's response to `DescribeQuorum`.
 pub(crate) async fn describe(address: &Address) -> Result<DescribeQuorumResponse, Failure> {
     let partition = PartitionData::default().with_partition_index(0);
     let topic = TopicData::default()

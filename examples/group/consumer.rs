@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(crate) struct Consumer {
     pub(crate) number: u64,
-    /// Whether it speaks the next generation's protocol.
+    /// Whether it uses the consumer protocol (KIP-848).
     pub(crate) is_next: bool,
     pub(crate) member_id: String,
     /// Its generation or epoch; 0 before it has joined.
@@ -31,7 +31,7 @@ impl Consumer {
         Self { number, ..Self::default() }
     }
 
-    /// Says that it is alive, or joins.
+    /// Sends a heartbeat, or joins.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) {
         let (request, member_id) = (RequestId(self.number), &*self.member_id);
         if self.is_next {
@@ -105,7 +105,7 @@ impl Consumer {
                     self.partitions = assignment.iter().map(|it| it.partition.partition).collect();
                 }
             }
-            // Something has changed: the consumer gives all up, and joins again.
+            // The group rebalances: the consumer revokes all partitions, and rejoins.
             GroupAnswer::Sync(Err(_)) | GroupAnswer::Heartbeat(Err(_)) => {
                 (self.epoch, self.partitions) = (0, Vec::new());
             }
@@ -113,7 +113,7 @@ impl Consumer {
         }
     }
 
-    /// If the consumer leads its group, it says who reads what.
+    /// If the consumer leads its group, it computes the assignment.
     fn sync(&mut self, members: &[JoinedMember], host: &mut Host) {
         let mut assigned = Vec::new();
         for at in 0..members.len() {

@@ -1,5 +1,6 @@
-//! Two consumers of one group over a vector for a log. The host loses its memory, and then the consumers change one by one from the
-//! classic protocol to the next generation (KIP-848). Each record is read once.
+//! Two consumers of one group over a vector for a log. The host loses its memory, and then the
+//! consumers change one by one from the classic protocol to the next generation (KIP-848). Each
+//! record is read once.
 //!
 //! `cargo run --example group`
 
@@ -51,8 +52,9 @@ impl Host {
         call(&mut self.groups, &mut env);
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
-                // Only plain writes come here. A host with transactions looks at `write.kind()`: a marker has no records, and is
-                // one control record in the log, with an offset of its own.
+                // Only plain writes come here. A host with transactions looks at `write.kind()`: a
+                // marker has no records, and is one control record in the log, with an offset of
+                // its own.
                 GroupEffect::Append(write) => {
                     let first = self.log.len() as i64;
                     let records = write.records();
@@ -62,7 +64,8 @@ impl Host {
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
                 GroupEffect::Answer { request, answer } => self.answers.push((request.0, answer)),
-                // A host that does not look topics up refuses regular expressions: `TopicExpression::compiles`.
+                // A host that does not look topics up refuses regular expressions:
+                // `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
             }
         }

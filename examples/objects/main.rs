@@ -1,7 +1,9 @@
-//! A broker over an object store: each batch is an object of its own. It has its own wire types, and an async lock a partition.
+//! A broker over an object store: each batch is an object of its own. It has its own wire types,
+//! and an async lock a partition.
 //!
-//! It was written without the crate. What brings in fetch sessions and idempotent producers stands between `// [` and `// ]`.
-//! A producer is stored in the object of its batch, so that neither is there without the other.
+//! It was written without the crate. What brings in fetch sessions and idempotent producers stands
+//! between `// [` and `// ]`. A producer is stored in the object of its batch, so that neither is
+//! there without the other.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -31,7 +33,8 @@ use wire::{Reader, Writer};
 
 /// How many each topic has.
 const PARTITIONS: i32 = 3;
-/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions` and `InitProducerId`.
+/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
+/// and `InitProducerId`.
 const APIS: [[i16; 3]; 6] = [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
 
 /// By topic and partition.
@@ -182,7 +185,7 @@ impl Broker {
         Some(())
     }
 
-    /// Answers one request after the other, until the client goes or sends what is none.
+    /// Handles one request after the other, until the client disconnects or sends an invalid one.
     async fn serve(&self, mut client: TcpStream) -> Option<()> {
         loop {
             let length = client.read_i32().await.ok()?.try_into().ok()?;
@@ -199,7 +202,7 @@ impl Broker {
                 2 => self.list_offsets(&mut request, &mut response).await?,
                 3 => self.metadata(&mut request, &mut response)?,
                 18 => {
-                    // A client that speaks a later version asks again with this one.
+                    // A client that sent a later version retries with this one.
                     response.i16(if version == 0 { 0 } else { 35 }).count(APIS.len());
                     APIS.iter().flatten().for_each(|&number| {
                         response.i16(number);

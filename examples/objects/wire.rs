@@ -1,4 +1,5 @@
-//! The broker's own wire types: numbers, texts and lists, in versions of Kafka's APIs from before compact encodings.
+//! The broker's own wire types: integers, strings and arrays, in versions of Kafka's APIs from
+//! before compact encodings.
 
 /// What is left of a request.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);

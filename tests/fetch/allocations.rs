@@ -94,7 +94,7 @@ impl Host {
         self.serve(request, |it| PartitionRead::new(it.slot, 100, 0))
     }
 
-    /// Accepts a request whose answer never comes.
+    /// Accepts a request whose response never comes.
     fn quiet_unread(&mut self, request: &FetchRequest<'_>) {
         let name = &self.name;
         drop(self.cache.begin(request, &|_| Some(name.clone()), self.now));
@@ -340,7 +340,7 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
 }
 
 #[test]
-fn a_session_that_exchanges_its_topics_for_ever_costs_bounded_memory() {
+fn a_session_that_keeps_replacing_its_topics_costs_bounded_memory() {
     use kafka_coordination::fetch::ForgottenTopic;
     for tracking in MODES {
         let mut host = Host::tracking(tracking);
@@ -362,7 +362,7 @@ fn a_session_that_exchanges_its_topics_for_ever_costs_bounded_memory() {
 }
 
 #[test]
-fn marks_and_answers_in_any_order_cost_bounded_memory() {
+fn marks_and_responses_in_any_order_cost_bounded_memory() {
     let mut host = Host::tracking(ChangeTracking::On);
     let id = host.open(10);
     let names = |_: TopicId| None;
@@ -519,12 +519,12 @@ fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
 }
 
 #[test]
-fn a_fetcher_of_partitions_that_do_not_exist_is_told_so_in_proportion_to_what_it_asks() {
+fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
     const MISSING: i32 = 20_000;
     const ROUNDS: usize = 40;
     let mut host = Host::tracking(ChangeTracking::Off);
     let mut fetcher = FetcherSession::new(7);
-    let (mut asked, mut told, mut served) = (0, 0, 0);
+    let (mut asked, mut reported, mut served) = (0, 0, 0);
     for _ in 0..ROUNDS {
         let mut wish = fetcher.wish();
         for number in 0..=MISSING {
@@ -547,7 +547,7 @@ fn a_fetcher_of_partitions_that_do_not_exist_is_told_so_in_proportion_to_what_it
         let carried: Vec<i32> =
             carried.map(|read| i32::try_from(read.slot().as_usize()).expect("few")).collect();
         asked += wanted.len();
-        told += carried.len();
+        reported += carried.len();
         let head = ResponseHead {
             version: 18,
             error: answer.error,
@@ -558,6 +558,6 @@ fn a_fetcher_of_partitions_that_do_not_exist_is_told_so_in_proportion_to_what_it
         let topics = (!topic.partitions.is_empty()).then_some(topic);
         served += usize::from(fetcher.handle_response(head, topics).is_processable());
     }
-    assert!(told <= 2 * asked, "{told} for {asked}");
+    assert!(reported <= 2 * asked, "{reported} for {asked}");
     assert!(served >= ROUNDS / 2, "it goes on: {served}");
 }

@@ -6,8 +6,8 @@ use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclus
 
 const REPORTED: Reported = Reported { high_watermark: 10, log_start_offset: 0 };
 
-/// A read, whether an incremental response carries it, and what it reports. A high watermark of 10 and a log start offset
-/// of 0 were reported before.
+/// A read, whether an incremental response carries it, and what it reports. A high watermark of 10
+/// and a log start offset of 0 were reported before.
 const INCLUSION: [(Row, bool, (i64, i64)); 10] = [
     (at(10), false, (10, 0)),
     (at(10).aborted(Some(3)).leader(), false, (10, 0)),
@@ -28,7 +28,7 @@ fn slot() -> Slot {
 }
 
 #[test]
-fn a_response_carries_what_has_news() {
+fn a_response_includes_the_partitions_that_changed() {
     for (row, is_carried, (high_watermark, log_start_offset)) in INCLUSION {
         let (carried, reported) = inclusion(REPORTED, &row.of(slot()));
         assert_eq!(carried, is_carried, "{row:?}");

@@ -363,7 +363,7 @@ impl Broker {
         }
     }
 
-    /// Reads and answers.
+    /// Reads and responses.
     pub(crate) fn answer(&mut self, context: FetchContext, row: impl Fn(&str) -> Row) -> Response {
         let reads = self.read(&context, row);
         self.finish(context, reads)

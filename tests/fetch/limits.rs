@@ -1,5 +1,5 @@
-//! Limits that Kafka does not have: partitions of a session, partitions and bytes of all sessions, what
-//! a session repeats, sessions of a principal.
+//! Limits that Kafka does not have: partitions of a session, partitions and bytes of all sessions,
+//! what a session repeats, sessions of a principal.
 
 use crate::host::{
     BAR, Broker, FOO, MODES, Row, ZAR, answered, at, failed, fetch, not_found, one_shard, stale,
@@ -13,7 +13,7 @@ fn at_most_three_partitions() -> Broker {
 }
 
 #[test]
-fn too_big_a_session_is_not_created_and_its_fetch_is_answered() {
+fn too_big_a_session_is_not_created_and_its_fetch_succeeds() {
     let mut broker = at_most_three_partitions();
     let response = broker.serve(&fetch(0, 0).wants_first(FOO, 4), |_| at(10));
     assert_eq!(response, answered(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
@@ -23,7 +23,7 @@ fn too_big_a_session_is_not_created_and_its_fetch_is_answered() {
 }
 
 #[test]
-fn a_session_that_grows_too_big_is_answered_and_then_gone() {
+fn a_session_that_grows_too_big_is_removed_after_its_response() {
     let mut broker = at_most_three_partitions();
     let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
     let context = broker.begin(&fetch(id, 1).wants(BAR, 0));
@@ -35,7 +35,7 @@ fn a_session_that_grows_too_big_is_answered_and_then_gone() {
 }
 
 #[test]
-fn it_is_answered_whatever_the_cache_keeps_of_sessions_that_are_gone() {
+fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
     let config = one_shard(10, 1000).with_session_partitions_max(3).unwrap();
     for tracking in MODES {
         let config = config.clone().with_change_tracking(tracking).with_detached_max(0, 0);
@@ -119,7 +119,7 @@ fn a_principal_has_so_many_sessions_and_no_more() {
     let exchanged = broker.serve(&fetch(first, 0).principal(7).wants(FOO, 0), |_| at(10));
     assert_ne!(exchanged.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
-    // A session counts for who created it, whoever uses or closes it.
+    // A session counts for the principal that created it, whichever one uses or closes it.
     let close = fetch(exchanged.session_id, -1).principal(8);
     let _ = broker.serve(&close, |_| at(10));
     broker.open(&of(7));
@@ -155,7 +155,7 @@ fn memory_is_limited_over_all_sessions() {
     assert_eq!(third, answered(0, &["bar-0"]));
     let entered = FetchCache::import(config, &broker.cache.export());
     assert_eq!(entered.expect("a state that came out goes in").stats().sessions, 2);
-    // Growth over the limit is answered, and ends the session that grew.
+    // A request that grows a session over the limit gets its response, and ends the session.
     let growth = broker.serve(&fetch(first, 1).wants_first(BAR, 100), |_| at(10));
     assert_eq!(growth.partitions.len(), 100);
     assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
@@ -165,7 +165,7 @@ fn memory_is_limited_over_all_sessions() {
 }
 
 #[test]
-fn an_answer_that_repeats_too_much_is_the_last_of_its_session() {
+fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
     let missing = failed(ErrorCode::UnknownTopicOrPartition);
     let elsewhere = at(10).preferred();
     for tracking in MODES {
@@ -177,7 +177,7 @@ fn an_answer_that_repeats_too_much_is_the_last_of_its_session() {
                 broker.cache.mark_all();
                 broker.serve(&fetch(id, epoch), row)
             };
-            // What is new does not count, be it an error.
+            // What is new does not count, even if it is an error.
             let all = answered(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
             assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), all);
             assert_eq!(serve(2, &|_| at(10)), all);

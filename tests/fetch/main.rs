@@ -2,7 +2,7 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `requests` | how a host hands in a request, and gets the topics of the response |
+//! | `requests` | how a host passes in a request, and gets the topics of the response |
 //! | `decisions` | the decisions on one partition, as functions of plain values |
 //! | `waiting` | fetches that are dropped, late, overtaken, or whose session goes away |
 //! | `marks` | what is visited if the host marks changes |

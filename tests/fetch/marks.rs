@@ -1,4 +1,5 @@
-//! Changes that the host marks: which partitions a fetch visits for them, and who hears of them.
+//! Changes that the host marks: which partitions a fetch visits for them, and which sessions they
+//! affect.
 
 use crate::host::{
     BAR, Broker, FOO, Request, ZAR, answered, at, broker, failed, fetch, late, mark, settle,
@@ -20,7 +21,7 @@ fn an_idle_session_visits_nothing_and_waits_for_all_of_it() {
 }
 
 #[test]
-fn a_mark_between_the_visit_and_the_answer_is_not_lost() {
+fn a_mark_between_the_visit_and_the_response_is_not_lost() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
     let epoch = settle(&mut broker, id);
@@ -54,7 +55,7 @@ fn only_the_last_visit_counts() {
 }
 
 #[test]
-fn what_is_not_told_stays_to_be_visited() {
+fn an_unreported_partition_stays_due_for_a_visit() {
     type Answer = fn(&mut Broker, FetchContext);
     let answers: [(&str, Answer); 3] = [
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
@@ -81,7 +82,7 @@ fn what_is_not_told_stays_to_be_visited() {
 }
 
 #[test]
-fn what_has_more_to_tell_is_visited_again_without_a_mark() {
+fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
     let rows = [
         ("records", at(10).records(1), true),
         ("withheld", at(10).revisit(), true),
@@ -131,7 +132,7 @@ fn another_profile_visits_everything() {
 }
 
 #[test]
-fn a_change_is_heard_by_those_whom_it_concerns() {
+fn a_mark_reaches_the_sessions_that_it_affects() {
     let mut broker = broker(10, ChangeTracking::On);
     let committed = Profile { read_committed: true, host: 0 };
     let consumer = broker.open(&fetch(0, 0).wants(FOO, 0));
@@ -153,24 +154,24 @@ fn a_change_is_heard_by_those_whom_it_concerns() {
         (Change::FollowerState, &[follower]),
         (Change::Unspecified, &all),
     ] {
-        let mut heard = mark(&mut broker, FOO, 0, change);
-        heard.sort_unstable();
-        assert_eq!(heard, due, "{change:?}");
+        let mut affected = mark(&mut broker, FOO, 0, change);
+        affected.sort_unstable();
+        assert_eq!(affected, due, "{change:?}");
     }
     assert!(mark(&mut broker, FOO, 1, Change::Unspecified).is_empty());
     assert!(mark(&mut broker, ZAR, 0, Change::Unspecified).is_empty());
 }
 
 #[test]
-fn a_mark_says_who_waits_and_since_when_all_was_quiet() {
+fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().wants_first(FOO, 2));
     settle(broker.at(50), id);
     let marked = |broker: &mut Broker, partition| {
-        let mut heard = None;
+        let mut affected = None;
         let foo = TopicId::from_u128(FOO.id);
-        broker.cache.mark(foo, "foo", partition, Change::Appended, |it| heard = Some(it));
-        heard.expect("the session holds it")
+        broker.cache.mark(foo, "foo", partition, Change::Appended, |it| affected = Some(it));
+        affected.expect("the session holds it")
     };
     let first = marked(&mut broker, 0);
     assert_eq!((first.session_id, first.fetcher), (id, FetcherKind::Follower));
@@ -187,7 +188,7 @@ fn a_mark_says_who_waits_and_since_when_all_was_quiet() {
 }
 
 #[test]
-fn a_session_hears_of_a_change_once_though_it_knows_the_topic_twice() {
+fn a_session_is_marked_once_though_it_has_the_topic_twice() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).wants(FOO, 0));
     broker.names.clear();
@@ -256,8 +257,8 @@ fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
             let _ = broker.serve(&fetch(id, -1), |_| at(10));
         }
         for (topic, partition) in [(FOO, round % 5), (BAR, 7)] {
-            let mut heard = mark(&mut broker, topic, partition, Change::Unspecified);
-            heard.sort_unstable();
+            let mut affected = mark(&mut broker, topic, partition, Change::Unspecified);
+            affected.sort_unstable();
             let state = broker.cache.export();
             let holders = state.sessions.iter().filter(|session| {
                 session.partitions.iter().any(|it| {
@@ -270,7 +271,7 @@ fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
                 })
             });
             let holders: Vec<i32> = holders.map(|it| it.id).collect();
-            assert_eq!(heard, holders, "round {round}, {}-{partition}", topic.name);
+            assert_eq!(affected, holders, "round {round}, {}-{partition}", topic.name);
         }
     }
 }
@@ -298,7 +299,7 @@ fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
 }
 
 #[test]
-fn a_partition_that_was_never_seen_quiet_is_not_said_to_have_been() {
+fn a_partition_that_was_never_quiet_has_no_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().wants_first(FOO, 2));
     settle(broker.at(50), id);

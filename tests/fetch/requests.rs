@@ -1,4 +1,4 @@
-//! How a host hands in a request, and gets the topics of the response.
+//! How a host passes in a request, and gets the topics of the response.
 
 use crate::host::{Draws, PARAMS, at};
 use core::cell::Cell;

@@ -35,7 +35,8 @@ fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
     touch(&mut broker, 121_002);
 }
 
-/// A cache that was full keeps its sessions in order until it is half empty, and orders them anew when it is full again.
+/// A cache that was full keeps its sessions in order until it is half empty, and orders them again
+/// when it is full again.
 #[test]
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     let mut broker = Broker::of_one_shard(6, 100);
@@ -115,7 +116,7 @@ fn the_state_of_one_shard_enters_only_that_shard() {
 }
 
 #[test]
-fn the_host_hears_which_session_was_evicted_and_why() {
+fn the_host_gets_the_evicted_session_and_the_reason() {
     let mut broker = Broker::of_one_shard(1, 1000);
     let first = broker.open(&fetch(0, 0).principal(7).wants(FOO, 0));
     let mut create = |now: i64, request| {

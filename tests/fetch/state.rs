@@ -194,7 +194,7 @@ fn any_row(versions: &Versions, label: &str) -> Row {
 type Versions = BTreeMap<(&'static str, i32), u32>;
 
 #[test]
-fn leaving_and_entering_in_the_middle_changes_no_answer() {
+fn an_export_and_import_in_the_middle_changes_no_response() {
     for seed in seeds(40) {
         for tracking in [ChangeTracking::Off, ChangeTracking::On] {
             let config = one_shard(3, 50).with_change_tracking(tracking);

@@ -1,4 +1,4 @@
-//! Fetches that wait while others go on: dropped, late, overtaken, or without their session.
+//! Fetches that wait while others continue: dropped, late, overtaken, or without their session.
 
 use crate::host::{
     BAR, BY_NAME, Broker, FOO, MODES, ZAR, answered, at, broker, fetch, late, mark, not_found,
@@ -16,7 +16,7 @@ fn a_context_can_wait_in_another_thread() {
 }
 
 #[test]
-fn a_dropped_context_leaves_what_its_request_changed_and_tells_nothing() {
+fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
         let id = broker.open(&fetch(0, 0).wants(FOO, 0));
@@ -31,7 +31,7 @@ fn a_dropped_context_leaves_what_its_request_changed_and_tells_nothing() {
         assert_eq!(broker.order(id), ["foo-0", "bar-0"]);
         assert_eq!(broker.reported(id, "foo-0"), (10, 0));
         assert_eq!(broker.reported(id, "bar-0"), (-1, -1));
-        // Nothing is lost: the next answer tells both.
+        // Nothing is lost: the next response reports both.
         let response = broker.serve(&fetch(id, 4), |_| at(20));
         assert_eq!(response, answered(id, &["foo-0", "bar-0"]), "{tracking:?}");
     }
@@ -47,7 +47,7 @@ fn a_dropped_full_context_leaves_nothing() {
 }
 
 #[test]
-fn a_late_answer_is_as_good_as_a_prompt_one() {
+fn a_late_response_is_as_good_as_a_prompt_one() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).wants(FOO, 0));
     let context = broker.begin(&fetch(id, 1));
@@ -76,7 +76,7 @@ fn removals() -> Vec<(&'static str, Removal)> {
 }
 
 #[test]
-fn a_fetch_whose_session_is_gone_is_answered_as_if_it_were_not() {
+fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
     for tracking in MODES {
         for (how, remove) in removals() {
             let mut broker = broker(3, tracking);
@@ -131,7 +131,7 @@ fn a_fetch_that_was_overtaken_is_stale_even_if_its_session_is_gone() {
 }
 
 #[test]
-fn a_fetch_whose_session_was_emptied_has_nothing_to_tell() {
+fn a_fetch_whose_session_was_emptied_reports_nothing() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
         let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
@@ -145,7 +145,7 @@ fn a_fetch_whose_session_was_emptied_has_nothing_to_tell() {
 }
 
 #[test]
-fn what_a_later_request_forgot_is_not_told_by_an_earlier_one() {
+fn what_a_later_request_forgot_is_not_reported_by_an_earlier_one() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
     let first = broker.begin(&fetch(id, 1));
@@ -156,7 +156,7 @@ fn what_a_later_request_forgot_is_not_told_by_an_earlier_one() {
 }
 
 #[test]
-fn beyond_the_bound_the_oldest_of_those_that_wait_are_given_up() {
+fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
     let config = one_shard(100, 1000).with_detached_max(3, 1000);
     let mut broker = Broker::new(config);
     let mut waiting = Vec::new();
@@ -202,7 +202,7 @@ fn one_that_is_over_the_bound_by_itself_does_not_push_the_others_out() {
 }
 
 #[test]
-fn what_was_answered_makes_room_for_others() {
+fn finished_fetches_make_room_for_others() {
     let config = one_shard(100, 1000).with_detached_max(1, 1);
     let mut broker = Broker::new(config);
     for _ in 0..50 {
@@ -237,7 +237,7 @@ fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
 }
 
 #[test]
-fn a_place_that_is_used_again_many_times_keeps_its_contexts_apart() {
+fn a_session_key_that_is_reused_many_times_keeps_its_contexts_apart() {
     let mut broker = Broker::of_one_shard(1, 1000);
     let mut waiting = Vec::new();
     for partition in 0..20 {

@@ -18,7 +18,7 @@ fn with_observer() -> Quorum {
 }
 
 #[test]
-fn a_new_voter_is_asked_counts_from_its_append_on_and_is_answered_when_committed() {
+fn a_new_voter_is_probed_counts_from_its_append_on_and_is_acknowledged_when_committed() {
     let mut quorum = with_observer();
     let request = quorum.add_key(key(3));
     assert_eq!(quorum.probes.len(), 1);
@@ -105,12 +105,12 @@ fn a_voter_that_cannot_be_asked_is_not_added() {
 }
 
 #[test]
-fn a_probe_without_answer_ends_with_the_time() {
+fn a_probe_without_a_response_times_out() {
     let mut quorum = with_observer();
     let request = quorum.add_key(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
-    // The answer that comes too late, and one that belongs to another addition, change nothing.
+    // The response that comes too late, and one that belongs to another addition, change nothing.
     let late = quorum.probes.pop().unwrap();
     let next = quorum.add_key(key(3));
     assert_eq!(quorum.probed_late(late.id, SUPPORTED), Connection::Free);
@@ -190,14 +190,14 @@ fn a_removed_voter_may_come_back_and_the_leaders_own_id_does_not_catch_up() {
 }
 
 #[test]
-fn a_leader_that_steps_down_answers_and_the_set_is_as_the_log_has_it() {
+fn a_leader_that_resigns_responds_and_the_voters_are_those_of_the_log() {
     let mut quorum = with_observer();
     let request = quorum.add_key(key(3));
     quorum.step_down();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
     assert_eq!(quorum.voter_ids(), [1, 2]);
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
-    // Stepping down twice answers nothing twice.
+    // Resigning twice sends no response twice.
     quorum.step_down();
 
     let mut quorum = with_observer();

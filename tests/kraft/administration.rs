@@ -1,4 +1,5 @@
-//! What operators and controllers ask of a leader: other voters, a higher level of `kraft.version`, how the quorum is.
+//! What operators and controllers ask of a leader: other voters, a higher level of `kraft.version`,
+//! how the quorum is.
 
 use crate::host::{Host, LISTENER, config, endpoints, key, voter};
 use crate::peers::{answer, fetch_of};
@@ -21,8 +22,8 @@ fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     for (correlation, _, _) in host.sent() {
-        let heard = answer(ErrorCode::None, Some(1), 6, ());
-        host.respond(correlation, Response::BeginQuorumEpoch(heard));
+        let acknowledgement = answer(ErrorCode::None, Some(1), 6, ());
+        host.respond(correlation, Response::BeginQuorumEpoch(acknowledgement));
     }
     everyone_fetches(&mut host);
     host
@@ -40,7 +41,7 @@ fn add(host: &mut Host, id: i32) -> RequestId {
     host.ask_for_voter(id)
 }
 
-/// Voter `id` says that it listens there.
+/// Voter `id` reports that endpoint.
 fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     host.effects.clear();
     let request = UpdateVoter {
@@ -72,7 +73,7 @@ fn asked(host: &Host) -> Option<(Correlation, i32)> {
     })
 }
 
-/// How a change was answered since the last look.
+/// The response to a change since the last poll.
 fn answered(host: &Host, asked: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
@@ -106,11 +107,11 @@ fn static_leader() -> Host {
 fn a_broker_does_not_become_a_voter() {
     const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
     const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
-    let says = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, LEVELS, api_keys);
-    // A program that knows nothing of APIs says what it always said.
+    let summary = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, LEVELS, api_keys);
+    // A host that does not report API keys behaves as before.
     let without_apis = Response::ApiVersions { error: ErrorCode::None, supported_versions: LEVELS };
     for (response, is_added) in
-        [(says(BROKER), false), (says(CONTROLLER), true), (without_apis, true)]
+        [(summary(BROKER), false), (summary(CONTROLLER), true), (without_apis, true)]
     {
         let mut host = leader();
         let request = add(&mut host, 4);
@@ -136,12 +137,13 @@ fn a_voter_is_not_updated_to_where_a_broker_listens() {
     assert_eq!(answered(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
     assert_eq!(host.replica.control_log().voters(), &before);
-    // One that answers nothing any more, as the change is over, changes nothing either.
+    // A probe response that arrives after the change has ended changes nothing either.
     host.respond(correlation, Response::Broker);
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// A voter of release 4.4 repeats its update every 2,000 ms, which is how long a change may be under way.
+/// A voter of release 4.4 repeats its update every 2,000 ms, which is how long a change may be in
+/// progress.
 #[test]
 fn a_voter_that_cannot_be_reached_keeps_out_no_other() {
     const STEP_MS: i64 = 50;
@@ -184,7 +186,7 @@ fn a_leader_describes_its_quorum() {
 }
 
 #[test]
-fn who_does_not_lead_describes_nothing_and_upgrades_nothing() {
+fn a_replica_that_does_not_lead_describes_nothing_and_upgrades_nothing() {
     let mut host = Host::follower();
     host.effects.clear();
     let now = host.now;
@@ -205,7 +207,7 @@ fn a_leader_upgrades_the_level_and_writes_the_voters() {
     assert_eq!(upgrade(UpgradeMode::ValidateOnly), Ok(true));
     assert_eq!(upgrade(UpgradeMode::Apply), Ok(true));
     assert_eq!(upgrade(UpgradeMode::Apply), Ok(false), "it is under way");
-    // It counts at once for who asks, and in the log when it is there.
+    // It is reported at once, and takes effect in the log when it is appended.
     assert_eq!(host.replica.kraft_version(), KRaftVersion::V1);
     assert_eq!(host.replica.control_log().kraft_version(), KRaftVersion::V0);
 
@@ -222,7 +224,7 @@ fn a_leader_upgrades_the_level_and_writes_the_voters() {
 }
 
 #[test]
-fn a_voters_late_answer_is_not_taken_for_that_of_the_next_one() {
+fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::only_leader();
     add(&mut host, 4);
     let (first, _) = asked(&host).expect("it is asked what it supports");

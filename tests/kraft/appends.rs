@@ -13,7 +13,8 @@ fn records(count: usize, bytes: usize) -> Vec<Bytes> {
     vec![Bytes::from(vec![7; bytes]); count]
 }
 
-/// The batches that were written since the last look: first and last offset, and whether they are control batches.
+/// The batches that were written since the last look: first and last offset, and whether they are
+/// control batches.
 fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     let effects = std::mem::take(&mut host.effects);
     let written = effects.into_iter().filter_map(|effect| match effect {
@@ -26,7 +27,8 @@ fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     written.collect()
 }
 
-/// The only voter, which leads epoch 6 and whose log ends at 13; its records wait 50 ms for company.
+/// The only voter, which leads epoch 6 and whose log ends at 13; its records wait 50 ms for
+/// company.
 fn lingering() -> Host {
     let mut config = config();
     config.append_linger_ms = 50;
@@ -42,7 +44,8 @@ fn prepare(host: &mut Host, count: usize) -> Result<i64, ReplicaAppendError> {
     host.replica.prepare_append(6, records(count, 10), host.now)
 }
 
-/// testChannelWokenUpIfLingerTimeoutReachedWithoutAppend, testChannelWokenUpIfLingerTimeoutReachedDuringAppend.
+/// testChannelWokenUpIfLingerTimeoutReachedWithoutAppend,
+/// testChannelWokenUpIfLingerTimeoutReachedDuringAppend.
 #[test]
 fn records_are_due_50_ms_after_the_first_of_them() {
     let mut host = lingering();
@@ -82,7 +85,8 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
         (vec![Prepare, Schedule, Wait(50)], vec![(13, 13, false)]),
         (vec![Prepare, Wait(49), Schedule, Wait(1)], vec![(13, 13, false)]),
         (vec![Prepare, Wait(80), Schedule, Wait(0)], vec![(13, 13, false)]),
-        // A full batch does not wait, but for being scheduled; with it goes the one that is not full.
+        // A full batch does not wait, but for being scheduled; with it goes the one that is not
+        // full.
         (vec![Prepare, Prepare, Prepare, Wait(0)], vec![]),
         (
             vec![Prepare, Prepare, Prepare, Schedule, Wait(0)],
@@ -110,7 +114,8 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
 
 #[test]
 fn a_batch_is_as_large_as_it_may_be_to_the_byte() {
-    // 61 + 32 bytes, and 7 for attributes, timestamp, offset, key, length, headers and the size of them all.
+    // 61 + 32 bytes, and 7 for attributes, timestamp, offset, key, length, headers and the size of
+    // them all.
     for (bytes, fits) in [(32, true), (33, false)] {
         let mut host = lingering();
         let prepared = host.replica.prepare_append(6, records(1, bytes), host.now);
@@ -123,7 +128,7 @@ fn a_batch_is_as_large_as_it_may_be_to_the_byte() {
 
 /// testListenerCommitCallbackAfterLeaderWrite.
 #[test]
-fn a_leader_of_two_commits_what_the_other_has_and_tells_of_it_once() {
+fn a_leader_of_two_commits_what_the_other_has_and_reports_it_once() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown));
     host.elect(&[2]);
@@ -170,7 +175,8 @@ fn what_was_not_written_is_gone_with_the_leadership() {
     }
 }
 
-/// Records that are only prepared hold up control records behind them, too: what a leader writes is in order.
+/// Records that are only prepared hold up control records behind them, too: what a leader writes is
+/// in order.
 #[test]
 fn control_records_wait_for_what_is_prepared_before_them() {
     let unknown = ElectionState::with_unknown_leader(5, []);
@@ -189,7 +195,7 @@ fn control_records_wait_for_what_is_prepared_before_them() {
     assert_eq!(written(&mut host), [(11, 11, false), (12, 13, true)]);
 }
 
-/// Kafka tells of a commit that a crash can take back.
+/// Kafka reports a commit that a crash can roll back.
 #[test]
 fn what_is_on_its_way_to_the_disk_of_the_only_voter_is_not_committed() {
     let mut host = lingering();

@@ -1,4 +1,5 @@
-//! What holds of changes of voters after each step, whatever is asked in which order: one test an invariant.
+//! What holds of changes of voters after each step, whatever is asked in which order: one test an
+//! invariant.
 
 use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, on_disk, update_voter};
 use crate::seed::cases;
@@ -24,7 +25,7 @@ enum Step {
     Update {
         replica: ReplicaKey,
     },
-    /// An answer to the `probe`th probe that was sent, counted back.
+    /// A response to the `probe`th probe that was sent, counted back.
     Probed {
         probe: usize,
         outcome: ProbeOutcome,
@@ -128,7 +129,7 @@ where
             run.step(step);
             check(&run, step)?;
         }
-        // Each request is answered in the end, and none twice: the quorum minds that.
+        // Each request gets exactly one response in the end, which the quorum checks.
         run.quorum.step_down();
         for request in &run.requests {
             prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no answer", request);
@@ -141,7 +142,7 @@ where
 }
 
 #[test]
-fn one_change_is_under_way_and_voters_are_written_over_committed_ones() {
+fn one_change_is_in_progress_and_voters_are_written_over_committed_ones() {
     after_each_step(|| {
         let mut written = None;
         let mut mark = None;
@@ -162,7 +163,7 @@ fn one_change_is_under_way_and_voters_are_written_over_committed_ones() {
 }
 
 #[test]
-fn each_request_is_answered_once() {
+fn each_request_gets_one_response() {
     after_each_step(|| {
         |run, _| {
             let waiting =

@@ -1,4 +1,4 @@
-//! What a log says of the voters, and what is read of it again.
+//! The voters according to a log, and which parts of it are read again.
 
 use crate::quorum::{voter, voters};
 use kafka_coordination::Timestamp;

@@ -1,4 +1,4 @@
-//! From the first question to the other voters to the leadership, or back.
+//! From the first pre-vote request to the leadership, or back.
 
 use crate::host::{
     Host, config, endpoints, header, key, nothing_fetched, static_storage, storage, voter,
@@ -17,7 +17,7 @@ use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, Voter
 use kafka_coordination::kraft::{Correlation, ElectionState, Fatal, ReplicaEffect, Storage};
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// A voter of three that asks for pre-votes in epoch 5, and has sent its questions to 2 and 3.
+/// A voter of three that asks for pre-votes in epoch 5, and has sent its requests to 2 and 3.
 fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.after(1_000);
@@ -62,7 +62,7 @@ fn written(host: &Host) -> Vec<&BatchContent> {
 
 /// testInitializeAsCandidateAndBecomeLeader, testInitializeAsCandidateAndBecomeLeaderQuorumOfThree.
 #[test]
-fn a_leader_first_writes_who_votes_and_who_voted_for_it() {
+fn a_leader_first_writes_its_voters_and_granting_voters() {
     let unknown = || ElectionState::with_unknown_leader(5, []);
     for (voters, disk) in [
         (vec![1, 2], storage(&[1, 2], &[(9, 4)], unknown())),
@@ -145,7 +145,7 @@ fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
 }
 
 #[test]
-fn a_voter_of_which_nobody_knows_where_it_listens_is_not_asked() {
+fn a_voter_without_known_endpoints_gets_no_request() {
     let mut elsewhere = voter(3);
     elsewhere.endpoints = Endpoints::new([Endpoint::new("OTHER", "h3", 9_001)]);
     let mut control = ControlLog::new(VoterSet::empty());
@@ -157,7 +157,7 @@ fn a_voter_of_which_nobody_knows_where_it_listens_is_not_asked() {
     let mut host = Host::start(config(), Storage { control, ..disk });
     host.elect(&[2]);
     assert_eq!(host.kind(), (Leader, 6));
-    // Kafka's process ends on each of the three times at which it is to be asked or told.
+    // Kafka terminates on each of the three occasions on which it would send this voter a request.
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
     host.effects.clear();
@@ -190,7 +190,7 @@ fn a_voter_that_is_taken_for_another_is_asked_again_after_a_rest() {
 }
 
 #[test]
-fn the_only_voter_leads_at_once_and_the_host_hears_of_it_once_its_epoch_is_committed() {
+fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committed() {
     let mut host = Host::only_leader();
     let kinds = |effects: &[ReplicaEffect]| {
         let kinds = effects.iter().filter_map(|effect| match effect {
@@ -213,9 +213,9 @@ fn the_only_voter_leads_at_once_and_the_host_hears_of_it_once_its_epoch_is_commi
     host.tick();
 }
 
-/// KAFKA-16926, and what Kafka's process ends on: a leader that nobody knows where to find.
+/// KAFKA-16926, and what Kafka terminates on: a leader without known endpoints.
 #[test]
-fn a_leader_without_endpoints_is_known_and_followed_once_it_says_where_it_is() {
+fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     let election = ElectionState::with_elected_leader(5, 4, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 4)], election));
     assert_eq!(host.replica.role(), Unattached);
@@ -271,7 +271,7 @@ fn calling_early_or_twice_is_harmless() {
 }
 
 #[test]
-fn a_nominee_that_shuts_down_goes_on_and_does_not_spin() {
+fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     let mut host = Host::unattached();
     host.after(1_000);
     assert_eq!(host.kind(), (Prospective, 5));
@@ -293,13 +293,13 @@ fn a_nominee_that_shuts_down_goes_on_and_does_not_spin() {
     }
     assert!(host.effects.contains(&ReplicaEffect::ShutdownCompleted { is_graceful: false }));
     assert!(host.sent().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
-    // Two voters are asked again after each time-out of two seconds.
+    // Two voters are asked again after each timeout of two seconds.
     assert!(wakes < 100, "{wakes}");
 }
 
 /// There is no offset for the record that starts an epoch.
 #[test]
-fn nobody_leads_at_the_last_of_all_offsets() {
+fn no_replica_leads_at_the_maximum_offset() {
     for last_offset in [i64::MAX - 1, i64::MAX - 2] {
         let election = ElectionState::with_unknown_leader(5, []);
         let mut host = Host::start(config(), storage(&[1], &[(last_offset, 4)], election));

@@ -1,4 +1,5 @@
-//! Fetches, as a leader answers them, at once or when there is news. It leads epoch 6 from offset 10 on, and its log ends at 13.
+//! Fetches, as a leader serves them, at once or delayed. It leads epoch 6 from offset 10 on, and
+//! its log ends at 13.
 
 use crate::host::{Host, config, header, key, storage};
 use crate::peers::Leave;
@@ -53,7 +54,7 @@ fn fetch(
 }
 
 /// The error, whether there are records, where the logs part, and what is committed.
-fn told(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
+fn reported(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
     let [Reply::Fetch(answer)] = replies else { panic!("{replies:?}") };
     let Some(partition) = &answer.partition else { return (answer.error, false, None, None) };
     let body = &partition.body;
@@ -69,7 +70,7 @@ pub(super) fn served(reply: &Reply) -> Served {
     }
 }
 
-/// What a fetch is answered at once, if it is.
+/// The immediate response to a fetch, if there is one.
 pub(super) fn answer(host: &mut Host, request: &FetchRecordsRequest) -> Option<Served> {
     let replies = host.serve(request);
     assert!(replies.len() <= 1, "{replies:?}");
@@ -90,7 +91,7 @@ fn state(host: &Host, id: i32) -> Option<&ReplicaState> {
     }
 }
 
-/// Asks for a vote in a later epoch that is not granted, whatever else is answered.
+/// Asks for a vote in a later epoch that is not granted, whatever the rest of the response.
 fn refused_vote(host: &mut Host, epoch: i32) -> bool {
     host.effects.clear();
     host.ask_for_vote(&VoteRequest {
@@ -104,7 +105,7 @@ fn refused_vote(host: &mut Host, epoch: i32) -> bool {
 }
 
 #[test]
-fn a_fetch_is_answered_at_once_if_there_is_something_to_tell() {
+fn a_fetch_completes_at_once_if_there_is_something_new() {
     let parts = OffsetAndEpoch::new(13, 6);
     for (log_end, leader_epoch, max_wait_ms, high_watermark, expected) in [
         ((13, 6), 6, 500, At(12), (ErrorCode::None, false, None, Some(13))),
@@ -122,12 +123,12 @@ fn a_fetch_is_answered_at_once_if_there_is_something_to_tell() {
     ] {
         let mut host = Host::only_leader();
         let replies = fetch(&mut host, log_end, leader_epoch, max_wait_ms, high_watermark);
-        assert_eq!(told(&replies), expected, "{log_end:?} {leader_epoch} {max_wait_ms}");
+        assert_eq!(reported(&replies), expected, "{log_end:?} {leader_epoch} {max_wait_ms}");
     }
 }
 
-/// Who is in a later epoch cannot go back. The leader goes there once it has refused it for a fetch time-out, unless it cannot
-/// serve that log.
+/// A replica in a later epoch cannot go back. The leader moves to that epoch once it has refused
+/// the replica for a fetch timeout, unless it cannot serve that log.
 #[test]
 fn a_leader_follows_a_replica_to_a_later_epoch() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
@@ -135,7 +136,7 @@ fn a_leader_follows_a_replica_to_a_later_epoch() {
         for ms in [0, 1_000, 999] {
             host.after(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
-            assert_eq!(told(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
+            assert_eq!(reported(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
             assert_eq!(host.kind(), (ReplicaRole::Leader, 6), "an election may be under way");
         }
         host.after(1);
@@ -150,9 +151,9 @@ fn a_replica_waits_although_peers_would_wait_for_days() {
     for _ in 0..10_000 {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
     }
-    // One of the others is answered in its place.
+    // One of the others completes instead.
     let answered = fetch(&mut host, (13, 6), 6, 500, Unsupported);
-    assert_eq!(told(&answered), (ErrorCode::None, false, None, Some(13)));
+    assert_eq!(reported(&answered), (ErrorCode::None, false, None, Some(13)));
     host.after(499);
     assert_eq!(host.replies(), []);
     host.after(1);
@@ -161,7 +162,7 @@ fn a_replica_waits_although_peers_would_wait_for_days() {
 
 /// testLeaderStateUpdateWithDifferentFetchRequestVersions.
 #[test]
-fn fetches_of_every_version_count_and_later_ones_are_told_where_the_leader_is() {
+fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() {
     for version in 13..=18 {
         let mut host = Host::leader();
         host.effects.clear();
@@ -178,7 +179,8 @@ fn fetches_of_every_version_count_and_later_ones_are_told_where_the_leader_is() 
     }
 }
 
-/// KAFKA-16535: within a batch a replica has what is before it. testDescribeQuorumNonMonotonicFollowerFetch.
+/// KAFKA-16535: within a batch a replica has what is before it.
+/// testDescribeQuorumNonMonotonicFollowerFetch.
 #[test]
 fn a_replica_that_asks_from_within_a_batch_has_what_is_before_it() {
     let mut host = Host::leader();
@@ -198,11 +200,13 @@ fn a_replica_that_asks_from_within_a_batch_has_what_is_before_it() {
     assert_eq!(host.replica.log().high_watermark(), 15);
 }
 
-/// KAFKA-15078, testLeaderImmediatelySendsSnapshotId, testFetchRequestOffsetLessThanLogStart and others.
+/// KAFKA-15078, testLeaderImmediatelySendsSnapshotId, testFetchRequestOffsetLessThanLogStart and
+/// others.
 #[test]
-fn who_needs_what_only_the_snapshot_has_is_sent_to_it() {
+fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
     let snapshot = Some(OffsetAndEpoch::new(5, 2));
-    // Ten records of epoch 3 from 5 on: what is before them is in the snapshot alone, or in the log as well.
+    // Ten records of epoch 3 from 5 on: what is before them is in the snapshot alone, or in the log
+    // as well.
     let leader = |starts_at_0: bool| {
         let unknown = ElectionState::with_unknown_leader(5, []);
         let mut disk: Storage = storage(&[1, 2, 3], &[(4, 2), (14, 3)], unknown);
@@ -235,8 +239,8 @@ fn who_needs_what_only_the_snapshot_has_is_sent_to_it() {
         let answer = answer(&mut host, &fetch_of(2, log_end, 6)).expect("there is an answer");
         assert_eq!(answer.error, ErrorCode::None);
         let body = answer.body;
-        let told = (body.diverging, body.snapshot, body.records.is_some());
-        assert_eq!(told, expected, "{log_end:?}, {starts_at_0}");
+        let reported = (body.diverging, body.snapshot, body.records.is_some());
+        assert_eq!(reported, expected, "{log_end:?}, {starts_at_0}");
         assert_eq!(body.log_start_offset, if starts_at_0 { 0 } else { 5 });
     }
     // testFetchRequestWithLargerLastFetchedEpoch.
@@ -253,7 +257,7 @@ fn the_bootstrap_checkpoint_is_never_handed_out() {
     assert_eq!((answer.body.snapshot, answer.body.records.is_some()), (None, true));
 }
 
-/// Where the leader is, is told for the listener by which the request came.
+/// The leader's endpoint is that of the listener which received the request.
 #[test]
 fn the_leader_is_named_where_the_sender_reaches_it() {
     let mut config = config();
@@ -280,14 +284,14 @@ fn the_leader_is_named_where_the_sender_reaches_it() {
 
 /// KIP-1166: a fetch at the end of the log waits, unless more is committed than its sender knows.
 #[test]
-fn a_fetch_waits_for_news_of_commits_if_its_sender_can_be_told() {
-    // Nobody knows anything.
+fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_that() {
+    // No replica knows a high watermark.
     for known in [Unknown, Unsupported] {
         let mut host = Host::leader();
         let mut by_observer = fetch_of(7, (13, 6), 6);
         by_observer.high_watermark = known;
         assert_eq!(answer(&mut host, &by_observer), None);
-        // Then 13 is committed, and all that wait are told.
+        // Then 13 is committed, and all delayed fetches complete.
         let replies = host.serve(&fetch_of(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
         for reply in replies {
@@ -309,7 +313,7 @@ fn a_fetch_waits_for_news_of_commits_if_its_sender_can_be_told() {
 
 /// testPurgatoryFetchSatisfiedByWrite, testPurgatoryFetchTimeout.
 #[test]
-fn fetches_that_wait_are_answered_in_the_order_in_which_they_came() {
+fn delayed_fetches_complete_in_order_of_arrival() {
     let waiting = |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_of(id, (13, 6), 6) };
     let mut host = Host::leader();
     host.serve(&fetch_of(2, (13, 6), 6));
@@ -340,8 +344,8 @@ fn fetches_that_wait_are_answered_in_the_order_in_which_they_came() {
     assert_eq!(host.replies(), [], "none is answered again");
 }
 
-/// testPurgatoryFetchCompletedByFollowerTransition, KAFKA-10677. Kafka lets them wait when it only hears of a later
-/// epoch, and answers then as if it still led.
+/// testPurgatoryFetchCompletedByFollowerTransition, KAFKA-10677. Kafka lets them wait when it only
+/// sees a later epoch, and then responds as if it still led.
 #[test]
 fn fetches_that_wait_are_sent_away_with_the_leadership() {
     let leave: [(Leave, Option<i32>, i32); 3] = [

@@ -1,4 +1,4 @@
-//! What a follower fetches, and what it makes of the answers.
+//! What a follower fetches, and what it makes of the responses.
 
 use crate::host::{Host, config, key, nothing_fetched, storage, voter};
 use crate::peers::Leave;
@@ -52,7 +52,7 @@ pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), Kno
     (correlation, to, log_end, fetch.high_watermark)
 }
 
-/// Carries out the cut that is asked for.
+/// Executes the cut that is asked for.
 fn cut(host: &mut Host) -> i64 {
     let end = host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Truncate { end_offset } => Some(*end_offset),
@@ -74,9 +74,10 @@ fn fetch_offset(request: &Request) -> i64 {
     }
 }
 
-/// testFollowerReplication, testObserverReplication; KAFKA-17332: a controller may be made a voter at any time.
+/// testFollowerReplication, testObserverReplication; KAFKA-17332: a controller may be made a voter
+/// at any time.
 #[test]
-fn who_votes_or_may_come_to_vote_flushes_what_it_takes() {
+fn a_voter_or_potential_voter_flushes_what_it_fetches() {
     for (voters, can_become_voter, is_flushed) in [
         (&[1, 2, 3][..], true, true),
         (&[1, 2, 3], false, true),
@@ -96,7 +97,7 @@ fn who_votes_or_may_come_to_vote_flushes_what_it_takes() {
 
 /// testEmptyRecordSetInFetchResponse; KIP-1166.
 #[test]
-fn what_is_committed_is_learned_without_records_and_told_with_the_next_fetch() {
+fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
     let mut host = Host::follower();
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::Unknown);
@@ -121,7 +122,7 @@ fn records_are_taken_up_to_the_first_of_a_later_epoch() {
 }
 
 #[test]
-fn a_control_batch_that_is_not_what_it_says_is_not_taken() {
+fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
     let mut host = Host::follower();
     let change = LeaderChange { leader_id: 2, voters: vec![1, 2, 3], granting_voters: vec![2] };
     let mut wrong = control(10, 5, vec![ControlRecord::LeaderChange(change)]);
@@ -132,7 +133,8 @@ fn a_control_batch_that_is_not_what_it_says_is_not_taken() {
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// testFollowerLogReconciliation: a log with the ends of two leaderships that nobody else has, beside a leader's.
+/// testFollowerLogReconciliation: a log with the ends of two leaderships that no other replica has,
+/// beside a leader's.
 #[test]
 fn a_log_becomes_that_of_the_leader() {
     let own = [(2, 1), (5, 2), (8, 4), (9, 4)];
@@ -162,7 +164,8 @@ fn a_log_becomes_that_of_the_leader() {
     });
 }
 
-/// KAFKA-10706: a replica that led and wrote nothing has an epoch at the end of its log that has to go.
+/// KAFKA-10706: a replica that led and wrote nothing has an epoch at the end of its log that has to
+/// go.
 #[test]
 fn an_epoch_without_records_is_cut_off_too() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
@@ -195,7 +198,8 @@ fn voters_in_records_that_take_the_place_of_others_count() {
     assert_eq!(host.replica.control_log().next_offset(), 11);
 }
 
-/// testFetchResponseIgnoredAfterBecomingCandidate, testFetchResponseIgnoredAfterBecomingFollowerOfDifferentLeader.
+/// testFetchResponseIgnoredAfterBecomingCandidate,
+/// testFetchResponseIgnoredAfterBecomingFollowerOfDifferentLeader.
 #[test]
 fn records_of_a_leader_that_is_followed_no_more_are_not_taken() {
     let leave: [Leave; 3] = [
@@ -216,9 +220,9 @@ fn records_of_a_leader_that_is_followed_no_more_are_not_taken() {
     }
 }
 
-/// What is asked next, and how much of the fetch time-out is left, by what came.
+/// What is asked next, and how much of the fetch timeout is left, by what came.
 #[test]
-fn each_answer_is_good_for_something_or_the_connection_rests() {
+fn each_response_makes_progress_or_backs_off_the_connection() {
     const LEFT: i64 = 1_000;
     let snapshot = |offset, epoch| FetchedRecords {
         snapshot: Some(OffsetAndEpoch::new(offset, epoch)),
@@ -275,7 +279,7 @@ fn fetches_ask_for_as_much_as_is_configured() {
 
 /// A leader that is named with an epoch that is over is not followed.
 #[test]
-fn answers_of_an_earlier_epoch_bring_nothing() {
+fn responses_of_an_earlier_epoch_are_ignored() {
     let mut host = Host::follower();
     let (correlation, ..) = next_fetch(&mut host);
     let body = records(vec![batch(10, 12, 4)], 13);
@@ -284,9 +288,9 @@ fn answers_of_an_earlier_epoch_bring_nothing() {
     assert_eq!(host.replica.log().end_offset(), 10);
 }
 
-/// Kafka lets a time-out that is due take effect before an answer that waits.
+/// Kafka lets a timeout that is due take effect before a response that waits.
 #[test]
-fn an_answer_that_is_handed_in_before_the_time_out_prevents_it() {
+fn a_response_that_is_handled_before_the_timeout_prevents_it() {
     for answered in [true, false] {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
@@ -367,7 +371,7 @@ fn a_log_that_parts_from_the_leaders_is_cut_before_the_next_fetch() {
 }
 
 #[test]
-fn a_leader_that_would_take_back_what_is_committed_stops_the_replica() {
+fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
@@ -439,7 +443,7 @@ fn an_observer_that_is_a_voter_once_the_log_is_cut_stands_for_election() {
         host.effects
     );
 
-    // The epoch goes on before the log is cut.
+    // The epoch continues before the log is cut.
     let request = VoteRequest {
         voter: Some(key(1)),
         candidate: key(3),
@@ -462,7 +466,7 @@ fn what_is_committed_does_not_become_less_with_a_new_leader() {
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(9)));
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(9)));
-    // It leads, resigns, and follows another leader, which has not heard of all that is committed.
+    // It leads, resigns, and follows another leader, which knows a lower high watermark.
     host.after(2_000);
     host.tick();
     let (correlation, ..) = host.sent().pop().expect("it asks for votes");

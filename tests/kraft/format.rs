@@ -49,7 +49,7 @@ fn a_voter_is_an_id_a_host_a_port_and_a_directory() {
 }
 
 #[test]
-fn each_mistake_in_a_voter_is_told() {
+fn each_mistake_in_a_voter_has_its_error() {
     let error = |text| voter(text).unwrap_err();
     assert_eq!(error("2h:8020:DIR"), ParseVoterError::NoAt);
     assert_eq!(error("@h:8020:DIR"), ParseVoterError::EmptyNodeId);
@@ -225,7 +225,7 @@ fn controller_listeners_belong_to_controllers() {
 }
 
 #[test]
-fn nobody_is_told_to_connect_to_everywhere() {
+fn the_wildcard_address_is_never_advertised() {
     let mut node = node(ProcessRoles::Combined);
     node.advertised_listeners = vec![Endpoint::new("CONTROLLER", "0.0.0.0", 1)];
     let listener = ListenerName::new("CONTROLLER");
@@ -235,7 +235,7 @@ fn nobody_is_told_to_connect_to_everywhere() {
         Endpoint::new("CONTROLLER", "0.0.0.0", 9_093),
         Endpoint::new("PLAIN", "0.0.0.0", 9_092),
     ];
-    // What a controller does not say is made up for; a broker has to say it.
+    // A controller's missing options get defaults; a broker has to set them.
     let listener = ListenerName::new("PLAIN");
     assert_eq!(node.check(), Err(NodeConfigError::NonRoutable { listener }));
 }
@@ -263,9 +263,9 @@ fn a_controller_that_listens_everywhere_is_at_its_address_among_the_static_voter
         listeners,
         [Endpoint::new("CONTROLLER", "", 9_093), Endpoint::new("OTHER", "", 9_095)]
     );
-    let mut told = everywhere(node(ProcessRoles::Controller));
-    told.advertised_listeners = vec![Endpoint::new("OTHER", "o", 1)];
-    assert_eq!(told.advertised_controller_listeners()[1], Endpoint::new("OTHER", "o", 1));
+    let mut reported = everywhere(node(ProcessRoles::Controller));
+    reported.advertised_listeners = vec![Endpoint::new("OTHER", "o", 1)];
+    assert_eq!(reported.advertised_controller_listeners()[1], Endpoint::new("OTHER", "o", 1));
 }
 
 fn request(node: &NodeConfig, initial_quorum: InitialQuorum) -> FormatRequest<'_> {
@@ -374,7 +374,7 @@ fn a_broker_needs_no_word_on_voters_and_gets_no_checkpoint() {
 }
 
 #[test]
-fn a_controller_of_a_dynamic_quorum_must_be_told_who_votes() {
+fn a_controller_of_a_dynamic_quorum_needs_an_initial_quorum_option() {
     for roles in [ProcessRoles::Controller, ProcessRoles::Combined] {
         let result = plan(&request(&node(roles), InitialQuorum::Unspecified));
         assert_eq!(result, Err(FormatError::QuorumUnspecified));

@@ -1,4 +1,5 @@
-//! What a follower asks of its leader beside records, and when. The period is two fetch time-outs, 4000 ms.
+//! What a follower asks of its leader beside records, and when. The period is two fetch timeouts,
+//! 4000 ms.
 
 use crate::host::{Host, config, endpoints, key, nothing_fetched, static_storage, storage, voter};
 use crate::peers::{fetched, led_by};
@@ -15,7 +16,7 @@ use kafka_coordination::kraft::voters::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, Storage};
 
-/// Two fetch time-outs.
+/// Two fetch timeouts.
 pub(crate) const PERIOD_MS: i64 = 4_000;
 
 fn following(config: ReplicaConfig, mut storage: Storage) -> Host {
@@ -25,7 +26,8 @@ fn following(config: ReplicaConfig, mut storage: Storage) -> Host {
     host
 }
 
-/// The leader answers fetches for so long. Gives what else is asked, and after how many milliseconds.
+/// The leader serves fetches for this long. Returns the other requests, each with its time in
+/// milliseconds.
 pub(crate) fn asked_within(host: &mut Host, ms: i64, answer: &Response) -> Vec<(i64, Request)> {
     const STEP_MS: i64 = 500;
     let mut asked = Vec::new();
@@ -101,7 +103,7 @@ fn a_controller_adds_itself_to_the_voters_again_and_again() {
 }
 
 #[test]
-fn who_may_not_join_only_fetches() {
+fn a_replica_that_may_not_join_only_fetches() {
     for (auto_join, can_become_voter) in [(false, true), (true, false)] {
         let (mut config, storage) = joining(&[2, 3]);
         config.auto_join = auto_join;
@@ -125,7 +127,7 @@ fn a_voter_whose_update_is_refused_asks_again() {
     assert_eq!(control.next_read(None, 0, 0), NextRead::Nothing);
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let mut host = following(config(), storage);
-    // Kafka's process ends on an invalid request.
+    // Kafka terminates on an invalid request.
     let asked = asked_within(&mut host, PERIOD_MS, &updated(ErrorCode::InvalidRequest, 2, 5));
     assert_eq!(asked.len(), 1);
     assert_eq!(host.replica.fatal(), None);
@@ -168,7 +170,7 @@ fn a_controller_with_a_new_disk_takes_the_place_of_what_it_was() {
     assert!(*first <= PERIOD_MS);
 }
 
-/// At level 0 nobody joins.
+/// At level 0 no replica joins.
 #[test]
 fn voters_of_the_configuration_are_not_joined() {
     let mut config = config();
@@ -181,7 +183,7 @@ fn voters_of_the_configuration_are_not_joined() {
 
 /// KAFKA-16534, KAFKA-17751, KAFKA-19605: nor does it wake for it.
 #[test]
-fn a_voter_that_the_leader_knows_as_it_is_says_nothing_of_itself() {
+fn a_voter_whose_entry_is_current_sends_no_update() {
     let mut host = start(config(), disk(&[1, 2, 3]));
     let answer = updated(ErrorCode::None, 2, 5);
     assert_eq!(asked_within(&mut host, 3 * PERIOD_MS, &answer), []);
@@ -221,7 +223,7 @@ fn an_update_waits_for_the_fetch_that_is_on_its_way_and_is_as_good_as_one() {
 
 /// testFollowerSendsUpdateVoter, KAFKA-16538: once, for each leader.
 #[test]
-fn a_voter_of_the_configuration_says_what_it_is_to_each_leader_once() {
+fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
         let mut host = start(config(), static_disk());
         let asked = asked_within(&mut host, 3 * PERIOD_MS, &updated(error, 2, 5));
@@ -235,7 +237,7 @@ fn a_voter_of_the_configuration_says_what_it_is_to_each_leader_once() {
 
 /// testUpdateVoterResponseCausesEpochChange.
 #[test]
-fn an_update_that_another_leader_answers_makes_its_follower() {
+fn an_update_response_that_names_another_leader_makes_its_follower() {
     let mut host = start(moved(), disk(&[1, 2, 3]));
     let asked = asked_within(&mut host, PERIOD_MS, &updated(ErrorCode::NotLeaderOrFollower, 3, 6));
     assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
@@ -245,9 +247,9 @@ fn an_update_that_another_leader_answers_makes_its_follower() {
     assert!(to.id == 3 && matches!(request, Request::Fetch(_)), "{to:?}, {request:?}");
 }
 
-/// Whether there is something to say is looked at once in a period.
+/// Whether an update is needed is checked once per period.
 #[test]
-fn what_changes_after_the_period_is_said_after_the_next() {
+fn a_change_after_the_period_is_sent_after_the_next() {
     let mut host = start(config(), disk(&[1, 2, 3]));
     let answer = updated(ErrorCode::None, 2, 5);
     assert_eq!(asked_within(&mut host, PERIOD_MS, &answer), []);
@@ -263,7 +265,7 @@ fn what_changes_after_the_period_is_said_after_the_next() {
     assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
 }
 
-/// A request to join that is answered as it can be hoped for is made again a period after the answer.
+/// A request to join that gets an expected response is repeated one period after the response.
 #[test]
 fn a_replica_waits_for_what_comes_of_its_request_to_join() {
     for (error, wait_ms) in [

@@ -7,7 +7,7 @@ use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
 #[test]
-fn an_only_voter_needs_nobody_and_another_only_voter_is_needed() {
+fn check_quorum_spares_an_only_voter_only_if_that_is_the_leader() {
     let quorum = Quorum::new([1]);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), i64::MAX);
     assert_eq!(quorum.leader.next_deadline(), None);
@@ -16,7 +16,7 @@ fn an_only_voter_needs_nobody_and_another_only_voter_is_needed() {
     quorum.advance(1_000);
     quorum.remove_key(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
-    // Kafka looks at the number of voters, and this leader would go on without any.
+    // Kafka looks at the number of voters, and this leader would continue without any.
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_000);
     quorum.fetch(key(2), 3);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);
@@ -119,13 +119,13 @@ fn a_quorum_is_described_as_the_version_has_it() {
 }
 
 #[test]
-fn times_before_a_clock_that_starts_now_are_told_as_never() {
+fn times_before_a_clock_that_starts_now_are_described_as_never() {
     let quorum = Quorum::new([1, 2]);
     let (now, timestamp) = (quorum.now, Timestamp::from_millis(7));
-    let told = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
-    assert_eq!((told.high_watermark, told.voters[1].log_end_offset), (-1, -1));
-    assert_eq!(told.voters[1].last_fetch_timestamp, -1);
-    assert_eq!(told.voters[0].last_fetch_timestamp, 7);
+    let reported = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
+    assert_eq!((reported.high_watermark, reported.voters[1].log_end_offset), (-1, -1));
+    assert_eq!(reported.voters[1].last_fetch_timestamp, -1);
+    assert_eq!(reported.voters[0].last_fetch_timestamp, 7);
 }
 
 /// Kafka takes 0 and before for never.

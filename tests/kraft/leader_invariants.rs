@@ -256,18 +256,18 @@ fn the_voters_are_those_of_the_log_and_no_observers() {
 }
 
 #[test]
-fn of_the_voters_that_were_heard_of_none_is_the_leader_and_fewer_than_a_majority_are_kept() {
+fn the_fetched_voters_exclude_the_leader_and_are_fewer_than_a_majority() {
     after_each_step(|_| {
         |run, step| {
-            let heard: BTreeSet<_> = run.leader.fetched_voters().collect();
+            let fetched: BTreeSet<_> = run.leader.fetched_voters().collect();
             let ids: BTreeSet<_> = run.voters.ids().collect();
-            prop_assert!(heard.is_subset(&ids) && !heard.contains(&LEADER));
+            prop_assert!(fetched.is_subset(&ids) && !fetched.contains(&LEADER));
             if let Step::Fetch { replica, .. } = step
                 && replica.id != LEADER
             {
                 let leader = usize::from(ids.contains(&LEADER));
-                let count = heard.len() + leader;
-                prop_assert!(heard.is_empty() || count < run.voters.majority());
+                let count = fetched.len() + leader;
+                prop_assert!(fetched.is_empty() || count < run.voters.majority());
             }
             Ok(())
         }

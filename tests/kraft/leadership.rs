@@ -11,7 +11,7 @@ use kafka_coordination::kraft::message::{
     FetchSnapshotRequest, KnownHighWatermark, RemoveVoter, Request, Response,
 };
 
-/// The leader of three that all have heard of it.
+/// The leader of three, which all have acknowledged.
 fn known() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
@@ -19,7 +19,7 @@ fn known() -> Host {
     host
 }
 
-/// The voters to which it has said that it leads; all answer.
+/// The voters to which it has sent `BeginQuorumEpoch`; all respond.
 fn acknowledge(host: &mut Host) -> Vec<i32> {
     let begun = host.sent().into_iter().map(|(correlation, to, request)| {
         assert!(matches!(request, Request::BeginQuorumEpoch(_)), "{request:?}");
@@ -36,7 +36,7 @@ fn acknowledge(host: &mut Host) -> Vec<i32> {
 
 /// KAFKA-16926, testBeginQuorumEpochHeartbeat.
 #[test]
-fn who_does_not_fetch_is_told_who_leads_each_half_of_a_fetch_timeout() {
+fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout() {
     let mut host = known();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
     host.after(500);
@@ -52,16 +52,18 @@ fn who_does_not_fetch_is_told_who_leads_each_half_of_a_fetch_timeout() {
     assert_eq!(acknowledge(&mut host), [2, 3]);
 }
 
-/// Kafka leaves the time at which it says so again out of its wait, as long as nobody has answered.
+/// Kafka omits the next `BeginQuorumEpoch` from its poll timeout, as long as no voter has
+/// responded.
 #[test]
-fn a_leader_wakes_for_what_it_has_to_say_again() {
+fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
     let mut host = Host::unattached();
     host.elect(&[2]);
     assert_eq!(host.sent().len(), 2, "they have just been told");
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
 }
 
-/// Replicas whose fetches wait at the leader and who are silent then are told who leads.
+/// Replicas whose fetches are delayed at the leader, and which are silent meanwhile, get
+/// `BeginQuorumEpoch`.
 #[test]
 fn a_fetch_that_waits_is_no_sign_of_life_when_its_time_is_over() {
     let mut host = known();
@@ -105,9 +107,9 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
     assert_eq!(host.kind(), (Resigned, 6));
 }
 
-/// A fetch of a log that is not the leader's says nothing of what the replica has.
+/// A fetch from a diverged log does not show what the replica has.
 #[test]
-fn who_is_sent_elsewhere_has_not_fetched() {
+fn a_redirected_fetch_does_not_count_as_a_fetch() {
     let mut host = known();
     for _ in 0..6 {
         host.after(500);
@@ -151,9 +153,9 @@ fn a_fetch_of_a_snapshot_is_a_sign_of_life() {
     assert_eq!(run(Some(2)), Leader);
 }
 
-/// Kafka's process ends on the answer of a voter that was removed meanwhile.
+/// Kafka terminates on the response of a voter that was removed meanwhile.
 #[test]
-fn a_voter_that_is_removed_may_still_answer() {
+fn a_voter_that_is_removed_may_still_respond() {
     let mut host = Host::unattached();
     host.elect(&[2]);
     let begun = host.sent();

@@ -29,7 +29,7 @@ fn from_snapshot(log: LogIndex, snapshot: OffsetAndEpoch) -> LogIndex {
 }
 
 #[test]
-fn a_fetcher_is_told_where_the_logs_part() {
+fn a_fetcher_gets_the_diverging_epoch() {
     let new = LogIndex::new;
     let three_epochs = &[(2, 1), (5, 3), (8, 5)];
     let mut idle_leader = log(new(), three_epochs);
@@ -150,7 +150,7 @@ fn the_latest_snapshot_is_known() {
     );
 }
 
-/// After a start nothing but the snapshots says what is committed.
+/// After a start only the snapshots show what is committed.
 #[test]
 fn what_a_snapshot_has_is_not_cut_off() {
     let mut log = with_snapshot(log(LogIndex::new(), &[(4, 1), (9, 3)]), end(5, 1));

@@ -2,14 +2,14 @@
 //!
 //! | What | Where |
 //! |---|---|
-//! | one replica, fed by hand | `startup`, `elections`, `votes`, `following`, `peers_asked`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts` |
+//! | one replica, fed by hand | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts` |
 //! | one that leads | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
 //! | changes of voters, without a replica | `adding_voters`, `removing_voters`, `updating_voters`, `refused_changes`, `new_leaders`, `upgrade`, `leader` |
 //! | what is written | `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | what holds whatever comes | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
 //!
-//! What Kafka does in the same place is in the vectors of the program `conformance`, and is not told again here. Names such
-//! as `testLeaderGracefulShutdown` are those of Kafka's own tests.
+//! What Kafka does in the same place is in the vectors of the program `conformance`, and is not
+//! repeated here. Names such as `testLeaderGracefulShutdown` are those of Kafka's own tests.
 
 #![allow(
     clippy::expect_used,
@@ -44,8 +44,8 @@ mod log_index;
 mod new_leaders;
 mod no_timeouts;
 mod operations;
+mod peer_requests;
 mod peers;
-mod peers_asked;
 mod quorum;
 #[cfg(feature = "std")]
 mod records;

@@ -31,7 +31,7 @@ fn a_new_leader_inherits_an_uncommitted_change() {
 }
 
 #[test]
-fn an_inherited_change_can_be_taken_back() {
+fn an_inherited_change_can_be_reverted() {
     let log = log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
     let mut quorum = Quorum::elected(voter(3), log);
     for id in [1, 4] {
@@ -42,7 +42,7 @@ fn an_inherited_change_can_be_taken_back() {
 }
 
 #[test]
-fn a_new_epoch_starts_with_no_change_under_way() {
+fn a_new_epoch_starts_with_no_change_in_progress() {
     let mut quorum = Quorum::fenced([1, 2]);
     quorum.catch_up(key(3));
     let request = quorum.add_key(key(3));

@@ -1,14 +1,15 @@
-//! Time-outs of nothing, which Kafka's configuration allows: the replica does not turn round and round in one moment.
+//! Timeouts of nothing, which Kafka's configuration allows: the replica does not turn round and
+//! round in one moment.
 
 use crate::host::{Host, config, storage};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 
-/// Calls in one moment that are enough for everything that is due.
+/// Calls in one moment that are enough foreverything that is due.
 const CALLS: usize = 20;
 
-/// Every choice of the time-outs that a replica has, from nothing up.
+/// Every choice of the timeouts that a replica has, from nothing up.
 fn impatient() -> impl Iterator<Item = ReplicaConfig> {
     let few = [0, 1, 2, 1_000];
     let choices = few.into_iter().flat_map(move |election| {
@@ -62,7 +63,7 @@ fn live(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
 }
 
 #[test]
-fn replicas_without_time_outs_come_to_rest_in_every_role() {
+fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
     let voters: [&[i32]; 3] = [&[1], &[1, 2, 3], &[2, 3]];
     for config in impatient() {
         for voters in voters {
@@ -81,7 +82,7 @@ fn replicas_without_time_outs_come_to_rest_in_every_role() {
 }
 
 #[test]
-fn a_leader_without_fetch_time_out_tells_of_itself_and_rests() {
+fn a_leader_with_a_zero_fetch_timeout_announces_itself_and_does_not_spin() {
     for fetch_timeout_ms in [0, 1, 2, 3] {
         let mut config = config();
         config.quorum.election_timeout_ms = 1;

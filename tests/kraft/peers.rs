@@ -1,4 +1,4 @@
-//! What peers ask of a replica and what they answer it, in short.
+//! Shorthands for the requests and responses of a replica's peers.
 
 use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
 use crate::random::Least;
@@ -10,7 +10,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, ReplicaRole, Reply};
 
-/// What a peer answers about the partition; it knows of this leader.
+/// A peer's response for the partition, which names this leader.
 pub(crate) fn answer<T>(
     error: ErrorCode,
     leader_id: Option<i32>,
@@ -22,22 +22,22 @@ pub(crate) fn answer<T>(
     Answer { error: ErrorCode::None, partition: Some(partition), nodes }
 }
 
-/// The answer of a voter that knows of no leader.
+/// The response of a voter that knows of no leader.
 pub(crate) fn voted(granted: bool, epoch: i32) -> Response {
     Response::Vote(answer(ErrorCode::None, None, epoch, granted))
 }
 
-/// The answer of a leader to a fetch.
+/// The response of a leader to a fetch.
 pub(crate) fn fetched(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
     Response::Fetch(answer(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
-/// The answer of who does not lead to a fetch.
+/// The fetch response of a replica that does not lead.
 pub(crate) fn not_leader(leader_id: Option<i32>, epoch: i32) -> Response {
     fetch_failed(ErrorCode::NotLeaderOrFollower, leader_id, epoch)
 }
 
-/// The answer to a fetch that is refused.
+/// The response to a fetch that is refused.
 pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32) -> Response {
     Response::Fetch(answer(error, leader_id, epoch, nothing_fetched(None)))
 }
@@ -76,13 +76,13 @@ impl Host {
         persisted.collect()
     }
 
-    /// What the state machine was told of leaders since the last look.
-    pub(crate) fn leaders_told(&self) -> Vec<(Option<i32>, i32)> {
-        let told = self.effects.iter().filter_map(|effect| match effect {
+    /// The leader changes that the state machine was notified of since the last poll.
+    pub(crate) fn leader_changes(&self) -> Vec<(Option<i32>, i32)> {
+        let reported = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::LeaderChanged { leader_id, epoch } => Some((*leader_id, *epoch)),
             _ => None,
         });
-        told.collect()
+        reported.collect()
     }
 
     /// What the state machine was given since the last look.
@@ -103,7 +103,7 @@ impl Host {
         sent.collect()
     }
 
-    /// The only answer since the last look.
+    /// The only response since the last poll.
     pub(crate) fn reply(&self) -> &Reply {
         let replies = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply, .. } => Some(reply),
@@ -142,7 +142,7 @@ impl Host {
         answer.body
     }
 
-    /// Replica `leader_id` says that it leads.
+    /// Replica `leader_id` sends `BeginQuorumEpoch`.
     pub(crate) fn begun(&mut self, leader_id: i32, epoch: i32) -> PartitionAnswer<()> {
         self.begun_by(&BeginQuorumEpochRequest {
             voter: Some(key(1)),
@@ -166,7 +166,7 @@ impl Host {
         answer.partition.clone().expect("it is about the partition")
     }
 
-    /// Replica `leader_id` says that it led, and who should lead next.
+    /// Replica `leader_id` sends `EndQuorumEpoch` with these preferred successors.
     pub(crate) fn ended(
         &mut self,
         leader_id: i32,
@@ -191,7 +191,7 @@ impl Host {
         }
     }
 
-    /// A peer fetches; what it asks for is where a batch starts. Gives what is answered at once.
+    /// A peer fetches; what it asks for is where a batch starts. Returns the immediate responses.
     pub(crate) fn serve(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
         self.serve_within(request, request.log_end.offset)
     }
@@ -235,7 +235,7 @@ impl Host {
         host
     }
 
-    /// Has the follower fetch from its leader, which answers so.
+    /// Makes the follower fetch from its leader, which responds with this.
     pub(crate) fn fetch(&mut self, leader_id: i32, body: FetchedRecords<Vec<LogBatch>>) {
         let epoch = self.replica.epoch();
         self.effects.clear();
@@ -246,7 +246,8 @@ impl Host {
     }
 }
 
-/// Replica 1 with ten records of epoch 4, which starts with this election state in a quorum of these voters.
+/// Replica 1 with ten records of epoch 4, which starts with this election state in a quorum of
+/// these voters.
 pub(crate) fn with(election: ElectionState, voters: &[i32]) -> Host {
     Host::start(config(), storage(voters, &[(9, 4)], election))
 }

@@ -1,4 +1,4 @@
-//! A leader with its log, which carries out the effects of voter changes.
+//! A leader with its log, which executes the effects of voter changes.
 
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
@@ -59,7 +59,7 @@ pub(crate) fn static_voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     VoterSet::from_addresses(&listener(), addresses)
 }
 
-/// A question to a voter that waits for its answer.
+/// A probe that waits for its response.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(crate) id: ProbeId,
@@ -74,7 +74,7 @@ pub(crate) struct Queued {
     pub(crate) records: Vec<ControlRecord>,
 }
 
-/// How a request was answered.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Answer {
     pub(crate) result: Result<(), ChangeError>,
@@ -100,7 +100,8 @@ pub(crate) struct Quorum {
 }
 
 impl Quorum {
-    /// A leader at level 1 whose log holds these voters at offset 2, committed; its epoch starts at 3.
+    /// A leader at level 1 whose log holds these voters at offset 2, committed; its epoch starts at
+    /// 3.
     pub(crate) fn new(ids: impl IntoIterator<Item = i32>) -> Self {
         Self::elected(voter(LEADER), log(&[(2, voters(ids))]))
     }
@@ -232,14 +233,14 @@ impl Quorum {
         self.run();
     }
 
-    /// The leader steps down.
+    /// The leader resigns.
     pub(crate) fn step_down(&mut self) {
         self.changes.close(&self.leader);
         self.queued.clear();
         self.carry_out();
     }
 
-    /// Carries out what is to be done, the append too.
+    /// Executes what is to be done, the append too.
     fn run(&mut self) {
         self.carry_out();
         if !self.holds_back {
@@ -247,7 +248,7 @@ impl Quorum {
         }
     }
 
-    /// Carries out what is to be done; what is to be appended is only queued.
+    /// Executes what is to be done; what is to be appended is only queued.
     pub(crate) fn carry_out(&mut self) {
         while let Some(effect) = self.changes.poll_effect() {
             match effect {
@@ -304,7 +305,7 @@ impl Quorum {
         self.carry_out();
     }
 
-    /// The code with which a request was answered; `None`: it waits.
+    /// The error code of a request's response; `None` while it waits.
     pub(crate) fn code(&self, request: RequestId) -> Option<ErrorCode> {
         let answer = self.answers.get(&request.0)?;
         Some(answer.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))
@@ -329,8 +330,8 @@ impl Quorum {
     }
 }
 
-/// What a log says that holds the level 1 at offset 0 and voters at these offsets, the last one at its
-/// end; offset -1 is the bootstrap checkpoint.
+/// The state of a log that has the level 1 at offset 0 and voters at these offsets, the last one at
+/// its end; offset -1 is the bootstrap checkpoint.
 pub(crate) fn log(sets: &[(i64, VoterSet)]) -> ControlLog {
     let mut log = ControlLog::new(VoterSet::empty());
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
@@ -347,7 +348,7 @@ pub(crate) fn log(sets: &[(i64, VoterSet)]) -> ControlLog {
     log
 }
 
-/// A request to add a replica at its usual endpoint, answered when it is committed.
+/// A request to add a replica at its usual endpoint, acknowledged when it is committed.
 pub(crate) fn add_voter(replica: ReplicaKey) -> AddVoter<'static> {
     AddVoter {
         cluster_id: Some(CLUSTER),
@@ -370,5 +371,5 @@ pub(crate) fn update_voter(replica: ReplicaKey) -> UpdateVoter<'static> {
     }
 }
 
-/// A voter that answers a probe with both levels.
+/// A voter that responds to a probe with both levels.
 pub(crate) const SUPPORTED: ProbeOutcome = ProbeOutcome::Supports(Some(SupportedVersions::ALL));

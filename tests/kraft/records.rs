@@ -1,4 +1,5 @@
-//! Control records, their batches and the control batches of snapshots: bytes, and what is no such bytes.
+//! Control records, their batches and the control batches of snapshots: bytes, and what is no such
+//! bytes.
 
 use crate::quorum::voters;
 use kafka_coordination::Timestamp;
@@ -155,7 +156,7 @@ fn voters_that_are_read_share_the_names_of_their_listeners() {
 }
 
 #[test]
-fn texts_are_bounded_and_utf_8() {
+fn strings_are_bounded_and_utf_8() {
     let long = "h".repeat(32_768);
     let record = |host: &str| VoterSet::from_addresses(&ListenerName::new("C"), [(1, host, 1)]);
     let mut out = vec![7];
@@ -182,7 +183,7 @@ fn texts_are_bounded_and_utf_8() {
 
 // A set is read in one pass, and a record first and its set from it in two.
 #[test]
-fn a_voter_set_is_what_its_record_says() {
+fn a_voter_set_equals_its_record() {
     let mut written = Vec::new();
     let listener = ListenerName::new("C");
     let voters = VoterSet::from_addresses(&listener, [(1, "h", 0), (2, "i", 0)]);

@@ -53,7 +53,7 @@ fn a_request_names_this_cluster_or_none() {
 }
 
 #[test]
-fn who_does_not_lead_changes_nothing() {
+fn a_replica_that_does_not_lead_changes_nothing() {
     let default_listener = listener();
     let receiver = |role| Receiver {
         cluster_id: CLUSTER,
@@ -172,7 +172,7 @@ fn at_level_0_voters_are_neither_added_nor_removed() {
 }
 
 #[test]
-fn two_changes_are_not_under_way() {
+fn two_changes_are_never_in_progress() {
     let mut begin_add = Quorum::fenced([1, 2, 3]);
     begin_add.add_key(key(4));
     let mut begin_remove = Quorum::fenced([1, 2, 3]);
@@ -219,7 +219,7 @@ fn only_a_voter_is_removed_and_not_the_last() {
 }
 
 #[test]
-fn what_is_wrong_first_is_answered() {
+fn the_first_error_is_returned() {
     let set = voters([1]);
     let log = LogVoters { voters: &set, offset: None, kraft_version: KRaftVersion::V0 };
     let mut situation = Situation { pending: PendingChange::Yes, high_watermark: None, log };
@@ -255,7 +255,7 @@ fn what_is_wrong_first_is_answered() {
 }
 
 #[test]
-fn a_refusal_does_not_disturb_the_change_under_way() {
+fn a_refusal_does_not_disturb_the_change_in_progress() {
     let mut quorum = Quorum::fenced([1, 2]);
     quorum.catch_up(key(3));
     let add = quorum.add_key(key(3));

@@ -3,7 +3,7 @@
 use crate::quorum::{Quorum, REQUEST_TIMEOUT_MS, key};
 use kafka_coordination::ErrorCode;
 
-/// Kafka's leader goes on for ever then.
+/// Kafka's leader continues forever then.
 #[test]
 fn a_leader_resigns_when_its_removal_is_committed_late() {
     let mut quorum = Quorum::fenced([1, 2]);
@@ -17,7 +17,7 @@ fn a_leader_resigns_when_its_removal_is_committed_late() {
 }
 
 #[test]
-fn a_leader_that_steps_down_answers_and_the_voter_is_gone() {
+fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let request = quorum.remove_key(key(3));
     quorum.step_down();
@@ -25,8 +25,8 @@ fn a_leader_that_steps_down_answers_and_the_voter_is_gone() {
     assert_eq!(quorum.voter_ids(), [1, 2]);
 }
 
-/// The log's voters do not tell of a record that is queued behind data which is held back. Kafka
-/// takes up another change then, and writes voters that differ in two.
+/// The log's voters do not include a record that is queued behind data which is held back. Kafka
+/// accepts another change then, and writes voters that differ in two.
 #[test]
 fn a_record_that_is_queued_and_timed_out_holds_up_the_next_change() {
     let mut quorum = Quorum::fenced([1, 2, 3, 4]);

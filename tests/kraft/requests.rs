@@ -1,4 +1,5 @@
-//! Requests and answers that are meant for others, or contradict what is known. Kafka's process ends on some of them.
+//! Requests and responses that are meant for others, or contradict what is known. Kafka terminates
+//! on some of them.
 
 use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
 use crate::peers::{fetch_of, voted};
@@ -94,9 +95,9 @@ fn a_request_is_about_the_metadata_partition() {
     assert_eq!(errors(&elsewhere), [ErrorCode::InvalidRequest; 6]);
 }
 
-/// A leader that can say that it leads, and does not answer fetches, is given up.
+/// A leader that sends `BeginQuorumEpoch` and does not serve fetches times out.
 #[test]
-fn a_leader_that_says_that_it_leads_is_not_waited_for_any_longer() {
+fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
     let mut host = Host::follower();
     host.after(1_999);
     host.begun(2, 5);
@@ -135,7 +136,7 @@ fn the_first_in_line_gets_the_pre_votes_of_the_others() {
     assert_eq!(first.kind(), (Candidate, 6));
 }
 
-/// Kafka's process ends on the end of an epoch, if it has no id.
+/// Kafka terminates on the end of an epoch, if it has no id.
 #[test]
 fn a_replica_without_id_follows_leaders_like_others() {
     let mut config = config();
@@ -242,7 +243,7 @@ fn a_replica_without_id_has_no_vote_to_give() {
 
 /// It led with the disk that it has lost.
 #[test]
-fn a_replica_that_is_said_to_lead_and_does_not_knows_no_leader() {
+fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
     for epoch in [5, 7] {
         let mut host = Host::unattached();
         host.effects.clear();
@@ -295,7 +296,7 @@ fn a_snapshot_asked_for_by_the_leader_itself_or_beyond_its_end_is_refused() {
 }
 
 #[test]
-fn an_answer_that_names_another_leader_of_the_same_epoch_is_not_believed() {
+fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch] {
         let mut host = Host::follower();
         host.effects.clear();
@@ -310,7 +311,7 @@ fn an_answer_that_names_another_leader_of_the_same_epoch_is_not_believed() {
         assert_eq!(host.replica.fatal(), None);
         let state = host.replica.inspect().state();
         assert_eq!((state.kind(), state.leader_id()), (Follower, Some(2)));
-        // Somebody else is asked meanwhile, and the leader again once its connection has rested.
+        // Another node is asked meanwhile, and the leader again after its backoff.
         host.tick();
         let (correlation, to, _) = host.only_sent();
         assert!(to.id < 0, "{to:?}");

@@ -12,7 +12,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Reply, ResignError};
 
-/// The leader of three, which resigns; who has its fetch waiting there is told.
+/// The leader of three, which resigns and fails the delayed fetches.
 fn resigned() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
@@ -30,11 +30,11 @@ fn completed(host: &Host) -> Option<bool> {
     })
 }
 
-/// To whom it has said that it leads no more, and whom it prefers.
+/// The voters to which it has sent `EndQuorumEpoch`, and its preferred successors.
 fn ends(host: &Host) -> Vec<(i32, Vec<i32>)> {
     let ends = host.requests().into_iter().filter_map(|(to, request)| match request {
         Request::EndQuorumEpoch(end) => {
-            // Kafka leaves this out, and who has no other way to know cannot follow.
+            // Kafka omits this, so a replica with no other source for it cannot follow.
             assert_eq!(end.leader_endpoints, endpoints(1));
             Some((to, end.preferred_candidates.iter().map(|key| key.id).collect()))
         }
@@ -65,7 +65,7 @@ fn a_fetch_that_waits_is_sent_away_while_the_leader_is_still_named() {
 
 /// testEndQuorumEpochRetriesWhileResigned.
 #[test]
-fn every_voter_is_told_of_the_end_until_it_has_heard() {
+fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     let mut config = config();
     config.request_timeout_ms = 300;
     let unknown = ElectionState::with_unknown_leader(5, []);
@@ -75,22 +75,22 @@ fn every_voter_is_told_of_the_end_until_it_has_heard() {
     host.tick();
     host.effects.clear();
     host.tick();
-    let told = host.sent();
-    assert_eq!(told.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
-    let heard = || Response::EndQuorumEpoch(answer(ErrorCode::None, Some(1), 6, ()));
-    host.respond(told[0].0, heard());
+    let reported = host.sent();
+    assert_eq!(reported.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
+    let acknowledgement = || Response::EndQuorumEpoch(answer(ErrorCode::None, Some(1), 6, ()));
+    host.respond(reported[0].0, acknowledgement());
     host.after(299);
     assert_eq!(host.sent(), []);
     host.after(1);
     let (again, to, _) = host.only_sent();
     assert_eq!(to.id, 3);
-    host.respond(again, heard());
+    host.respond(again, acknowledgement());
     host.after(300);
     assert_eq!(host.sent(), []);
 }
 
-/// testResignInOlderEpochIgnored, testCannotResignWithLargerEpochThanCurrentEpoch, testCannotResignIfNotLeader,
-/// testCannotResignIfObserver.
+/// testResignInOlderEpochIgnored, testCannotResignWithLargerEpochThanCurrentEpoch,
+/// testCannotResignIfNotLeader, testCannotResignIfObserver.
 #[test]
 fn only_the_leader_of_an_epoch_resigns_from_it() {
     let mut host = Host::leader();
@@ -100,11 +100,11 @@ fn only_the_leader_of_an_epoch_resigns_from_it() {
     host.tick();
     assert_eq!(host.kind(), (Leader, 6));
 
-    let mut nobody = config();
-    nobody.quorum.local_id = None;
+    let mut without_id = config();
+    without_id.quorum.local_id = None;
     let led = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
-    let nobody = Host::start(nobody, storage(&[2, 3], &[(9, 4)], led));
-    for mut host in [Host::follower(), Host::unattached(), nobody] {
+    let without_id = Host::start(without_id, storage(&[2, 3], &[(9, 4)], led));
+    for mut host in [Host::follower(), Host::unattached(), without_id] {
         let refused = Err(ResignError::NotLeader { epoch: 5 });
         assert_eq!(host.replica.resign(5, host.now), refused);
     }
@@ -135,15 +135,16 @@ fn a_leader_that_leaves_waits_until_another_one_leads() {
 
     let mut host = leaving();
     host.after(4_999);
-    // It stays in its epoch, and says that it leads no more.
+    // It stays in its epoch, and sends `EndQuorumEpoch`.
     assert_eq!((host.kind(), completed(&host)), ((Resigned, 6), None));
     host.after(1);
     assert_eq!(completed(&host), Some(false));
 }
 
-/// testFollowerGracefulShutdown, testObserverGracefulShutdown, testGracefulShutdownSingleMemberQuorum.
+/// testFollowerGracefulShutdown, testObserverGracefulShutdown,
+/// testGracefulShutdownSingleMemberQuorum.
 #[test]
-fn who_is_not_missed_leaves_at_once() {
+fn a_replica_that_is_not_needed_shuts_down_at_once() {
     let observer = ElectionState::with_unknown_leader(5, []);
     let observer = Host::start(config(), storage(&[2, 3], &[(9, 4)], observer));
     for mut host in [Host::follower(), observer, Host::only_leader()] {
@@ -215,7 +216,7 @@ fn a_leader_that_is_removed_hands_on_and_is_an_observer_then() {
 }
 
 #[test]
-fn a_leader_that_is_about_to_leave_serves_nobody() {
+fn a_leader_that_shuts_down_serves_no_fetch() {
     let mut host = Host::leader();
     host.replica.shut_down(5_000, host.now);
     let replies = host.serve(&fetch_of(2, (10, 4), 6));
@@ -225,7 +226,7 @@ fn a_leader_that_is_about_to_leave_serves_nobody() {
 }
 
 #[test]
-fn the_only_voter_answers_whom_it_leaves() {
+fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
     let mut host = Host::only_leader();
     let end = host.replica.log().end();
     let request = FetchRecordsRequest {

@@ -136,7 +136,8 @@ fn parts_of_any_size_make_up_the_snapshot() {
     }
 }
 
-/// testCreateSnapshotAsLeaderWithInvalidSnapshotId, testCreateSnapshotAsFollowerWithInvalidSnapshotId.
+/// testCreateSnapshotAsLeaderWithInvalidSnapshotId,
+/// testCreateSnapshotAsFollowerWithInvalidSnapshotId.
 #[test]
 fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
     let check = |mut host: Host, allowed: &[(i64, i32)], refused: &[(i64, i32)]| {
@@ -164,9 +165,10 @@ fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
     check(host, &[], &[(10, 4), (12, 6), (13, 6)]);
 }
 
-/// testFetchResponseWithSnapshotId, testFetchSnapshotResponsePartialData: each part keeps the leader.
+/// testFetchResponseWithSnapshotId, testFetchSnapshotResponsePartialData: each part keeps the
+/// leader.
 #[test]
-fn a_leader_that_hands_out_a_snapshot_is_not_given_up() {
+fn a_snapshot_response_resets_the_fetch_timeout() {
     let (mut host, correlation) = downloading();
     assert_eq!(remaining(&host), 2_000);
     host.now = host.now.saturating_add(1_500);
@@ -181,7 +183,7 @@ fn a_leader_that_hands_out_a_snapshot_is_not_given_up() {
 
 /// testFetchSnapshotResponseMissingSnapshot, testFetchSnapshotResponseWithInvalidId.
 #[test]
-fn a_snapshot_that_is_no_more_is_given_up_and_the_leader_is_not() {
+fn a_snapshot_that_is_not_found_is_dropped_and_the_leader_is_kept() {
     for (error, snapshot) in [
         (ErrorCode::SnapshotNotFound, SNAPSHOT),
         (ErrorCode::None, OffsetAndEpoch::new(-1, 5)),
@@ -199,7 +201,7 @@ fn a_snapshot_that_is_no_more_is_given_up_and_the_leader_is_not() {
 
 /// testFetchSnapshotResponseFromNewerEpochNotLeader, testFetchSnapshotResponseFromNewerEpochLeader.
 #[test]
-fn a_snapshot_of_a_leader_that_leads_no_more_is_given_up() {
+fn a_snapshot_of_a_former_leader_is_dropped() {
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch] {
         for (leader_id, kind) in [(None, Unattached), (Some(3), Follower)] {
             let (mut host, correlation) = downloading();
@@ -229,7 +231,7 @@ fn a_part_is_asked_for_again_if_the_leader_does_not_know_the_epoch_yet() {
 
 /// testFetchSnapshotResponseToNotFollower.
 #[test]
-fn a_part_that_comes_when_the_leader_is_given_up_is_not_taken() {
+fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
     let (mut host, correlation) = downloading();
     host.after(2_000);
     assert_eq!(host.kind(), (Prospective, 5));
@@ -307,7 +309,7 @@ fn a_snapshot_takes_the_place_of_the_log() {
     assert!(matches!(request, Request::Fetch(fetch) if fetch.log_end == SNAPSHOT));
 }
 
-/// Kafka's process ends on each of these.
+/// Kafka terminates on each of these.
 #[test]
 fn parts_that_were_not_asked_for_are_not_taken() {
     let other = OffsetAndEpoch::new(51, 5);
@@ -366,8 +368,8 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
     }
 }
 
-/// The follower has led epoch 4, of which nothing was committed; who led before and leads again has in a snapshot alone
-/// what was. Kafka's process ends on it.
+/// The follower has led epoch 4, in which nothing was committed. The earlier leader, which leads
+/// again, has the committed records only in a snapshot. Kafka terminates on this.
 #[test]
 fn a_longer_snapshot_of_an_earlier_epoch_takes_the_place_of_what_was_never_committed() {
     let mut host = Host::follower();
@@ -390,9 +392,10 @@ fn a_longer_snapshot_of_an_earlier_epoch_takes_the_place_of_what_was_never_commi
     assert_eq!(host.replica.log(), &LogIndex::after_snapshot(snapshot));
 }
 
-/// While the leader did not answer another server was asked for records: what is acknowledged since then is not thrown away.
+/// While the leader did not respond, records were fetched from another server. What was
+/// acknowledged since then is kept.
 #[test]
-fn a_snapshot_that_the_log_has_overtaken_is_given_up() {
+fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     let (mut host, correlation) = downloading();
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.tick();

@@ -37,7 +37,7 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
 
 /// testInitializeAsResignedLeaderFromStateStore.
 #[test]
-fn a_leader_that_restarts_says_goodbye_and_asks_to_lead_the_next_epoch() {
+fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 5)], led_by(1, 5)));
     assert_eq!(host.kind(), (Resigned, 5));
     let refused = host.replica.prepare_append(5, vec![bytes::Bytes::new()], host.now);
@@ -58,7 +58,7 @@ fn a_leader_that_restarts_says_goodbye_and_asks_to_lead_the_next_epoch() {
     assert_eq!(host.replica.next_deadline(), Some(host.now), "it has waited already");
     host.tick();
     assert_eq!(host.kind(), (Prospective, 6));
-    // Nobody answers: it is as before, in the same epoch, and waits anew.
+    // No peer responds: the replica stays in its epoch, and waits again.
     host.after(1_000);
     assert_eq!((host.kind(), host.leader_id()), ((Unattached, 6), None));
 }
@@ -83,7 +83,7 @@ fn an_observer_never_asks_for_votes() {
 
 /// testObserverFetchWithNoLocalId.
 #[test]
-fn a_replica_without_id_fetches_as_nobody() {
+fn a_replica_without_id_fetches_with_a_negative_id() {
     let mut config = config();
     config.quorum.local_id = None;
     let mut host = Host::start(config, storage(&[2, 3], &[], led_by(2, 5)));
@@ -94,14 +94,14 @@ fn a_replica_without_id_fetches_as_nobody() {
 }
 
 #[test]
-fn a_replica_that_can_ask_nobody_does_not_start() {
+fn a_replica_without_bootstrap_servers_or_voters_does_not_start() {
     let mut config = config();
     config.bootstrap.clear();
     let now = Monotonic::from_millis(0);
     let disk = static_storage(&[], &[], unknown(0));
     let started = Replica::start(config.clone(), disk, &mut Least, now);
     assert_eq!(started.err(), Some(StartReplicaError::NobodyToAsk));
-    // Configured voters are somebody: they are asked under their own ids.
+    // Static voters serve as bootstrap servers, under their own ids.
     let disk = static_storage(&[2, 3], &[], unknown(0));
     let mut host = Host::start(config, disk);
     host.tick();
@@ -110,7 +110,7 @@ fn a_replica_that_can_ask_nobody_does_not_start() {
 
 /// KAFKA-17642: Kafka's process does not start then.
 #[test]
-fn who_has_voted_for_itself_and_was_removed_follows_the_leader() {
+fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
     for (voters, endpoints_known) in [(&[2, 3][..], true), (&[3, 4], false), (&[1, 2, 3], true)] {
         let election = ElectionState::with_elected_leader(7, 2, Some(key(1)), []).expect("ids");
         let mut host = Host::start(config(), storage(voters, &[(9, 4)], election));
@@ -121,7 +121,8 @@ fn who_has_voted_for_itself_and_was_removed_follows_the_leader() {
     }
 }
 
-/// openraft 2091: it does not stand for election, and who needs its vote does not get it.
+/// openraft 2091: it does not start an election, and a candidate that needs its vote does not get
+/// it.
 #[test]
 fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     let election = ElectionState::with_elected_leader(5, 1, None, []).expect("an id");
@@ -141,7 +142,7 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     assert!(host.grants(2, 8, (51, 5), false));
 }
 
-/// A host with an empty disk has nothing to read, and need not say so.
+/// A host with an empty disk has nothing to read, and need not report that.
 #[test]
 fn an_empty_log_that_was_never_read_is_as_good_as_one_that_was() {
     let election = None;

@@ -1,4 +1,4 @@
-//! What the state machine is given and told, and how a replica reports what it waits for.
+//! What is delivered to the state machine, and how a replica reports what it waits for.
 
 use crate::host::{Host, config, nothing_fetched, static_storage, storage};
 use crate::peers::{fetch_of, led_by, voted, with};
@@ -29,9 +29,10 @@ fn waits_for(replica: &Replica) -> Vec<ReplicaEffect> {
     replica.waits_for().collect()
 }
 
-/// KAFKA-15345, testHandleLeaderChangeFiresAfterListenerReachesEpochStartOffset and the same on an empty log.
+/// KAFKA-15345, testHandleLeaderChangeFiresAfterListenerReachesEpochStartOffset and the same on an
+/// empty log.
 #[test]
-fn a_replica_hears_that_it_leads_when_it_has_all_that_came_before() {
+fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() {
     let unknown = || ElectionState::with_unknown_leader(5, []);
     for (disk, start) in [
         (storage(&[1, 2], &[(9, 4)], unknown()), 10),
@@ -52,41 +53,43 @@ fn a_replica_hears_that_it_leads_when_it_has_all_that_came_before() {
             host.catch_up(0);
         }
         assert_eq!(host.delivered(), [(0, end)]);
-        assert_eq!(host.leaders_told(), []);
+        assert_eq!(host.leader_changes(), []);
         // Up to the start of the epoch is not enough.
         host.catch_up(start);
-        assert_eq!(host.leaders_told(), []);
+        assert_eq!(host.leader_changes(), []);
         host.catch_up(end);
-        assert_eq!(host.leaders_told(), [(Some(1), 6)]);
+        assert_eq!(host.leader_changes(), [(Some(1), 6)]);
         host.tick();
-        assert_eq!(host.leaders_told(), [(Some(1), 6)], "it hears it once");
+        assert_eq!(host.leader_changes(), [(Some(1), 6)], "it hears it once");
     }
 }
 
 /// KAFKA-16286, KAFKA-17333, testHandleLeaderChangeFiresAfterUnattachedRegistration,
-/// testHandleLeaderChangeFiresAfterFollowerRegistration, testHandleLeaderChangeFiresAfterResignRegistration.
+/// testHandleLeaderChangeFiresAfterFollowerRegistration,
+/// testHandleLeaderChangeFiresAfterResignRegistration.
 #[test]
-fn a_state_machine_hears_first_who_leads_now_but_not_of_one_that_has_resigned() {
+fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned_one() {
     let unknown = ElectionState::with_unknown_leader(5, []);
-    for (election, told) in
+    for (election, reported) in
         [(unknown, vec![(None, 5)]), (led_by(2), vec![(Some(2), 5)]), (led_by(1), vec![])]
     {
         let mut host = with(election, &[1, 2, 3]);
         host.tick();
-        assert_eq!(host.leaders_told(), told);
+        assert_eq!(host.leader_changes(), reported);
         host.tick();
-        assert_eq!(host.leaders_told(), told);
+        assert_eq!(host.leader_changes(), reported);
     }
     let mut host = with(led_by(1), &[1, 2, 3]);
     host.tick();
     assert_eq!(host.kind(), (Resigned, 5));
     host.after(1_000);
-    assert_eq!((host.kind(), host.leaders_told()), ((Unattached, 6), vec![(None, 6)]));
+    assert_eq!((host.kind(), host.leader_changes()), ((Unattached, 6), vec![(None, 6)]));
     host.begun(2, 6);
-    assert_eq!(host.leaders_told(), [(Some(2), 6)]);
+    assert_eq!(host.leader_changes(), [(Some(2), 6)]);
 }
 
-/// testLateRegisteredListenerCatchesUp, testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances.
+/// testLateRegisteredListenerCatchesUp,
+/// testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances.
 #[test]
 fn what_is_committed_is_given_from_the_start_on_as_it_becomes_known() {
     let mut host = Host::follower();
@@ -169,8 +172,8 @@ fn a_state_machine_starts_with_the_snapshot_and_goes_on_with_records() {
     assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, end)]));
 }
 
-/// testFollowerReadsKRaftBootstrapRecords, KAFKA-20164: the bootstrap checkpoint comes first, and its id says that it is
-/// that one.
+/// testFollowerReadsKRaftBootstrapRecords, KAFKA-20164: the bootstrap checkpoint comes first, and
+/// its id identifies it.
 #[test]
 fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
     let mut host = Host::follower();
@@ -201,7 +204,7 @@ fn a_state_machine_that_is_behind_the_start_of_the_log_loads_the_snapshot() {
 }
 
 #[test]
-fn a_state_machine_that_says_what_it_has_is_given_the_rest() {
+fn a_state_machine_that_reports_its_offset_gets_the_rest() {
     let mut host = Host::follower();
     host.is_slow = true;
     host.catch_up(7);
@@ -209,7 +212,7 @@ fn a_state_machine_that_says_what_it_has_is_given_the_rest() {
     assert_eq!((loaded(&host), host.delivered()), (vec![], vec![(7, 9)]));
 }
 
-/// What a leader has written and nobody else has is not given to its state machine.
+/// Records that only the leader has are not delivered to its state machine.
 #[test]
 fn what_is_not_committed_is_not_given() {
     let mut host = Host::leader();
@@ -222,7 +225,7 @@ fn what_is_not_committed_is_not_given() {
     assert_eq!(host.delivered(), [(0, 13)]);
 }
 
-/// Kafka's goes on by one record then, and loses the others of the batch.
+/// Kafka's continues by one record then, and loses the others of the batch.
 #[test]
 fn a_state_machine_that_took_nothing_is_given_it_again() {
     let mut host = slow_follower();
@@ -236,7 +239,8 @@ fn a_state_machine_that_took_nothing_is_given_it_again() {
     assert_eq!(host.delivered(), [(3, 4)]);
 }
 
-/// A leader that was just elected, or has resigned, does not say what is committed; what was known before is given on.
+/// A leader that was just elected, or has resigned, reports no high watermark. Records that were
+/// known to be committed are still delivered.
 #[test]
 fn what_was_known_to_be_committed_is_given_by_leaders_too() {
     let mut host = slow_follower();
@@ -258,12 +262,12 @@ fn what_was_known_to_be_committed_is_given_by_leaders_too() {
     );
     host.effects.clear();
     host.catch_up(9);
-    assert_eq!((host.delivered(), host.leaders_told()), (vec![(9, 13)], vec![]));
+    assert_eq!((host.delivered(), host.leader_changes()), (vec![(9, 13)], vec![]));
 }
 
 /// A host that swallows `LoadSnapshot` commits records and never delivers them.
 #[test]
-fn a_replica_whose_state_machine_is_given_nothing_says_why() {
+fn a_replica_reports_the_delivery_that_it_waits_for() {
     let disk = storage(&[1], &[], ElectionState::with_unknown_leader(0, []));
     let mut host = Host::start(config(), disk);
     host.is_slow = true;
@@ -273,7 +277,7 @@ fn a_replica_whose_state_machine_is_given_nothing_says_why() {
     host.replica.schedule_append(host.now).expect("it leads");
     host.tick();
     assert_eq!(host.replica.log().high_watermark(), last_offset + 1);
-    assert_eq!((host.delivered(), host.leaders_told()), (vec![], vec![]));
+    assert_eq!((host.delivered(), host.leader_changes()), (vec![], vec![]));
     assert_eq!(waits_for(&host.replica), [ReplicaEffect::LoadSnapshot(OffsetAndEpoch::BOOTSTRAP)]);
 
     host.catch_up(0);
@@ -281,11 +285,11 @@ fn a_replica_whose_state_machine_is_given_nothing_says_why() {
     assert_eq!(waits_for(&host.replica), [ReplicaEffect::Deliver { from: 0, to }]);
     host.catch_up(to);
     assert_eq!(waits_for(&host.replica), []);
-    assert_eq!(host.leaders_told(), [(Some(1), 1)]);
+    assert_eq!(host.leader_changes(), [(Some(1), 1)]);
 }
 
 #[test]
-fn a_replica_whose_log_is_not_as_it_should_be_says_why() {
+fn a_replica_reports_the_log_change_that_it_waits_for() {
     let mut host = Host::follower();
     let diverging = Some(OffsetAndEpoch::new(7, 4));
     host.fetch(2, FetchedRecords { diverging, ..nothing_fetched(None) });

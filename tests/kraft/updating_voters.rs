@@ -18,7 +18,7 @@ fn moved() -> Endpoints {
 }
 
 #[test]
-fn an_updated_voter_is_asked_at_its_new_endpoint_and_answered_before_the_commit() {
+fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_commit() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let update = UpdateVoter { endpoints: moved(), ..update_voter(key(2)) };
     let request = quorum.update(&update);
@@ -84,7 +84,7 @@ fn a_voter_that_does_not_support_the_level_is_not_updated() {
 }
 
 #[test]
-fn an_endpoint_that_does_not_answer_is_not_written() {
+fn an_endpoint_that_does_not_respond_is_not_written() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let before = quorum.log.clone();
     let request = quorum.update(&UpdateVoter { endpoints: moved(), ..update_voter(key(2)) });
@@ -95,7 +95,7 @@ fn an_endpoint_that_does_not_answer_is_not_written() {
 }
 
 #[test]
-fn who_is_not_a_voter_is_asked_first_and_refused_then() {
+fn a_non_voter_is_probed_first_and_then_refused() {
     for replica in [on_disk(2, 7), key(4)] {
         let mut quorum = Quorum::fenced([1, 2, 3]);
         let request = quorum.update(&update_voter(replica));
@@ -128,7 +128,7 @@ fn an_update_waits_for_the_last_change_to_be_committed() {
 }
 
 #[test]
-fn an_update_that_is_answered_and_not_committed_in_time_is_over() {
+fn an_acknowledged_update_that_is_not_committed_in_time_ends() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.probed(SUPPORTED);
@@ -138,7 +138,7 @@ fn an_update_that_is_answered_and_not_committed_in_time_is_over() {
 }
 
 #[test]
-fn a_leader_that_steps_down_tells_who_it_was() {
+fn a_leader_that_resigns_names_itself_in_the_response() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
     quorum.step_down();
@@ -149,7 +149,7 @@ fn a_leader_that_steps_down_tells_who_it_was() {
 }
 
 #[test]
-fn where_the_leader_is_is_told_for_the_listener_of_the_request() {
+fn the_leaders_endpoint_is_that_of_the_requests_listener() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let elsewhere = ListenerName::new("ELSEWHERE");
     let request = quorum.update(&UpdateVoter {
@@ -161,7 +161,7 @@ fn where_the_leader_is_is_told_for_the_listener_of_the_request() {
 }
 
 #[test]
-fn an_update_whose_voter_does_not_answer_keeps_out_one_addition() {
+fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     quorum.catch_up(key(4));
     let update = quorum.update(&update_voter(key(2)));
@@ -198,7 +198,7 @@ fn updates_that_follow_each_other_keep_out_one_removal() {
 }
 
 #[test]
-fn only_who_asks_on_its_own_behalf_gives_way_and_only_while_it_is_asked() {
+fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
     let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
     for (add, is_answered, gives_way) in
         [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]

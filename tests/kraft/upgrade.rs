@@ -27,7 +27,7 @@ impl Quorum {
         upgraded
     }
 
-    /// A voter tells of itself, and is answered at once.
+    /// A voter sends `UpdateRaftVoter`, and gets its response at once.
     fn collect(&mut self, id: i32) {
         let end = self.end;
         let request = self.update(&update_voter(key(id)));
@@ -46,7 +46,7 @@ enum Step {
     Elect {
         has_all: bool,
     },
-    /// A voter tells of itself.
+    /// A voter sends `UpdateRaftVoter`.
     Update {
         id: i32,
     },
@@ -66,7 +66,7 @@ enum Step {
     },
     /// What is queued is appended and flushed.
     Append,
-    /// Everybody makes a snapshot of what is committed.
+    /// Every replica makes a snapshot of what is committed.
     Snapshot,
 }
 
@@ -197,14 +197,14 @@ fn at_level_0_another_disk_takes_the_place_of_the_first() {
     assert!(collected.is_voter(&on_disk(2, 5)));
     assert!(!collected.is_voter(&key(2)));
     assert!(collected.is_voter(&key(1)), "the leader knows itself");
-    // Who is not configured is no voter.
+    // A replica that is not configured is not a voter.
     let request = quorum.update(&update_voter(key(3)));
     let _ = quorum.probed(SUPPORTED);
     assert_eq!(quorum.code(request), Some(ErrorCode::VoterNotFound));
 }
 
 #[test]
-fn an_update_whose_voter_answers_after_the_upgrade_is_refused() {
+fn an_update_whose_voter_responds_after_the_upgrade_is_refused() {
     let mut quorum = Quorum::static_fenced([1, 2]);
     quorum.collect(2);
     let request = quorum.update(&update_voter(on_disk(2, 5)));
@@ -245,7 +245,7 @@ proptest! {
             });
             let levels: Vec<_> = written.chain(queued).collect();
             prop_assert!(levels.is_sorted(), "{:?} after {:?}", levels, step);
-            // What is committed stays, whoever leads.
+            // What is committed stays, whichever replica leads.
             prop_assert!(quorum.log.kraft_version() >= level);
             if committed > 0 {
                 level = quorum.log.kraft_version_at(committed - 1).unwrap();

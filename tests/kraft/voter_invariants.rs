@@ -1,4 +1,5 @@
-//! What holds of voter sets, their bytes and their history, whatever is done to them: one test an invariant.
+//! What holds of voter sets, their bytes and their history, whatever is done to them: one test an
+//! invariant.
 
 use crate::quorum::{on_disk, voters};
 use crate::seed::cases;
@@ -117,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn first_voters_are_read_back_from_their_text(
+    fn initial_voters_round_trip_through_their_string(
         written in prop::collection::btree_map(
             any::<u16>(), ("[a-z0-9:.-]{0,12}", 1..=u16::MAX, 1..u128::MAX), 1..5,
         ),
@@ -328,7 +329,7 @@ proptest! {
     #![proptest_config(cases(CASES))]
 
     #[test]
-    fn whatever_happens_to_a_log_it_is_known_as_to_one_who_reads_it_now(
+    fn after_any_operations_the_state_equals_a_fresh_read_of_the_log(
         bootstrap in prop::option::of(snapshot()),
         events in prop::collection::vec(event(), 0..12),
     ) {

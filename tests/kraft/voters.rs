@@ -1,4 +1,4 @@
-//! Who votes: keys, endpoints and voter sets.
+//! Voters: keys, endpoints and voter sets.
 
 use crate::quorum::{key, listener, on_disk, voter, voters};
 use kafka_coordination::ErrorCode;
@@ -94,7 +94,7 @@ fn adding_refuses_an_id_that_is_there() {
 }
 
 #[test]
-fn removing_refuses_who_is_not_there_and_the_last() {
+fn removing_refuses_an_unknown_voter_and_the_last_one() {
     let three = voters([1, 2, 3]);
     for (who, present) in
         [(ReplicaKey::without_directory(4), None), (key(4), None), (on_disk(3, 9), Some(key(3)))]

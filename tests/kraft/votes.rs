@@ -7,12 +7,12 @@ use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark, VoteRequest};
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, ReplicaRole};
 
-/// The leader says that it led; replica 1 is the second of those that should lead next.
+/// The leader sends `EndQuorumEpoch`; replica 1 is the second preferred successor.
 fn ended(host: &mut Host, leader_id: i32, epoch: i32) {
     host.ended(leader_id, epoch, &[3, 1, 4, 5]);
 }
 
-/// An election costs each voter one fsync, and everything that is said waits for it.
+/// An election costs each voter one fsync, and every message waits for it.
 #[test]
 fn a_vote_of_a_later_epoch_is_made_durable_once() {
     let mut leader = Host::leader();
@@ -27,7 +27,7 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
         log_end: OffsetAndEpoch::new(13, 6),
         is_pre_vote: false,
     };
-    for (mut host, said) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
+    for (mut host, claimed) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
         host.tick();
         host.effects.clear();
         host.ask_for_vote(&request);
@@ -35,15 +35,15 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
             panic!("{:?}", host.effects)
         };
         assert_eq!((persist.election.epoch(), persist.election.voted_key()), (9, Some(key(2))));
-        let is_said = |effect: &ReplicaEffect| {
+        let is_outgoing = |effect: &ReplicaEffect| {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })
         };
-        assert!(others.iter().all(is_said), "{others:?}");
-        assert_eq!(others.len(), said + 2, "the vote, and that the leader has gone");
+        assert!(others.iter().all(is_outgoing), "{others:?}");
+        assert_eq!(others.len(), claimed + 2, "the vote, and that the leader has gone");
     }
 }
 
-/// hashicorp/raft 609: who kept asking kept everybody else from standing for election.
+/// hashicorp/raft 609: a node that kept requesting votes kept all others from starting an election.
 #[test]
 fn pre_votes_put_no_election_off() {
     let mut host = Host::unattached();
@@ -71,14 +71,14 @@ fn pre_votes_put_no_election_off() {
     assert_eq!(host.kind(), (ReplicaRole::Prospective, 5));
 }
 
-/// KAFKA-20895: who has fetched defended a leader that had resigned.
+/// KAFKA-20895: a follower that had fetched rejected pre-votes although its leader had resigned.
 #[test]
 fn a_leader_that_has_resigned_is_not_defended_against_pre_votes() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[1, 2, 3, 4, 5], &[(9, 4)], election));
     host.fetch(2, nothing_fetched(None));
     assert!(!host.grants(3, 5, (10, 4), true), "it has fetched");
-    // Not from who does not lead, and not of an epoch that is over.
+    // Not from a replica that does not lead, and not for an epoch that is over.
     ended(&mut host, 4, 5);
     ended(&mut host, 2, 4);
     assert!(!host.grants(3, 5, (10, 4), true));
@@ -95,7 +95,8 @@ fn a_leader_that_has_resigned_is_not_defended_against_pre_votes() {
     assert!(!host.grants(4, 6, (10, 4), true), "the new leader is defended");
 }
 
-/// Who was made a voter, and does not know, decides whether another one is elected when the leader is gone.
+/// A replica that was made a voter without knowing it decides whether another one is elected when
+/// the leader is gone.
 #[test]
 fn an_observer_does_not_defend_a_leader_that_is_silent() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
@@ -110,7 +111,7 @@ fn an_observer_does_not_defend_a_leader_that_is_silent() {
     assert_eq!(host.kind(), (ReplicaRole::Follower, 5));
 }
 
-/// It is not told that the vote of another directory would be granted.
+/// The response does not reveal that the vote of another directory would be granted.
 #[test]
 fn a_pre_vote_meant_for_another_replica_is_refused() {
     let mut host = Host::unattached();
@@ -127,7 +128,7 @@ fn a_pre_vote_meant_for_another_replica_is_refused() {
 
 /// testGrantVotesWhenShuttingDown.
 #[test]
-fn who_shuts_down_still_votes() {
+fn a_replica_that_shuts_down_still_votes() {
     let mut host = Host::unattached();
     host.replica.shut_down(5_000, host.now);
     host.tick();
@@ -140,7 +141,7 @@ fn who_shuts_down_still_votes() {
 }
 
 #[test]
-fn a_vote_is_durable_before_it_is_answered() {
+fn a_vote_is_durable_before_its_response() {
     let mut host = Host::unattached();
     host.effects.clear();
     let request = VoteRequest {

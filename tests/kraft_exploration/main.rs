@@ -1,11 +1,13 @@
 //! A quorum whose voters change, explored completely within bounds.
 //!
-//! Each state that elections, fetches, changes of voters, time-outs and crashes lead to is visited, and is checked for
-//! what must hold in all of them. Leaders and their changes are the crate's own; logs, votes and fetches are a model.
+//! Each state that elections, fetches, changes of voters, timeouts and crashes lead to is visited,
+//! and is checked for what must hold in all of them. Leaders and their changes are the crate's own;
+//! logs, votes and fetches are a model.
 //!
-//! The bounds are the number of replicas, of epochs that an election may start and of changes that a leader takes up.
-//! They bound the rest: a log is a first record, one for each election and one for each change, at most; and a crash,
-//! or a leader that is cut off, matters only if an election follows. Everything that is written is on disk at once.
+//! The bounds are the number of replicas, of epochs that an election may start and of changes that
+//! a leader takes up. They bound the rest: a log is a first record, one for each election and one
+//! for each change, at most; and a crash, or a leader that is cut off, matters only if an election
+//! follows. Everything that is written is on disk at once.
 
 #![allow(
     clippy::indexing_slicing,
@@ -28,7 +30,8 @@ use stateright::{Checker, HasDiscoveries, Model};
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Visits all there is within the bounds: at least `recorded` states, or the model has lost something.
+/// Visits all there is within the bounds: at least `recorded` states, or the model has lost
+/// something.
 fn explore(bounds: Bounds, recorded: usize) {
     let checker = bounds.checker().threads(2).spawn_bfs().join();
     let states = checker.unique_state_count();
@@ -40,7 +43,8 @@ fn explore(bounds: Bounds, recorded: usize) {
     assert!(states >= recorded, "{states} of {recorded} states");
 }
 
-/// What the leaders of a model break that leave out a rule, as far as it goes until the first break.
+/// What the leaders of a model break that leave out a rule, as far as it goes until the first
+/// break.
 fn broken(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();

@@ -27,7 +27,7 @@ pub(crate) enum Fault {
     ChangesBeforeItsFirstCommit,
     /// A leader changes voters while the last ones are not committed.
     ChangesUncommittedVoters,
-    /// A record that is queued when its change is given up is forgotten.
+    /// A record that is queued when its change times out is no longer tracked.
     ForgetsQueuedRecords,
 }
 
@@ -44,8 +44,8 @@ pub(crate) struct Quorum {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// A candidate is elected by these voters. Who led before, here or in an older epoch, has crashed
-    /// or steps down, and forgets all but its log.
+    /// A candidate is elected by these voters. The previous leader, here or in an older epoch, has
+    /// crashed or resigns, and forgets all but its log.
     Elect { candidate: usize, granting: u8 },
     /// A replica fetches all that it lacks; the leader learns what it had.
     Fetch { replica: usize, leader: usize },
@@ -98,12 +98,13 @@ impl Model for Bounds {
         for (leader, replica) in state.leaders() {
             let leading = replica.leading.as_ref().unwrap();
             if leading.queued.is_some() {
-                // Later than this it makes no difference: the record itself holds up the next change.
+                // Later than this it makes no difference: the record itself holds up the next
+                // change.
                 actions.extend([Action::Expire { leader }, Action::Write { leader }]);
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
-                // Others follow as well, but nobody asks for what they have.
+                // Others follow as well, but their progress does not count.
                 if (voters | state.replicas[other].voters().1) >> other & 1 == 1 {
                     actions.push(Action::Fetch { replica: other, leader });
                 }
@@ -185,7 +186,7 @@ impl Bounds {
         }
     }
 
-    /// Has a leader take up a change; says whether it does.
+    /// Makes a leader start a change. Returns whether it does.
     fn change(&self, state: &mut Quorum, leader: usize, change: Change) -> bool {
         let replica = &mut state.replicas[leader];
         match self.fault {
@@ -204,11 +205,12 @@ fn members(bits: u8) -> impl Iterator<Item = usize> {
     (0..REPLICAS).filter(move |id| bits >> id & 1 == 1)
 }
 
-/// A replica drops what differs from the leader's log, takes what it lacks, and tells what it has. Says
-/// whether anything changes.
+/// A replica truncates what differs from the leader's log, appends what it lacks, and reports its
+/// end. Returns whether anything changes.
 ///
-/// In truth it tells with its next fetch. That a leader may know less than it does here takes no step
-/// away, as it only has to wait longer, and one that is replaced meanwhile has committed less.
+/// A real replica reports it with its next fetch. That a leader may know less than it does here
+/// takes no step away, as it only has to wait longer, and one that is replaced meanwhile has
+/// committed less.
 fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     let (epoch, log, end) =
         (replicas[leader].epoch, replicas[leader].log.clone(), replicas[leader].end());
@@ -228,8 +230,9 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     is_changed || known != Some(end)
 }
 
-/// By what will happen alone, and the same whichever replicas that were alike at the start play which
-/// part. What a leader keeps and does not decide by, as its check-quorum interval, is left out.
+/// By what will happen alone, and the same whichever replicas that were alike at the start play
+/// which part. What a leader keeps and does not decide by, as its check-quorum interval, is left
+/// out.
 impl Hash for Quorum {
     fn hash<H: Hasher>(&self, state: &mut H) {
         crate::symmetry::least(self).hash(state);

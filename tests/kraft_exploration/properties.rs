@@ -56,8 +56,8 @@ fn one_leader(state: &Quorum) -> bool {
     (1..epochs.len()).all(|place| !epochs[..place].contains(&epochs[place]))
 }
 
-/// Voters that follow each other in a log, and those by which the newest leader commits beside the last
-/// committed ones.
+/// Voters that follow each other in a log, and those by which the newest leader commits beside the
+/// last committed ones.
 fn majorities_overlap(state: &Quorum) -> bool {
     let overlap = |one: u8, other: u8| {
         one == other || voter_set(one).has_overlapping_majority(&voter_set(other))

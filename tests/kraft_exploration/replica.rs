@@ -10,11 +10,11 @@ use kafka_coordination::kraft::voter_changes::{
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSet};
 
-/// Time stands still, but for what is given up.
+/// Time stands still, except for timeouts.
 const NOW: Monotonic = Monotonic::from_millis(0);
 const LATER: Monotonic = Monotonic::from_millis(1 << 40);
 
-/// A record: who leads from here on, or who votes, as one bit a replica.
+/// A record: the leader from here on, or the voters, as one bit per replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Entry {
     pub(crate) epoch: u8,
@@ -87,7 +87,7 @@ impl Replica {
         self.append(Entry { epoch, voters: None });
     }
 
-    /// Writes a record and flushes it. Says whether the high watermark moved.
+    /// Writes a record and flushes it. Returns whether the high watermark moved.
     fn append(&mut self, entry: Entry) -> bool {
         self.log.push(entry);
         let (end, voters) = (self.end(), voter_set(self.voters().1));
@@ -111,7 +111,7 @@ impl Replica {
         self.leading.as_ref()?.leader.replica(&key(replica))?.end_offset()
     }
 
-    /// Tells the changes of the high watermark.
+    /// Reports the high watermark to the changes.
     fn settle(&mut self) {
         let (offset, voters) = self.voters();
         let (set, Some(leading)) = (voter_set(voters), &mut self.leading) else { return };
@@ -119,7 +119,7 @@ impl Replica {
         while leading.changes.poll_effect().is_some() {}
     }
 
-    /// Takes up a change, whose voter answers at once; says whether a record was queued.
+    /// Starts a change, whose voter responds at once. Returns whether a record was queued.
     pub(crate) fn change(&mut self, change: Change) -> bool {
         let (offset, voters) = self.voters();
         let (end, set) = (self.end(), voter_set(voters));
@@ -172,7 +172,7 @@ impl Replica {
         }
     }
 
-    /// The time of the change under way is over; says whether there was one.
+    /// The change in progress times out. Returns whether there was one.
     pub(crate) fn expire(&mut self) -> bool {
         let Some(leading) = &mut self.leading else { return false };
         let Leading { leader, changes, .. } = leading.as_mut();

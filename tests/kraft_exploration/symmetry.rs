@@ -1,4 +1,4 @@
-//! One name for all states that differ only in who is who.
+//! One representative for all states that differ only by a permutation of the replicas.
 
 use crate::model::Quorum;
 use crate::replica::{Entry, Replica};

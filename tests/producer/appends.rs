@@ -20,7 +20,8 @@ fn a_client_without_epoch_is_refused() {
     );
 }
 
-/// KAFKA-15591: of two requests in flight to a new partition the first is refused, as metadata is late.
+/// KAFKA-15591: of two requests in flight to a new partition the first is refused, as metadata is
+/// late.
 #[test]
 fn the_first_write_to_a_log_that_never_held_a_record() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
@@ -73,7 +74,7 @@ fn offsets_that_no_batch_has_are_refused() {
 }
 
 #[test]
-fn an_append_that_was_overtaken_is_told() {
+fn a_superseded_append_is_rejected() {
     let mut log = Log::bounded(8);
     let now = Timestamp::from_millis(0);
     let mut first = log.states.begin(Origin::Client);
@@ -91,7 +92,7 @@ fn an_append_that_was_overtaken_is_told() {
 }
 
 #[test]
-fn an_append_of_another_partition_is_told() {
+fn an_append_of_another_partition_is_rejected() {
     let (mut one, mut other) = (Log::bounded(8), Log::bounded(8));
     let now = Timestamp::from_millis(0);
     assert_eq!(one.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
@@ -108,7 +109,7 @@ fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
 
 /// What a host stores with the batches is what the state knows afterwards.
 #[test]
-fn producers_are_told_as_they_will_be() {
+fn staged_producers_have_their_state_after_the_commit() {
     let mut log = Log::unverified();
     assert_eq!(log.client(&data(1, 0, 0, 4, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
@@ -123,11 +124,11 @@ fn producers_are_told_as_they_will_be() {
         for batch in &batches {
             assert_eq!(log.states.push(&mut append, batch), Ok(ProducerVerdict::New));
         }
-        let told = staged(&log, &append);
-        assert_eq!(told.len(), batches.len());
+        let stored = staged(&log, &append);
+        assert_eq!(stored.len(), batches.len());
         let late = log.states.begin(Origin::Client);
         log.states.commit(append, now).unwrap();
-        for (id, entry) in told {
+        for (id, entry) in stored {
             assert_eq!(log.states.producer(id), Some(&entry));
         }
         assert_eq!(staged(&log, &late), [], "out of date");

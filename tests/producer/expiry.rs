@@ -100,7 +100,7 @@ fn age_by_record_or_by_append() {
 }
 
 #[test]
-fn producers_may_be_remembered_for_longer_than_kafkas_setting_allows() {
+fn producers_may_be_kept_for_longer_than_kafkas_config_allows() {
     const DAY: i64 = 86_400_000;
     let days = |days: u64| Duration::from_secs(days * 86_400);
     for (expiration, last) in [(days(60), 60 * DAY), (Duration::ZERO, 0)] {

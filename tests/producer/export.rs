@@ -1,4 +1,4 @@
-//! States that leave and enter: each broken invariant is told.
+//! Exported and imported states: each broken invariant is reported.
 
 use crate::log::{Fate, Log, data, marker, transactional};
 use kafka_coordination::Timestamp;
@@ -53,8 +53,8 @@ fn a_broken_state_does_not() {
     assert_eq!(negative, ProducerStateError::Producer { producer_id: -1, epoch: 0 });
     let lost = refused(|it| it.ongoing.truncate(1));
     assert_eq!(lost, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
-    let nobodys = refused(|it| it.unconfirmed.clear());
-    assert_eq!(nobodys, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
+    let unowned = refused(|it| it.unconfirmed.clear());
+    assert_eq!(unowned, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
     let anothers = refused(|it| it.ongoing[0].producer_id = 2);
     assert_eq!(anothers, ProducerStateError::Transaction { producer_id: 1, first_offset: 0 });
     let shared = refused(|it| it.unreplicated[0].first_offset = 0);
@@ -97,7 +97,7 @@ fn append_times_leave_and_enter() {
     assert_eq!(entered.expire(Timestamp::from_millis(86_405_000)), 1);
 }
 
-/// A host stores of each producer what an append says that it will be, and nothing else.
+/// A host stores only the staged state of each producer of an append.
 #[test]
 fn stored_producers_are_a_state() {
     let mut log = Log::unverified();

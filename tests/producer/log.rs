@@ -1,4 +1,5 @@
-//! A partition's log of few words: batches are written where they say, and their fate is told.
+//! A minimal partition log: batches are written at their own offsets, and their verdict is
+//! returned.
 
 use kafka_coordination::producer::{
     BatchWindow, CompletedTransaction, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin,

@@ -1,5 +1,5 @@
-//! `producer` as its users see it, by subject. What Kafka's own classes answer is in the vectors of `conformance`; here is what they
-//! do not have.
+//! `producer` as its users see it, by subject. The results of Kafka's own classes are in the
+//! vectors of `conformance`; here is what they do not have.
 //!
 //! `model` compares a state with a plain model, over random operations.
 

@@ -1,4 +1,5 @@
-//! Snapshots that are loaded, and rebuilds: which snapshot, what is read after it, and what is written.
+//! Snapshots that are loaded, and rebuilds: which snapshot, what is read after it, and what is
+//! written.
 
 use crate::log::{Fate, Log, data, marker, saved};
 use kafka_coordination::Timestamp;
@@ -221,8 +222,8 @@ fn what_a_snapshot_may_hold_an_exact_state_may_too() {
     assert_eq!(entered.export(), exported);
 }
 
-/// A leader that restarts knows one batch of a producer, unless it reads the log from further back: the client's retry of
-/// an older batch is then known too.
+/// A leader that restarts knows one batch of a producer, unless it reads the log from further back:
+/// the client's retry of an older batch is then known too.
 #[test]
 fn a_longer_replay_knows_more_retries() {
     let mut log = Log::new(ProducerConfig::default());

@@ -32,7 +32,7 @@ fn another_client_version_makes_a_new_verification() {
 }
 
 #[test]
-fn a_verification_that_is_given_up_does_not_block_the_next_transaction() {
+fn an_abandoned_verification_does_not_block_the_next_transaction() {
     let mut log = Log::new(ProducerConfig::default());
     let late = log.verify(1, 3, 0, EpochBump::Unsupported);
     assert!(log.states.abandon_verification(1, late));

@@ -3,7 +3,7 @@
 use core::num::NonZeroU32;
 use kafka_coordination::Random;
 
-/// Draws 0, always: a time-out that is drawn is the shortest.
+/// Draws 0, always: a timeout that is drawn is the shortest.
 pub(crate) struct Least;
 
 impl Random for Least {

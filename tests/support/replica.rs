@@ -1,4 +1,4 @@
-//! A host that keeps what a replica asks for, and carries out what it must.
+//! A host that keeps what a replica asks for, and executes what it must.
 
 use crate::random::Least;
 use kafka_coordination::Monotonic;
@@ -44,7 +44,7 @@ pub(crate) fn header() -> RequestHeader<'static> {
     }
 }
 
-/// What a leader answers to a fetch that has nothing new.
+/// A leader's response to a fetch that has nothing new.
 pub(crate) const fn nothing_fetched(high_watermark: Option<i64>) -> FetchedRecords<Vec<LogBatch>> {
     FetchedRecords {
         high_watermark,
@@ -215,7 +215,7 @@ impl Host {
         sent.collect()
     }
 
-    /// The answers that were given since the last time.
+    /// The responses that were given since the last time.
     pub(crate) fn replies(&mut self) -> Vec<Reply> {
         let effects = std::mem::take(&mut self.effects);
         let replies = effects.into_iter().filter_map(|effect| match effect {

@@ -5,8 +5,8 @@ use core::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Checks that a state is stored as this text, and read back from it. What a release wrote, all later ones read: the
-/// text stays as it is.
+/// Checks that a state is stored as this string, and read back from it. What a release wrote, all
+/// later ones read: the string stays as it is.
 pub(crate) fn stays_readable<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     state: &T,
     text: &str,

@@ -1,4 +1,4 @@
-//! What is done otherwise than in Kafka, and why nobody minds.
+//! Deviations from Kafka, and why they hurt no client.
 
 use crate::driver::broker_of;
 use crate::one::{Least, One, PUSH, at, drain, heartbeat, manager};
@@ -33,14 +33,15 @@ pub(crate) fn error(response: &Response) -> ErrorCode {
 
 /// Kafka calls the plugin again, and serves nothing meanwhile.
 #[test]
-fn a_push_of_what_is_stored_is_answered_without_the_plugin() {
+fn a_push_of_the_stored_epoch_succeeds_without_the_plugin() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
     broker.push(0, "g", "m", 3);
     assert_eq!(error(&broker.responses[&0]), ErrorCode::None);
     assert_eq!((broker.events.len(), broker.plugin.pending().len(), stored(&broker)), (0, 0, 3));
 }
 
-/// Kafka takes -1 for the epoch of a group without topology, and then records that nothing is stored.
+/// Kafka takes -1 for the epoch of a group without topology, and then records that nothing is
+/// stored.
 #[test]
 fn a_push_without_epoch_is_refused() {
     let mut group = group(-1, &["m"]);
@@ -89,7 +90,7 @@ fn a_conversion_makes_known_that_nothing_is_stored_before_it_converts() {
     assert_eq!(broker.log.latest.0["g"].kind, "classic");
 }
 
-/// Kafka deletes the group, and what the plugin may hold is left for ever.
+/// Kafka deletes the group, and what the plugin may hold is left forever.
 #[test]
 fn a_group_whose_delete_could_not_be_recorded_stays() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
@@ -106,7 +107,7 @@ fn a_group_whose_delete_could_not_be_recorded_stays() {
     assert_eq!(broker.log.latest.0, BTreeMap::new());
 }
 
-/// In Kafka the group answers "not stored" for ever.
+/// In Kafka the response is "not stored" forever.
 #[test]
 fn a_plugin_that_lost_a_description_gets_it_again() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
@@ -183,8 +184,8 @@ fn a_batch_that_ends_leaves_the_window_of_a_later_push_alone() {
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-2, 0));
 }
 
-/// Kafka has converted the group by then. Clients that are sent away join again at once, and would have the plugin called
-/// as often.
+/// Kafka has converted the group by then. Clients that are sent away join again at once, and would
+/// have the plugin called as often.
 #[test]
 fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() {
     let mut manager = manager(Fencing::Tokens, None);
@@ -204,7 +205,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));
 }
 
-/// What is asked for when the answer comes is another epoch, or the push that waits knows better.
+/// What is asked for when the response comes is another epoch, or the push that waits knows better.
 #[test]
 fn a_get_that_found_nothing_long_ago_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);

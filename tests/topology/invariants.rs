@@ -1,29 +1,33 @@
 //! What holds of a manager, by number, over random operations.
 //!
-//! By the latest and by the committed state, if nobody but the manager calls the plugin, and calls are fenced or live no longer
-//! than was said:
+//! By the latest and by the committed state, if only the manager calls the plugin, and calls are
+//! fenced or keep to their lifetime:
 //!
-//! - TB-1: a call that may take effect is covered: the stored epoch is uncertain, or what the call leaves.
+//! - TB-1: a call that may take effect is covered: the stored epoch is uncertain, or what the call
+//!   leaves.
 //! - TB-2: if an epoch is held, it is the one that the plugin holds, and no delete may take effect.
 //! - TB-3: if nothing is stored, the plugin holds nothing, and no set may take effect.
 //! - TB-4: of what is no streams group, the plugin holds nothing, and no call may take effect.
 //! - TB-5: when the plugin is called, "uncertain" is committed, and is the latest.
-//! - TB-6: what is told to have failed is uncertain or as it was, unless its write was durable after
-//!   all.
+//! - TB-6: a group that is reported as failed is uncertain or as it was, unless its write was
+//!   durable after all.
 //! - TB-7: no epoch is held but one that the plugin took.
 //! - TB-8: a held epoch becomes uncertain before anything else; the failed epoch does not go down.
 //! - TB-9: in a window, one member is asked.
 //! - TB-10: windows of one epoch get longer until they are cleared, and only for their own epoch.
 //! - TB-11: a failed delete ends no window.
-//! - TB-12: no group is marked to be deleted from the plugin that is live then, or of which it holds nothing.
+//! - TB-12: no group is marked to be deleted from the plugin that is live then, or of which it
+//!   holds nothing.
 //! - TB-13: if the plugin works, a group with a member is stored in the end, and one without goes.
 //! - TB-14: a group has one operation at a time.
 //! - TB-15: nothing is kept of groups that left, nor of a shard that did, but for calls without
-//!   answer.
-//! - TB-16: a manager that left and entered goes on as before.
-//! - TB-17: each operation is answered once, when its write or call ends, is given up, or its shard leaves.
+//!   response.
+//! - TB-16: a manager that left and entered continues as before.
+//! - TB-17: each operation gets one response, when its write or call ends or times out, or its
+//!   shard is unloaded.
 //!
-//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of a few operations on one group.
+//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, forevery order of steps of a
+//! few operations on one group.
 
 use crate::driver::{GROUPS, Step, act, broker, settle, steps};
 use crate::operations::follow;
@@ -39,7 +43,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 /// What a broker looked like before a step, and after it.
-struct Seen<'a> {
+struct Snapshot<'a> {
     number: u32,
     step: &'a Step,
     before: &'a Broker,
@@ -49,7 +53,7 @@ struct Seen<'a> {
 }
 
 /// Takes the steps, and has each looked at.
-fn watch(steps: &[Step], mut look: impl FnMut(&Seen<'_>)) -> Broker {
+fn watch(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
     let mut after = broker();
     for (number, step) in (0..).zip(steps) {
         let before = after.clone();
@@ -57,12 +61,13 @@ fn watch(steps: &[Step], mut look: impl FnMut(&Seen<'_>)) -> Broker {
         let events = std::mem::take(&mut after.events);
         let responses = std::mem::take(&mut after.responses);
         let (before, events, responses) = (&before, &*events, &responses);
-        look(&Seen { number, step, before, after: &after, events, responses });
+        look(&Snapshot { number, step, before, after: &after, events, responses });
     }
     after
 }
 
-/// What is stored of a group by the latest and by the committed state; nothing of a group that is no streams group.
+/// What is stored of a group by the latest and by the committed state; nothing of a group that is
+/// no streams group.
 fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
     [&broker.log.latest, &broker.log.committed]
         .map(|shard| shard.streams(group_id).map(|group| group.belief.stored))
@@ -134,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_6_what_is_told_to_have_failed_is_uncertain_or_unchanged(steps in steps()) {
+    fn tb_6_a_group_reported_as_failed_is_uncertain_or_unchanged(steps in steps()) {
         let mut begun = BTreeMap::new();
         watch(&steps, |seen| {
             if let Step::Push((at, _), _) = seen.step {
@@ -294,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_12_the_table_of_barriers_says_so(stored in -2..4_i32, is_live in any::<bool>()) {
+    fn tb_12_barriers_follow_their_table(stored in -2..4_i32, is_live in any::<bool>()) {
         let belief = Belief::from_record(stored, -1).unwrap();
         let life = if is_live { Life::Live } else { Life::Empty };
         let group = StreamsGroup { current: TopologyEpoch::new(1), belief, life };
@@ -375,7 +380,7 @@ proptest! {
 
     /// By hosts that keep no order, too, and from states that were made up.
     #[test]
-    fn tb_17_each_operation_is_answered_once(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+    fn tb_17_each_operation_gets_one_response(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         follow(&bytes);
     }
 }

@@ -1,4 +1,4 @@
-//! Plugins that do not answer or cannot fence, clocks that go back or end.
+//! Plugins that never return or cannot fence, clocks that go back or end.
 
 use crate::one::{Alike, Least, One, PUSH, at, drain, heartbeat, manager};
 use kafka_coordination::ErrorCode;
@@ -8,7 +8,7 @@ use kafka_coordination::topology::{
 };
 
 #[test]
-fn a_call_that_is_not_answered_is_given_up_and_its_late_effect_is_fenced() {
+fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     let mut manager = manager(Fencing::Tokens, Some(10_000));
     let mut group = One::new(-1, Life::Live);
     manager.observe("g", group.0.as_ref());
@@ -77,7 +77,7 @@ fn without_fencing_nothing_is_called_until_old_calls_are_over() {
 }
 
 #[test]
-fn no_setting_gives_up_a_call_as_it_is_made() {
+fn no_config_times_out_a_call_at_once() {
     for fencing in [Fencing::Tokens, Fencing::Lifetime { lifetime_ms: 0 }] {
         let mut manager = manager(fencing, Some(0));
         let mut group = One::new(-1, Life::Live);
@@ -116,7 +116,7 @@ fn cleanups_come_in_time_and_one_at_a_time() {
 }
 
 #[test]
-fn a_cleanup_whose_call_is_not_answered_does_not_end_all_cleanup() {
+fn a_cleanup_whose_call_never_returns_does_not_block_later_cleanups() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = One::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
@@ -129,7 +129,7 @@ fn a_cleanup_whose_call_is_not_answered_does_not_end_all_cleanup() {
 }
 
 #[test]
-fn the_end_of_the_clock_is_no_deadline_for_ever() {
+fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = One::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
@@ -144,9 +144,9 @@ fn the_end_of_the_clock_is_no_deadline_for_ever() {
     assert_eq!((manager.next_deadline(), manager.operation_count()), (None, 0));
 }
 
-/// A clock that went back, or a state of other settings.
+/// A clock that went back, or a state from another config.
 #[test]
-fn the_first_call_to_be_given_up_need_not_be_the_first_that_was_made() {
+fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
     let groups = Alike(One::new(-2, Life::Live).0.unwrap());
     let [late, early] = [("late", 9_000), ("early", 5_000)].map(|(group_id, now)| {
@@ -172,7 +172,7 @@ fn the_first_call_to_be_given_up_need_not_be_the_first_that_was_made() {
 
 /// Each shard has its own manager, and their first calls have the same token.
 #[test]
-fn the_answer_to_a_call_of_another_shard_changes_nothing() {
+fn the_result_of_a_call_of_another_shard_changes_nothing() {
     let uncertain = Alike(One::new(-2, Life::Empty).0.unwrap());
     let called = |group_id, is_push| {
         let mut manager = manager(Fencing::Tokens, None);
@@ -217,7 +217,7 @@ fn nothing_is_kept_of_groups_that_are_not_there() {
     let mut group = One::new(-1, Life::Live);
     manager.push(&PUSH, &group, &mut Least, at(0));
     let call = drain(&mut manager, &mut group, at(0)).sets.remove(0);
-    // Whoever removed it did not ask.
+    // The host removed it without calling `may_remove`.
     group.0 = None;
     manager.observe("g", None);
     manager.set_ended(&call, Ending::Failed(None), &group, &mut Least, at(0));

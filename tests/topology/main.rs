@@ -1,5 +1,5 @@
-//! `topology` as its users see it: invariants over random operations, reported cases, deviations, limits, states that
-//! leave and enter.
+//! `topology` as its users see it: invariants over random operations, reported cases, deviations,
+//! limits, states that leave and enter.
 
 #![allow(
     clippy::unwrap_used,

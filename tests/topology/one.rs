@@ -101,7 +101,7 @@ pub(crate) fn manager(fencing: Fencing, timeout_ms: Option<u32>) -> TopologyMana
     manager
 }
 
-/// Commits what is written, and gives the calls and the answers.
+/// Commits what is written, and gives the calls and the responses.
 pub(crate) fn drain(manager: &mut TopologyManager, group: &mut One, now: Monotonic) -> Drained {
     let mut drained = Drained::default();
     while let Some(effect) = manager.poll_effect() {

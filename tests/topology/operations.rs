@@ -1,7 +1,7 @@
-//! Any operations on a manager, made of any bytes, by a host that keeps no order: it polls when it likes, reports what it
-//! likes, changes groups without asking, and lets states enter that it made up. What a manager promises such a host is
-//! that nothing panics, that no deadline stays behind, that no call is awaited which nobody makes, and that each operation
-//! is answered once.
+//! Any operations on a manager, made of any bytes, by a host that keeps no order: it polls when it
+//! likes, reports what it likes, changes groups without asking, and imports arbitrary states. What
+//! a manager promises such a host is that nothing panics, that no deadline stays behind, that no
+//! call is awaited that is never made, and that each operation gets one response.
 
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, DeleteCall, Description, Ending, Fencing, GetEnding, Groups,
@@ -102,11 +102,11 @@ struct Host<'a> {
     calls: Vec<Call>,
     /// The tokens of all calls that there were.
     given: BTreeSet<Token>,
-    /// Requests that wait for their answer.
+    /// Requests that wait for their response.
     waiting: BTreeSet<OperationId>,
 }
 
-/// Lets a host do what the bytes say, and then lets all come to its end.
+/// Runs the operations that the bytes encode, and then lets all of them end.
 pub(crate) fn follow(bytes: &[u8]) {
     let mut input = Input(bytes);
     let plugin = match input.below(8) {
@@ -343,7 +343,7 @@ impl Host<'_> {
         let config = self.manager.config().clone();
         if let Ok(manager) = TopologyManager::import(config, &state) {
             self.manager = manager;
-            // Nobody waits for what was left out.
+            // No operation waits for what was left out.
             let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             self.waiting.retain(is_there);
             self.given.extend(state.calls.iter().map(|call| call.token));
@@ -431,7 +431,8 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     }
 }
 
-/// A number that is refused, or is so far from the highest one that is not that none of these hosts counts up to it.
+/// A number that is refused, or is so far from the highest one that is not that none of these hosts
+/// counts up to it.
 #[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
 fn count(input: &mut Input<'_>) -> u64 {
     let number = input.number();

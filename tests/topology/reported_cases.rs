@@ -58,7 +58,8 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
             broker.push(0, "g", "m", 3);
         }
         if steps >= 2 {
-            // The plugin is done; of what is appended then, the crash leaves nothing unless it is a step later.
+            // The plugin is done; of what is appended then, the crash leaves nothing unless it is a
+            // step later.
             broker.log.commits_at_once = steps >= 3;
             broker.end_call(0, Behaviour::Success);
         }
@@ -188,7 +189,7 @@ fn kafka_20623_windows_double_up_to_an_hour() {
 }
 
 #[test]
-fn kafka_20623_only_what_the_plugin_said_moves_a_window() {
+fn kafka_20623_only_the_plugins_result_moves_a_window() {
     for (member, pushed, error) in
         [("stranger", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
@@ -329,7 +330,8 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
     assert_eq!(broker.events, [tombstone], "no barrier without need");
 }
 
-/// The window that is documented with KAFKA-20748: a set lands after a delete, and reports a failure.
+/// The window that is documented with KAFKA-20748: a set lands after a delete, and reports a
+/// failure.
 #[test]
 fn kafka_20748_a_set_that_overlaps_a_delete_waits_its_turn() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);

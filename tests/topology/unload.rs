@@ -1,4 +1,4 @@
-//! Shards that leave while something is under way.
+//! Shards that leave while something is in progress.
 
 use crate::one::{Alike, Least, One, PUSH, at, drain, manager};
 use kafka_coordination::ErrorCode;
@@ -8,7 +8,7 @@ use kafka_coordination::topology::{
 };
 
 #[test]
-fn a_shard_that_leaves_answers_whoever_waits() {
+fn unloading_a_shard_fails_every_waiting_request() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = One::new(-1, Life::Live);
     let waits_for_the_log = manager.push(&PUSH, &group, &mut Least, at(0));
@@ -56,7 +56,8 @@ fn leader_epochs_do_not_go_back() {
     );
 }
 
-/// A manager of which one effect, the wait for a covered barrier, is carried out; the calls wait to be polled.
+/// A manager of which one effect, the wait for a covered barrier, is executed; the calls wait to be
+/// polled.
 fn called(begin: impl FnOnce(&mut TopologyManager, &Alike)) -> (TopologyManager, Alike) {
     let groups = Alike(One::new(-2, Life::Empty).0.unwrap());
     let mut manager = manager(Fencing::Tokens, None);
@@ -76,7 +77,7 @@ fn is_over(manager: &TopologyManager) -> bool {
 }
 
 #[test]
-fn a_set_that_nobody_polled_answers_its_push_when_the_shard_leaves() {
+fn an_unpolled_set_fails_its_push_when_the_shard_is_unloaded() {
     let mut push = None;
     let (mut manager, _) = called(|manager, groups| {
         push = Some(manager.push(&PUSH, groups, &mut Least, at(0)));
@@ -89,7 +90,7 @@ fn a_set_that_nobody_polled_answers_its_push_when_the_shard_leaves() {
 }
 
 #[test]
-fn deletes_that_nobody_polled_are_not_waited_for_when_the_shard_leaves() {
+fn unpolled_deletes_are_not_awaited_when_the_shard_is_unloaded() {
     for polled in 0..=2 {
         let mut request = None;
         let (mut manager, groups) = called(|manager, groups| {
@@ -112,7 +113,7 @@ fn deletes_that_nobody_polled_are_not_waited_for_when_the_shard_leaves() {
 }
 
 #[test]
-fn cleanups_and_conversions_end_with_the_shard_if_nobody_polled_their_calls() {
+fn cleanups_and_conversions_end_with_the_shard_if_their_calls_were_not_polled() {
     let (mut manager, groups) = called(|manager, groups| {
         assert!(matches!(manager.start_cleanup(groups, at(0)), Cleanup::Started(_)));
     });
@@ -134,7 +135,7 @@ fn cleanups_and_conversions_end_with_the_shard_if_nobody_polled_their_calls() {
 }
 
 #[test]
-fn a_call_that_is_given_up_before_it_is_polled_is_not_made() {
+fn a_call_that_times_out_before_it_is_polled_is_not_made() {
     let mut manager = manager(Fencing::Tokens, Some(10));
     let group = One::new(-2, Life::Live);
     let push = manager.push(&PUSH, &group, &mut Least, at(0));
@@ -147,7 +148,7 @@ fn a_call_that_is_given_up_before_it_is_polled_is_not_made() {
 
 /// Of a shard that left and came back.
 #[test]
-fn a_late_answer_to_a_delete_leaves_the_push_alone_that_has_the_group_now() {
+fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group() {
     for ending in [Ending::Done, Ending::Failed(None)] {
         let mut manager = manager(Fencing::Tokens, None);
         let mut group = One::new(-2, Life::Empty);

@@ -1,4 +1,4 @@
-//! Who waits for a commit, and who need not.
+//! Which operations wait for a commit, and which need not.
 
 use crate::deviations::{error, group, stored};
 use crate::driver::broker_of;
@@ -26,7 +26,7 @@ fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
 
 /// There is nothing to convert then.
 #[test]
-fn a_classic_join_is_answered_at_once_if_the_group_got_a_member_while_the_plugin_was_asked() {
+fn a_classic_join_continues_at_once_if_the_group_got_a_member_during_the_plugin_call() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
     broker.classic_join(0, "g", "");
     broker.heartbeat(1, "g", "m", 0, 1, None);

@@ -50,7 +50,7 @@ pub(crate) struct Call {
     pub(crate) sets: Option<TopologyEpoch>,
 }
 
-/// How a call ends, as the coordinator is told.
+/// The result of a call, as it is reported to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum End {
     Done,
@@ -60,7 +60,7 @@ pub(crate) enum End {
 
 /// What a coordinator wants done.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Wish {
+pub(crate) enum Intent {
     Write {
         operation: u64,
         belief: Belief,
@@ -77,8 +77,8 @@ pub(crate) enum Wish {
 
 /// A coordinator of the group.
 pub(crate) trait Coordinator: Clone + Debug {
-    /// Whether the plugin fences its calls. If not, it calls nothing for a while after it began, and by the end of that
-    /// no call of an earlier one can land.
+    /// Whether the plugin fences its calls. If not, it calls nothing for a while after it began,
+    /// and by the end of that no call of an earlier one can land.
     const FENCES: bool = true;
 
     /// With the shard loaded.
@@ -95,23 +95,23 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn written(&mut self, operation: u64, is_committed: bool, view: View);
     fn ended(&mut self, call: Call, end: End, view: View);
     fn observe(&mut self, view: View);
-    fn poll(&mut self) -> Option<Wish>;
-    /// Whether the last step of `DeleteGroups` or a conversion may go on.
+    fn poll(&mut self) -> Option<Intent>;
+    /// Whether the last step of `DeleteGroups` or a conversion may continue.
     fn may_remove(&self, view: View) -> bool;
     /// Whether the group may expire.
     fn may_expire(&self, view: View) -> bool;
-    /// How many operations are under way.
+    /// How many operations are in progress.
     fn operations(&self) -> usize;
-    /// The plugin is said to hold nothing, be that true or not.
+    /// The plugin reports that it holds nothing, truly or not.
     fn miss(&mut self, _: View) {}
     /// The while is over.
     fn wait(&mut self) {}
-    /// Feeds all that decides what comes next to a hasher, with operations and tokens as their ranks among its own
-    /// and these of the world.
+    /// Feeds all that decides what comes next to a hasher, with operations and tokens as their
+    /// ranks among its own and these of the world.
     fn identify(&self, operations: Vec<u64>, tokens: Vec<Token>, state: &mut impl Hasher) -> Ranks;
 }
 
-/// Operations and tokens are counted up for ever; only their order matters.
+/// Operations and tokens are counted up forever; only their order matters.
 pub(crate) struct Ranks {
     operations: Vec<u64>,
     tokens: Vec<Token>,

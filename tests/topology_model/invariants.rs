@@ -7,8 +7,8 @@ use kafka_coordination::topology::{Life, StoredEpoch};
 /// A promise, and whether a state keeps it.
 pub(crate) type Promise<C> = (&'static str, fn(&World<C>) -> bool);
 
-/// What Kafka promises as well: once all is over, a stored epoch is what the plugin holds, and what it holds is known to
-/// the group.
+/// What Kafka promises as well: once all is over, a stored epoch is what the plugin holds, and what
+/// it holds is known to the group.
 pub(crate) fn safety<C: Coordinator>() -> [Promise<C>; 2] {
     [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
 }
@@ -88,8 +88,8 @@ fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
     !world.is_quiet() || world.coordinator.operations() == 0
 }
 
-/// From any state in which nothing is under way, a push of a member that stays is stored, and a group that is left is
-/// cleaned up and expires; then the plugin holds nothing.
+/// From any state in which nothing is in progress, a push of a member that stays is stored, and a
+/// group that is left is cleaned up and expires; then the plugin holds nothing.
 fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
     if !world.is_quiet() || !world.zombies.is_empty() {
         return true;
@@ -120,7 +120,7 @@ fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
     world.held.is_none()
 }
 
-/// Takes a step, if it is possible, and lets everything go well until nothing is under way.
+/// Takes a step, if it is possible, and lets everything go well until nothing is in progress.
 fn settle<C: Coordinator>(world: &mut World<C>, first: Action) {
     let mut actions = Vec::new();
     world.actions(&mut actions);

@@ -1,6 +1,7 @@
-//! Kafka's rules: its decision tables, one step after the other, with nothing that keeps operations apart.
+//! Kafka's rules: its decision tables, one step after the other, with nothing that keeps operations
+//! apart.
 
-use crate::coordinator::{Call, Coordinator, End, Group, Ranks, View, Wish};
+use crate::coordinator::{Call, Coordinator, End, Group, Intent, Ranks, View};
 use kafka_coordination::topology::{
     Caller, Mark, Token, TopologyEpoch, after_delete, after_refusal, after_set, mark,
 };
@@ -38,7 +39,7 @@ pub(crate) struct Kafka {
     begun: u64,
     called: u64,
     leader_epoch: i32,
-    wishes: VecDeque<Wish>,
+    wishes: VecDeque<Intent>,
 }
 
 impl Kafka {
@@ -59,11 +60,11 @@ impl Kafka {
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
                 self.put(operation, kind, At::Marking);
-                self.wishes.push_back(Wish::Await { operation });
+                self.wishes.push_back(Intent::Await { operation });
             }
             (Mark::Write(belief), _) => {
                 self.put(operation, kind, At::Marking);
-                self.wishes.push_back(Wish::Write { operation, belief });
+                self.wishes.push_back(Intent::Write { operation, belief });
             }
         }
     }
@@ -80,8 +81,8 @@ impl Kafka {
         };
         self.put(operation, kind, At::Finishing);
         self.wishes.push_back(match belief {
-            Some(belief) => Wish::Write { operation, belief },
-            None => Wish::Await { operation },
+            Some(belief) => Intent::Write { operation, belief },
+            None => Intent::Await { operation },
         });
     }
 }
@@ -92,7 +93,7 @@ impl Coordinator for Kafka {
     }
 
     fn moves(&mut self, leader_epoch: i32, view: View) {
-        // What goes on in the process goes on, and its writes may be let in again.
+        // What continues in the process continues, and its writes may be let in again.
         *self = Self::new(leader_epoch, view);
     }
 
@@ -119,7 +120,7 @@ impl Coordinator for Kafka {
             Group::Streams(group) if group.wants_cleanup() => {
                 self.begin(Kind::Conversion, At::ToMark);
             }
-            _ => self.wishes.push_back(Wish::Convert),
+            _ => self.wishes.push_back(Intent::Convert),
         }
     }
 
@@ -135,10 +136,10 @@ impl Coordinator for Kafka {
             At::ToMark => self.mark(operation, kind, view),
             At::ToFinish(end) => self.finish(operation, kind, end, view),
             At::ToRemove if kind == Kind::Conversion => {
-                self.wishes.push_back(Wish::Convert);
+                self.wishes.push_back(Intent::Convert);
                 self.put(operation, kind, At::ToFinalizeLast);
             }
-            At::ToRemove => self.wishes.push_back(Wish::Tombstone),
+            At::ToRemove => self.wishes.push_back(Intent::Tombstone),
             At::ToFinalizeLast => self.finish(operation, kind, End::Done, view),
             At::Marking | At::Calling | At::Finishing => self.put(operation, kind, at),
         }
@@ -153,7 +154,7 @@ impl Coordinator for Kafka {
                 self.calls.insert(token, operation);
                 let sets = if let Kind::Push(epoch) = kind { Some(epoch) } else { None };
                 self.put(operation, kind, At::Calling);
-                self.wishes.push_back(Wish::Call(Call { token, sets }));
+                self.wishes.push_back(Intent::Call(Call { token, sets }));
             }
             // Whether it was finalized or not.
             (At::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, At::ToRemove),
@@ -175,7 +176,7 @@ impl Coordinator for Kafka {
 
     fn observe(&mut self, _: View) {}
 
-    fn poll(&mut self) -> Option<Wish> {
+    fn poll(&mut self) -> Option<Intent> {
         self.wishes.pop_front()
     }
 

@@ -1,10 +1,12 @@
-//! The barrier, explored exhaustively: every order of steps of a few operations on one group, with crashes, refused and
-//! lost answers, failed writes, and calls of an old coordinator that land late.
+//! The barrier, explored exhaustively: every order of steps of a few operations on one group, with
+//! crashes, refused and lost responses, failed writes, and calls of an old coordinator that land
+//! late.
 //!
-//! - [`world`]: a log, a plugin, and a coordinator between them; the coordinator is the crate's own manager
-//!   ([`ours`]), or Kafka's rules made of the crate's decision tables ([`kafka`]).
+//! - [`world`]: a log, a plugin, and a coordinator between them; the coordinator is the crate's own
+//!   manager ([`ours`]), or Kafka's rules made of the crate's decision tables ([`kafka`]).
 //! - [`proof`]: with the manager nothing is lost or leaked, and the invariants hold in every state.
-//! - [`windows`]: with Kafka's rules the same exploration finds the windows that are known, so that the proof could fail.
+//! - [`windows`]: with Kafka's rules the same exploration finds the windows that are known, so that
+//!   the proof could fail.
 //! - [`faults`]: it also finds faults that are planted around the manager.
 
 #![allow(

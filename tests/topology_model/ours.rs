@@ -1,7 +1,8 @@
-//! The crate's own manager, of the one group alone or with another one beside it, for which every cleanup and
-//! `DeleteGroups` has to wait: the plugin answers about that one when its turn comes, and never deletes it.
+//! The crate's own manager, of the one group alone or with another one beside it, for which every
+//! cleanup and `DeleteGroups` has to wait: the plugin returns for that one when its turn comes, and
+//! never deletes it.
 
-use crate::coordinator::{Call, Coordinator, End, GROUP, Ranks, View, Wish};
+use crate::coordinator::{Call, Coordinator, End, GROUP, Intent, Ranks, View};
 use kafka_coordination::topology::{
     BackoffConfig, Belief, ClassicJoin, DeleteCall, Description, Ending, Fencing, GetEnding,
     Groups, Life, OperationId, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, Token,
@@ -33,9 +34,9 @@ enum Made {
 const OTHER: &str = "other";
 
 /// What a manager sees.
-struct Seen<const BESIDE: bool>(View);
+struct Snapshot<const BESIDE: bool>(View);
 
-impl<const BESIDE: bool> Seen<BESIDE> {
+impl<const BESIDE: bool> Snapshot<BESIDE> {
     fn of(group_id: &str, group: Option<StreamsGroup>) -> Option<StreamsGroup> {
         if group_id == GROUP {
             return group;
@@ -45,7 +46,7 @@ impl<const BESIDE: bool> Seen<BESIDE> {
     }
 }
 
-impl<const BESIDE: bool> Groups for Seen<BESIDE> {
+impl<const BESIDE: bool> Groups for Snapshot<BESIDE> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         Self::of(group_id, self.0.latest.streams())
     }
@@ -77,11 +78,11 @@ pub(crate) struct Own<const BESIDE: bool, const FENCES: bool> {
     /// What the world calls by number and token.
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, Made>,
-    /// Calls about the other group, each as the turn that answers it.
+    /// Calls about the other group, each as the turn that ends it.
     others: BTreeMap<u64, DeleteCall>,
     turns: u64,
     /// Joins that were let in at once.
-    wishes: VecDeque<Wish>,
+    wishes: VecDeque<Intent>,
 }
 
 impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES> {
@@ -122,24 +123,24 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             topology_epoch: current.map_or(-1, TopologyEpoch::get),
             description: Description::WellFormed,
         };
-        let operation = self.manager.push(&push, &Seen::<BESIDE>(view), &mut Least, self.now);
+        let operation = self.manager.push(&push, &Snapshot::<BESIDE>(view), &mut Least, self.now);
         self.operations.insert(operation.number(), operation);
     }
 
     fn cleanup(&mut self, view: View) {
-        let _ = self.manager.start_cleanup(&Seen::<BESIDE>(view), self.now);
+        let _ = self.manager.start_cleanup(&Snapshot::<BESIDE>(view), self.now);
     }
 
     fn delete_groups(&mut self, view: View) {
         let group_ids = [GROUP, OTHER].into_iter().take(if BESIDE { 2 } else { 1 });
-        self.manager.delete_groups(group_ids, &Seen::<BESIDE>(view), self.now);
+        self.manager.delete_groups(group_ids, &Snapshot::<BESIDE>(view), self.now);
     }
 
     fn classic_join(&mut self, view: View) {
-        if self.manager.classic_join(GROUP, &Seen::<BESIDE>(view), self.now)
+        if self.manager.classic_join(GROUP, &Snapshot::<BESIDE>(view), self.now)
             == ClassicJoin::Admitted
         {
-            self.wishes.push_back(Wish::Convert);
+            self.wishes.push_back(Intent::Convert);
         }
     }
 
@@ -149,7 +150,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
 
     fn step(&mut self, turn: u64, view: View) {
         if let Some(call) = self.others.remove(&turn) {
-            let (groups, ending) = (Seen::<BESIDE>(view), Ending::Failed(None));
+            let (groups, ending) = (Snapshot::<BESIDE>(view), Ending::Failed(None));
             self.manager.delete_ended(&call, ending, &groups, &mut Least, self.now);
         }
     }
@@ -157,7 +158,13 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
     fn written(&mut self, operation: u64, is_committed: bool, view: View) {
         let result = if is_committed { Ok(()) } else { Err(ErrorCode::RequestTimedOut) };
         if let Some(operation) = self.operations.get(&operation) {
-            self.manager.written(*operation, result, &Seen::<BESIDE>(view), &mut Least, self.now);
+            self.manager.written(
+                *operation,
+                result,
+                &Snapshot::<BESIDE>(view),
+                &mut Least,
+                self.now,
+            );
         }
     }
 
@@ -167,7 +174,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             End::Refused => Ending::Refused(None),
             End::Failed => Ending::Failed(None),
         };
-        let groups = Seen::<BESIDE>(view);
+        let groups = Snapshot::<BESIDE>(view);
         match self.calls.remove(&call.token) {
             Some(Made::Set(call)) => {
                 self.manager.set_ended(&call, ending, &groups, &mut Least, self.now);
@@ -180,13 +187,13 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
     }
 
     fn observe(&mut self, view: View) {
-        let groups = Seen::<BESIDE>(view);
+        let groups = Snapshot::<BESIDE>(view);
         for group_id in [GROUP, OTHER] {
             self.manager.observe(group_id, groups.latest(group_id).as_ref());
         }
     }
 
-    fn poll(&mut self) -> Option<Wish> {
+    fn poll(&mut self) -> Option<Intent> {
         if let Some(wish) = self.wishes.pop_front() {
             return Some(wish);
         }
@@ -195,16 +202,16 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
                 TopologyEffect::Write { operation, beliefs, .. } => {
                     self.operations.insert(operation.number(), operation);
                     assert_eq!(beliefs.len(), 1, "there is one group");
-                    Wish::Write { operation: operation.number(), belief: beliefs[0].belief }
+                    Intent::Write { operation: operation.number(), belief: beliefs[0].belief }
                 }
                 TopologyEffect::AwaitCommit { operation } => {
                     self.operations.insert(operation.number(), operation);
-                    Wish::Await { operation: operation.number() }
+                    Intent::Await { operation: operation.number() }
                 }
                 TopologyEffect::Set { call, .. } => {
                     let (token, sets) = (call.token(), Some(call.epoch()));
                     self.calls.insert(token, Made::Set(call));
-                    Wish::Call(Call { token, sets })
+                    Intent::Call(Call { token, sets })
                 }
                 TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
                     self.others.insert(self.turns, call);
@@ -214,12 +221,12 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
                 TopologyEffect::Delete(call) => {
                     let token = call.token();
                     self.calls.insert(token, Made::Delete(call));
-                    Wish::Call(Call { token, sets: None })
+                    Intent::Call(Call { token, sets: None })
                 }
                 TopologyEffect::DeleteGroups { remaining, .. } if !remaining.is_empty() => {
-                    Wish::Tombstone
+                    Intent::Tombstone
                 }
-                TopologyEffect::Join { .. } => Wish::Convert,
+                TopologyEffect::Join { .. } => Intent::Convert,
                 _ => continue,
             });
         }
@@ -237,7 +244,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
         if let Some(group) = view.latest.streams()
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
-            let groups = Seen::<BESIDE>(view);
+            let groups = Snapshot::<BESIDE>(view);
             self.manager.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }

@@ -90,7 +90,8 @@ fn deletions_that_wait_for_another_group() {
     }
 }
 
-/// A plugin that does not fence is safe from late calls if every coordinator waits until they are over.
+/// A plugin that does not fence is safe from late calls if every coordinator waits until they are
+/// over.
 #[test]
 fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [

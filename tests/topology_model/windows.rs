@@ -1,4 +1,5 @@
-//! The windows of Kafka's rules: operations that nothing keeps apart lose or leak what the plugin holds.
+//! The windows of Kafka's rules: operations that nothing keeps apart lose or leak what the plugin
+//! holds.
 
 use crate::coordinator::{End, Group};
 use crate::invariants::safety;
@@ -37,7 +38,7 @@ fn harm(world: &World<Kafka>) -> Option<Harm> {
     }
 }
 
-/// Takes these steps, and says what is wrong then.
+/// Takes these steps, and returns the violated invariant.
 fn play(world: &mut World<Kafka>, steps: &[Action]) -> Option<Harm> {
     take(world, steps);
     harm(world)
@@ -53,7 +54,7 @@ fn take(world: &mut World<Kafka>, steps: &[Action]) {
     }
 }
 
-/// A world in which operation 0 is the push of a live group, and its set is under way.
+/// A world in which operation 0 is the push of a live group, and its set is in progress.
 fn pushing() -> World<Kafka> {
     let budget = Budget {
         pushes: 3,

@@ -1,6 +1,6 @@
 //! A log, a plugin and a coordinator between them: every step that can happen.
 
-use crate::coordinator::{Call, Coordinator, End, Group, View, Wish};
+use crate::coordinator::{Call, Coordinator, End, Group, Intent, View};
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -23,7 +23,8 @@ pub(crate) struct Budget {
     pub(crate) failed_writes: u8,
     /// Crashes, and moves of the shard.
     pub(crate) crashes: u8,
-    /// Whether calls of a coordinator that is gone, and of which the answer was lost, may land at any time.
+    /// Whether calls of a coordinator that is gone, and of which the response was lost, may land at
+    /// any time.
     pub(crate) has_zombies: bool,
 }
 
@@ -91,7 +92,8 @@ pub(crate) enum Action {
     Crash(usize),
     /// The shard leaves and comes back, with all of its log.
     Move,
-    /// So much time has gone by since the coordinator began that no call of an earlier one can land.
+    /// So much time has gone by since the coordinator began that no call of an earlier one can
+    /// land.
     Wait,
 }
 
@@ -118,7 +120,7 @@ pub(crate) struct World<C> {
     fence: Option<Token>,
     /// Calls whose end was not reported.
     pub(crate) flights: Vec<Flight>,
-    /// Calls whose end nobody waits for, and which may still land.
+    /// Calls that are no longer awaited, and may still take effect.
     pub(crate) zombies: Vec<Call>,
     leader_epoch: i32,
     /// Whether a coordinator whose calls are not fenced has just begun.
@@ -157,7 +159,7 @@ impl<C: Coordinator> World<C> {
         flights.chain(self.zombies.iter().copied()).filter(|call| self.is_let_in(*call))
     }
 
-    /// Whether nothing is under way.
+    /// Whether nothing is in progress.
     pub(crate) fn is_quiet(&self) -> bool {
         self.pending.is_empty()
             && self.flights.is_empty()
@@ -212,7 +214,7 @@ impl<C: Coordinator> World<C> {
             let may_fail = left.failed_calls > 0;
             allow(!flight.has_landed, Action::Land(at));
             allow(flight.has_landed, Action::Report(at, End::Done));
-            // A call that a new coordinator knows is an old one's, and may be given up.
+            // A call that a new coordinator knows is an old one's, and may be abandoned.
             allow(may_fail || self.is_new, Action::Report(at, End::Failed));
             let is_set = flight.call.sets.is_some();
             allow(may_fail && is_set && !flight.has_landed, Action::Report(at, End::Refused));
@@ -292,8 +294,8 @@ impl<C: Coordinator> World<C> {
                 self.land(self.flights[at].call);
             }
             Action::Report(at, end) => {
-                let is_given_up = self.is_new && end == End::Failed;
-                self.left.failed_calls -= u8::from(end != End::Done && !is_given_up);
+                let is_abandoned = self.is_new && end == End::Failed;
+                self.left.failed_calls -= u8::from(end != End::Done && !is_abandoned);
                 let flight = self.flights.remove(at);
                 self.coordinator.ended(flight.call, end, view);
             }
@@ -332,23 +334,23 @@ impl<C: Coordinator> World<C> {
     fn run(&mut self) {
         while let Some(wish) = self.coordinator.poll() {
             match wish {
-                Wish::Write { operation, belief } => {
+                Intent::Write { operation, belief } => {
                     self.append(self.latest.with_belief(belief), Some(operation));
                 }
-                Wish::Await { operation } => {
+                Intent::Await { operation } => {
                     let is_awaited = !self.has(Fault::CommitNotAwaited);
                     match self.pending.back_mut().filter(|_| is_awaited) {
                         Some(batch) => batch.waiting.push(operation),
                         None => self.coordinator.written(operation, true, self.view()),
                     }
                 }
-                Wish::Call(call) => self.flights.push(Flight { call, has_landed: false }),
-                Wish::Tombstone => {
+                Intent::Call(call) => self.flights.push(Flight { call, has_landed: false }),
+                Intent::Tombstone => {
                     if self.latest.is_empty_streams() && self.may_remove() {
                         self.append(Group::Absent, None);
                     }
                 }
-                Wish::Convert => {
+                Intent::Convert => {
                     if self.latest.is_empty_streams() && self.may_remove() {
                         self.append(Group::Classic, None);
                     }

@@ -10,7 +10,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::protocol::StrBytes;
 
-/// The last version of `Fetch` that names topics by name: by it a node tells what its own state machine has.
+/// The last version of `Fetch` that names topics by name: with it a node serves the records of its
+/// own state machine.
 const VERSION: i16 = 12;
 
 /// Bytes that are fetched at a time.
@@ -64,7 +65,8 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
     }
 }
 
-/// Whether the records of each writer are in order, each at most once, and those that were acknowledged all there.
+/// Whether the records of each writer are in order, each at most once, and those that were
+/// acknowledged all there.
 fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
     for Log { prefix, acknowledged } in logs {
         let numbers = records.iter().filter_map(|record| record.strip_prefix(prefix.as_str()));
@@ -90,7 +92,8 @@ fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
 mod tests {
     use super::{Log, check};
 
-    /// Whether a log with these records passes, of a writer whose records 1, 2 and 4 were acknowledged.
+    /// Whether a log with these records passes, of a writer whose records 1, 2 and 4 were
+    /// acknowledged.
     fn passes(records: &[&str]) -> bool {
         let log = Log { prefix: "run/".to_owned(), acknowledged: vec![1, 2, 4] };
         let records: Vec<_> = records.iter().map(|record| (*record).to_owned()).collect();

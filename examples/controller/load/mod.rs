@@ -1,4 +1,4 @@
-//! `--load`: appends numbered records through whoever leads, and looks for each of them on every node.
+//! `--load`: appends numbered records through the leader, and looks for each of them on every node.
 
 pub(crate) mod check;
 pub(crate) mod writer;
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use writer::{Log, Run};
 
-/// Writers at work at a time: each waits for one answer at a time.
+/// Writers at work at a time: each waits for one response at a time.
 pub(crate) const WRITERS: usize = 4;
 
-/// How long nothing may be acknowledged before the run is given up.
+/// How long nothing may be acknowledged before the run fails.
 const STALLED: Duration = Duration::from_secs(30);
 
 /// How long the nodes may take to catch up at the end.
@@ -61,8 +61,8 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     }
 }
 
-/// Looks for what was acknowledged on every node, until it is there or so much time is over. Gives how many records of the
-/// run there are.
+/// Looks for what was acknowledged on every node, until it is there or so much time is over. Gives
+/// how many records of the run there are.
 pub(crate) async fn check_nodes(
     nodes: &[Address],
     logs: &[Log],
@@ -90,13 +90,13 @@ async fn check_once(nodes: &[Address], logs: &[Log]) -> Result<usize, Failure> {
     Ok(found.map_or(0, |records| records.len()))
 }
 
-/// What a controller says of the cluster: who the voters are and who leads.
+/// A controller's view of the cluster: the voters and the leader.
 pub(crate) async fn describe_cluster(node: &Address) -> Result<DescribeClusterResponse, Failure> {
     let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER);
     Client::connect(node).await?.call(DESCRIBE_CLUSTER, &request).await
 }
 
-/// Where the leader is, as the first of the nodes says that knows.
+/// The leader's address, from the first node that knows it.
 pub(crate) async fn leader(nodes: &[Address]) -> Option<(i32, Address)> {
     for node in nodes {
         let Ok(cluster) = describe_cluster(node).await else { continue };

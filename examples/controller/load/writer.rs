@@ -1,5 +1,5 @@
-//! Writers of numbered records. A number is never sent twice: what became of a record whose answer did not come is not
-//! known, but it must not be there twice either.
+//! Writers of numbered records. A number is never sent twice: what became of a record whose
+//! response did not come is not known, but it must not be there twice either.
 
 use super::leader;
 use crate::client::{Client, Failure};
@@ -52,7 +52,7 @@ struct Shared {
 }
 
 impl Run {
-    /// Lets so many writers append through whoever leads these nodes.
+    /// Runs this many writers against the leader of these nodes.
     pub(crate) fn start(nodes: Vec<Address>, run: u64, writers: usize) -> Self {
         let shared = Arc::new(Shared {
             nodes: Mutex::new(nodes),

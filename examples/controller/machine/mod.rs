@@ -1,8 +1,9 @@
 //! The state machine that the log feeds: it keeps every record, in order.
 //!
-//! One of use keeps what the records amount to. This one lets tests see that no record was lost, doubled or moved. A
-//! snapshot of it is all records: right for what `--load` writes, but not for the metadata of a cluster, whose
-//! transactions have no place in a snapshot. So a node that has Kafka's controllers for peers is to make none.
+//! One of use keeps what the records amount to. This one lets tests see that no record was lost,
+//! doubled or moved. A snapshot of it is all records: right for what `--load` writes, but not for
+//! the metadata of a cluster, whose transactions have no place in a snapshot. So a node that has
+//! Kafka's controllers for peers is to make none.
 
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,7 @@ impl Machine {
         &self.records
     }
 
-    /// Takes in a committed batch of the log, and passes over one that it has.
+    /// Takes in a committed batch of the log, and skips one that it has.
     pub(crate) fn apply(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.base_offset >= self.next_offset {
             self.take(batch)?;
@@ -49,7 +50,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Becomes what a snapshot says.
+    /// Replaces the state by a snapshot.
     pub(crate) fn load(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
         let mut loaded = Self { next_offset: id.offset, records: Vec::new() };
         for batch in SnapshotReader::open(bytes)? {

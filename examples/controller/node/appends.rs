@@ -1,7 +1,9 @@
-//! Appends by clients, which Kafka's controllers do not serve: `Produce` to partition 0 of `__cluster_metadata`.
+//! Appends by clients, which Kafka's controllers do not serve: `Produce` to partition 0 of
+//! `__cluster_metadata`.
 //!
-//! An append is acknowledged when it is committed. One that a leader had taken when it lost its leadership may or may not
-//! come to be committed: it is answered with `NOT_LEADER_OR_FOLLOWER` either way, and it is for the client to look.
+//! An append is acknowledged when it is committed. One that a leader had accepted when it lost its
+//! leadership may or may not be committed later. It gets `NOT_LEADER_OR_FOLLOWER` either way, and
+//! the client has to check.
 
 use super::requests::answer;
 use super::{METADATA_ID, METADATA_TOPIC, Node};
@@ -83,7 +85,8 @@ impl Node {
 }
 
 impl Appends {
-    /// Answers those that are committed; all of them, if the leadership in which they were taken is over.
+    /// Responds to those that are committed, or to all of them if the leadership in which they were
+    /// accepted is over.
     pub(super) fn settle(&mut self, replica: &Replica) {
         let leads = (replica.role() == ReplicaRole::Leader).then_some(replica.epoch());
         let committed = replica.log().high_watermark();

@@ -1,4 +1,4 @@
-//! What the node says of itself and of the cluster.
+//! The responses that describe the node and the cluster.
 
 use super::Node;
 use super::features::KRAFT_VERSION;
@@ -22,7 +22,7 @@ const FEATURES: i16 = 3;
 const CONTROLLER: i8 = 2;
 
 impl Node {
-    /// The answer to `ApiVersions`, with the level of `kraft.version` that is in force.
+    /// The response to `ApiVersions`, with the level of `kraft.version` that is in effect.
     pub(super) fn api_versions(&self, version: i16) -> ApiVersionsResponse {
         let level = self.replica.kraft_version().level();
         let finalized = FinalizedFeatureKey::default()
@@ -35,7 +35,8 @@ impl Node {
             .with_finalized_features(finalized.into_iter().collect())
     }
 
-    /// The voters, where others reach them, and who leads: what clients with `bootstrap.controllers` begin with.
+    /// The voters, their endpoints, and the leader: what clients with `bootstrap.controllers`
+    /// request first.
     pub(super) fn describe_cluster(
         &self,
         version: i16,
@@ -43,7 +44,7 @@ impl Node {
     ) -> DescribeClusterResponse {
         let response = DescribeClusterResponse::default();
         if request.endpoint_type != CONTROLLER {
-            // Version 0 cannot say that it means a controller.
+            // Version 0 has no field to ask for controllers.
             let error = match (version, request.endpoint_type) {
                 (0, _) => ErrorCode::InvalidRequest,
                 (_, 1) => ErrorCode::MismatchedEndpointType,
@@ -75,7 +76,7 @@ impl Node {
         self.replica.describe_quorum(version, now, timestamp)
     }
 
-    /// The state, for who watches.
+    /// The state, for observers of the node.
     pub(super) fn report(&self) -> String {
         let (replica, log) = (&self.replica, self.replica.log());
         let voters: Vec<_> = replica.control_log().voters().ids().collect();

@@ -1,6 +1,7 @@
-//! What the replica asks for, carried out.
+//! What the replica asks for, executed.
 //!
-//! Each effect has taken effect before the next one is looked at: a vote is on the disk before its answer is on the way.
+//! Each effect has taken effect before the next one is looked at: a vote is on the disk before its
+//! response is on the way.
 
 use super::{Failure, Node};
 use crate::say;
@@ -43,7 +44,8 @@ impl Node {
                 say(&format!("no leader in epoch {epoch}"));
             }
             ReplicaEffect::ShutdownCompleted { is_graceful } => self.is_over = Some(is_graceful),
-            // Which epochs there are is read from the batches at the start, and what is committed is asked of the replica.
+            // Which epochs there are is read from the batches at the start, and what is committed
+            // is asked of the replica.
             ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
             effect => return Err(format!("no such effect: {effect:?}").into()),
         }
@@ -67,8 +69,9 @@ impl Node {
         Ok(())
     }
 
-    /// A snapshot replaces what the state machine has. What is in the bootstrap checkpoint was never committed: it is for
-    /// the first leader's state machine to write it, and the one here has nothing to say.
+    /// A snapshot replaces what the state machine has. What is in the bootstrap checkpoint was
+    /// never committed: it is for the first leader's state machine to write it, and the one here
+    /// has nothing to write.
     fn load(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         if id != OffsetAndEpoch::BOOTSTRAP {
             let bytes = self.disk.snapshots.read(id)?;

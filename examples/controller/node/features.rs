@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 /// The feature.
 pub(super) const KRAFT_VERSION: &str = "kraft.version";
 
-/// The last version of the response that says of each feature what became of it.
+/// The last version of the response that has a result for each feature.
 const LAST_WITH_RESULTS: i16 = 1;
 
 /// An upgrade, in contrast to the two kinds of downgrades.
@@ -33,7 +33,7 @@ impl Node {
                 Err((error, message)) => (error, Some(StrBytes::from_string(message))),
             };
             if version > LAST_WITH_RESULTS || error == ErrorCode::NotController {
-                // The first that fails speaks for all.
+                // The first error applies to all.
                 if !error.is_none() {
                     return response.with_error_code(error.code()).with_error_message(message);
                 }

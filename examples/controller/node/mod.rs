@@ -1,8 +1,8 @@
 //! The node: a replica and what it is embedded in.
 //!
-//! One loop owns everything. It hands an input to the replica, or the time if that is due, and then carries out all that
-//! the replica asks for before it looks at the next input. It runs on a thread of its own, so that the disk holds up
-//! nobody else.
+//! One loop owns everything. It passes an input to the replica, or the time if that is due, and
+//! then executes all that the replica asks for before it looks at the next input. It runs on a
+//! thread of its own, so that the disk blocks no other task.
 
 mod appends;
 mod describe;
@@ -42,15 +42,15 @@ pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Its id.
 const METADATA_ID: Uuid = Uuid::from_u128(1);
 
-/// How long a leader may take to hand over when the node is told to end, in milliseconds.
+/// How long a leader may take to hand over at a shutdown, in milliseconds.
 const SHUTDOWN_MS: u32 = 5_000;
 
-/// What the node is told.
+/// The inputs of the node.
 #[derive(Debug)]
 pub(crate) enum Input {
     /// A request has come in.
     Request(Request),
-    /// A request that was sent is answered, or will not be.
+    /// A request that was sent has its response, or has failed.
     Response(Correlation, Response),
     /// Print the state.
     Report,
@@ -58,11 +58,11 @@ pub(crate) enum Input {
     ShutDown,
 }
 
-/// A request that somebody waits for an answer to.
+/// A request whose sender waits for a response.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) body: Body,
-    /// Takes the bytes of the answer.
+    /// Takes the bytes of the response.
     pub(crate) reply: oneshot::Sender<Bytes>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Node {
     /// Records of the log after which a snapshot is made.
     snapshot_records: u64,
     next_request: u64,
-    /// Requests that the replica owes an answer to; a connection waits for at most one.
+    /// Requests that the replica owes a response to; a connection waits for at most one.
     owed: HashMap<RequestId, Owed>,
     appends: Appends,
     /// The node has shut down, and whether it handed over in time.
@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// Carries out what the replica asks for, until it asks for nothing more.
+    /// Executes what the replica asks for, until it asks for nothing more.
     fn settle(&mut self) -> Result<(), Failure> {
         while let Some(effect) = self.replica.poll_effect() {
             self.carry_out(effect)?;

@@ -1,7 +1,7 @@
 //! Reads of the state machine, which Kafka's controllers do not serve: `Fetch` by the topic's name.
 //!
-//! Every node answers it, with what its own state machine has: record after record from the offset on, counted without
-//! the control records.
+//! Every node serves it, with what its own state machine has: record after record from the offset
+//! on, counted without the control records.
 
 use super::{METADATA_TOPIC, Node};
 use crate::api;
@@ -11,7 +11,7 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// Bytes of records that an answer carries at most, the last record not counted.
+/// Bytes of records that a response carries at most, the last record not counted.
 const MAX_READ: usize = 1 << 20;
 
 impl Node {

@@ -1,4 +1,4 @@
-//! The replica's answers on their way back, with what they carry read from the disk.
+//! The replica's responses on their way back, with what they carry read from the disk.
 
 use super::requests::answer;
 use super::{Failure, Node};
@@ -8,10 +8,11 @@ use kafka_coordination::kraft::{ReadRecords, ReadSnapshot, Reply};
 use kafka_coordination::wire::kraft::ReplyTo;
 use tokio::sync::oneshot;
 
-/// Bytes that an answer carries at most, but for a single batch: what a request may ask for has no bound.
+/// Bytes that a response carries at most, but for a single batch: what a request may ask for has no
+/// bound.
 const MAX_READ: usize = 8 << 20;
 
-/// A request that the replica owes an answer to.
+/// A request that the replica owes a response to.
 #[derive(Debug)]
 pub(super) struct Owed {
     pub(super) to: ReplyTo,

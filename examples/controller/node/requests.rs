@@ -11,7 +11,8 @@ use kafka_coordination::{Clock, ErrorCode};
 use kafka_protocol::messages::RequestKind;
 use tokio::sync::oneshot;
 
-/// How long a fetch may wait: who asked for it may be gone long before, and there is room for so many.
+/// How long a fetch may wait: its sender may disconnect long before, and the number of delayed
+/// fetches is limited.
 const MAX_WAIT_MS: i32 = 30_000;
 
 impl Node {
@@ -97,10 +98,10 @@ impl Node {
     }
 }
 
-/// Gives an answer to who waits for it; without one the connection is closed.
+/// Passes a response to the waiting connection; without a response the connection is closed.
 pub(super) fn answer(reply: oneshot::Sender<Bytes>, answer: Result<Bytes, WireError>) {
     if let Ok(answer) = answer {
-        // Who is gone needs none.
+        // A closed connection needs none.
         drop(reply.send(answer));
     }
 }

@@ -5,8 +5,9 @@ use kafka_coordination::Clock;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 
 impl Node {
-    /// Makes a snapshot of what the state machine has, once there are enough records behind the last one. The log keeps
-    /// what is behind the one before: a follower that is a little behind need not take a snapshot.
+    /// Makes a snapshot of what the state machine has, once there are enough records behind the
+    /// last one. The log keeps what is behind the one before: a follower that is a little behind
+    /// need not take a snapshot.
     pub(super) fn maybe_snapshot(&mut self) -> Result<(), Failure> {
         let offset = self.machine.next_offset();
         let ids = self.disk.snapshots.ids();

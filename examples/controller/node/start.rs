@@ -23,7 +23,8 @@ impl Node {
     /// Starts the node that listens at `address`: what becomes of its requests comes by `inputs`.
     ///
     /// # Errors
-    /// The command line lacks something, or does not fit what is on the disk, or that cannot be read.
+    /// The command line lacks something, or does not fit what is on the disk, or that cannot be
+    /// read.
     pub(crate) fn start(
         args: &Args,
         address: SocketAddr,
@@ -103,7 +104,7 @@ impl Node {
     }
 }
 
-/// Whom to ask for the leader: who the command line says, or else the voters that the log knows.
+/// The bootstrap servers: those of the command line, or else the voters in the log.
 fn bootstrap(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Address> {
     if !args.bootstrap.is_empty() {
         let addresses = args.bootstrap.iter();

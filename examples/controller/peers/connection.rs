@@ -1,4 +1,5 @@
-//! A connection to a peer: made when it is needed, versions negotiated first, made again after a failure.
+//! A connection to a peer: made when it is needed, versions negotiated first, made again after a
+//! failure.
 
 use super::{BROKEN, Context};
 use crate::client::Failure;
@@ -17,7 +18,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The largest answer taken: a batch of the log is 8 MiB at most, and an answer has room for one in any case.
+/// The largest response that is accepted: a batch of the log is 8 MiB at most, and a response has
+/// room for one in any case.
 const MAX_ANSWER: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
@@ -26,7 +28,7 @@ const IDLE: Duration = Duration::from_secs(600);
 /// How long a connection is left alone after an attempt to make it (Kafka: `reconnect.backoff.ms`).
 const RECONNECT: Duration = Duration::from_millis(50);
 
-/// Carries requests to a peer and what becomes of them back, until nobody asks for it any more.
+/// Sends requests to a peer and returns their outcomes, until the sender is dropped.
 pub(super) async fn run(
     context: Arc<Context>,
     peer: Node,
@@ -48,8 +50,8 @@ pub(super) async fn run(
                 timeout(IDLE, requests.recv()).await.ok().flatten()
             }
         };
-        // The replica sends a second request only if it does not wait for the first one's answer any more. The peer might
-        // hold that back for long, so the connection goes with it.
+        // The replica sends a second request only if it does not wait for the first one's response
+        // any more. The peer might hold that back for long, so the connection goes with it.
         match newer {
             Some(newer) => next = newer,
             None => return,
@@ -64,7 +66,7 @@ struct Connection {
     open: Option<Open>,
     /// When it may be made.
     next_attempt: Instant,
-    /// What is wrong with it, as was said before.
+    /// The last error that was reported for it.
     trouble: Option<String>,
 }
 
@@ -76,9 +78,9 @@ struct Open {
 }
 
 impl Connection {
-    /// Sends a request and waits for its answer. If that is given up, the connection is closed.
+    /// Sends a request and waits for its response. If that is cancelled, the connection is closed.
     async fn call(&mut self, request: &Request) -> Response {
-        // While a request is under way the connection is its own: it is closed with it, should nobody wait any more.
+        // A request in progress owns the connection, so cancelling the request closes it.
         let open = self.open.take();
         match timeout(self.context.timeout, self.try_call(open, request)).await {
             Ok(Ok((open, response))) => {
@@ -97,7 +99,7 @@ impl Connection {
         }
     }
 
-    /// Tells the operator what is wrong, once.
+    /// Reports an error to the operator, once.
     fn tell(&mut self, trouble: Option<String>) {
         if trouble != self.trouble {
             let Node { host, port, .. } = &self.peer;
@@ -131,7 +133,7 @@ impl Connection {
         let stream = TcpStream::connect((self.peer.host.as_str(), self.peer.port)).await?;
         stream.set_nodelay(true)?;
         let mut open = Open { stream, versions: PeerVersions::default(), next_id: 0 };
-        // A peer that does not know our version says which one to ask again in (KIP-35).
+        // A peer that does not know our version returns the one to retry with (KIP-35).
         for _ in 0..2 {
             let sent = open.encode(&self.context, &Request::ApiVersions);
             let (sent, bytes) = sent.map_err(ErrorCode::name)?;

@@ -1,4 +1,5 @@
-//! Other nodes, as this one talks to them: a connection each, on which one request waits for its answer.
+//! Other nodes, as this one talks to them: a connection each, on which one request waits for its
+//! response.
 
 mod connection;
 
@@ -14,10 +15,12 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-/// Peers that are remembered. A quorum has fewer; whoever says that it leads is one, too.
+/// The maximum number of peers. A quorum has fewer, but any node that claims to lead becomes one
+/// too.
 const MAX_PEERS: usize = 100;
 
-/// Requests that may wait for a connection. There is a second one only when nobody waits for the first any more.
+/// Requests that may wait for a connection. There is a second one only when the first has timed
+/// out.
 const REQUESTS: usize = 4;
 
 /// What all connections have in common.
@@ -26,7 +29,7 @@ pub(crate) struct Context {
     pub(crate) cluster_id: String,
     pub(crate) client_id: String,
     pub(crate) listener: ListenerName,
-    /// How long connecting may take, and an answer.
+    /// How long connecting may take, and a response.
     pub(crate) timeout: Duration,
     /// Takes what becomes of requests.
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -48,7 +51,7 @@ struct Peer {
 }
 
 impl Peers {
-    /// Nobody yet; connections live on this runtime.
+    /// No peers yet; connections live on this runtime.
     pub(crate) fn new(context: Context, runtime: Handle) -> Self {
         Self { context: Arc::new(context), runtime, connections: BTreeMap::new() }
     }
@@ -60,7 +63,7 @@ impl Peers {
             Some(peer) => peer.requests.try_send((correlation, request)),
             None => self.connect(to).try_send((correlation, request)),
         };
-        // If there is no room for it the replica hears nothing of it, as if it were lost on the way.
+        // If the queue is full the request is dropped, as if it were lost in the network.
         if let Err(TrySendError::Closed(request)) = sent {
             // The connection was idle for long.
             drop(self.connect(to).try_send(request));
@@ -81,5 +84,5 @@ impl Peers {
     }
 }
 
-/// What the replica is told of a request that did not reach its peer, or whose answer did not come.
+/// The failure that the replica gets for a request that did not reach its peer, or got no response.
 const BROKEN: Response = Response::Failed(ErrorCode::BrokerNotAvailable);

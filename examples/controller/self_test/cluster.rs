@@ -99,7 +99,7 @@ impl Cluster {
         self.start(id, &["--initial-controllers".to_owned(), voters.join(",")])
     }
 
-    /// Starts a node that knows nobody but whom to ask.
+    /// Starts a node that knows only its bootstrap servers.
     pub(super) fn start_observer(&mut self, id: i32) -> Result<(), Failure> {
         let servers = self.servers();
         self.start(id, &["--bootstrap-servers".to_owned(), servers])
@@ -144,7 +144,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Holds a node as it is, or lets it go on.
+    /// Holds a node as it is, or lets it continue.
     pub(super) fn pause(&self, id: i32, is_paused: bool) -> Result<(), Failure> {
         let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
         signal(process.ok_or("it does not run")?, if is_paused { "-STOP" } else { "-CONT" })
@@ -158,7 +158,7 @@ impl Cluster {
         self.start(id, &["--auto-join".to_owned(), "--bootstrap-servers".to_owned(), servers])
     }
 
-    /// Tells these nodes to end, and waits until they have. They say that all is well.
+    /// Shuts these nodes down, and waits until they have exited successfully.
     pub(super) async fn terminate(&mut self, ids: &[i32]) -> Result<(), Failure> {
         let mut nodes: Vec<_> = self.nodes.iter_mut().filter(|(id, _)| ids.contains(id)).collect();
         for (_, node) in &mut nodes {
@@ -184,13 +184,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Who leads, once somebody does.
+    /// The leader, once there is one.
     pub(super) async fn leader(&self) -> Result<(i32, Address), Failure> {
         let addresses = self.addresses();
         let mut found = None;
         until("somebody leads", async || {
             let Some((id, address)) = load::leader(&addresses).await else { return Ok(false) };
-            // Who is said to lead may be dead, or may not know yet.
+            // The reported leader may be dead, or may not know yet that it leads.
             let description = status::describe(&address).await?;
             let leads = status::partition(&description).is_some_and(|it| it.error_code == 0);
             found = Some((id, address)).filter(|_| leads);
@@ -236,7 +236,8 @@ impl Cluster {
         .await
     }
 
-    /// Kills a node, appends half a batch to its log, and starts it again: it comes back with what it had.
+    /// Kills a node, appends half a batch to its log, and starts it again: it comes back with what
+    /// it had.
     pub(super) async fn tear(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;
         let directory = self.data_dir(id).join("__cluster_metadata-0");

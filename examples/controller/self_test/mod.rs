@@ -1,4 +1,5 @@
-//! `--self-test`: quorums of child processes that are killed, restarted, grown and shrunk while records are written.
+//! `--self-test`: quorums of child processes that are killed, restarted, grown and shrunk while
+//! records are written.
 
 mod cluster;
 mod voters;
@@ -86,7 +87,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     Ok(found + more)
 }
 
-/// Kills each node while records are written, and then whoever leads; at last a leader is told to end.
+/// Kills each node while records are written, and then the leader; at last a leader is shut down.
 async fn kill_in_turn(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
     for id in ids {
         let (leader, _) = cluster.leader().await?;
@@ -136,7 +137,8 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
     Ok(())
 }
 
-/// Records are written without these nodes, which then are started again and get what they have missed.
+/// Records are written without these nodes, which then are started again and get what they have
+/// missed.
 async fn come_back(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
     progress(run).await?;
     for id in ids {

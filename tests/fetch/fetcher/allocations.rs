@@ -22,7 +22,7 @@ fn request(partition: i32, fetch_offset: i64) -> PartitionRequest {
     }
 }
 
-/// Reads everything that a plan says.
+/// Reads all contents of a plan.
 fn read(plan: FetchPlan<'_>) -> usize {
     let topics = plan.topics(VERSION).map(|topic| topic.partitions.len());
     let forgotten = plan.forgotten(VERSION).map(|topic| topic.partitions.count());
@@ -107,7 +107,8 @@ fn partitions_that_come_and_go_in_any_order_allocate_nothing() {
     let (mut session, _) = opened();
     let mut rounds = |shifts: core::ops::Range<i64>| {
         for shift in shifts {
-            // A window of two thirds that moves, so that a third comes, a third goes and the order differs.
+            // A window of two thirds that moves, so that a third comes, a third goes and the order
+            // differs.
             let shift = usize::try_from(shift * 10).unwrap_or_default() % 30;
             let wishes = all().chain(all()).skip(shift).take(20);
             let wishes = wishes.map(|(topic, partition)| (topic, request(partition, 0)));

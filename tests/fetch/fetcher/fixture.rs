@@ -1,4 +1,4 @@
-//! Short ways to say what a fetcher wants, plans and hears.
+//! Shorthands for a fetcher's partitions, plans and responses.
 
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetchPlan, FetcherSession, ForgottenPartition,
@@ -15,7 +15,7 @@ pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 pub(crate) type Key = (TopicId, String, i32);
 
 /// What a fetcher wants of a partition.
-pub(crate) type Wish<'a> = (TopicId, &'a str, i32, FetchParams);
+pub(crate) type RequestedSession<'a> = (TopicId, &'a str, i32, FetchParams);
 
 pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> Key {
     (id, topic.to_owned(), partition)
@@ -26,7 +26,10 @@ pub(crate) fn at(fetch_offset: i64) -> FetchParams {
 }
 
 /// Builds the plan of a request for these partitions.
-pub(crate) fn plan<'a>(session: &'a mut FetcherSession, wishes: &[Wish<'_>]) -> FetchPlan<'a> {
+pub(crate) fn plan<'a>(
+    session: &'a mut FetcherSession,
+    wishes: &[RequestedSession<'_>],
+) -> FetchPlan<'a> {
     let mut list = session.wish();
     for &(id, topic, partition, params) in wishes {
         list.add(id, topic, &PartitionRequest { partition, params });
@@ -42,19 +45,19 @@ pub(crate) fn metadata(session_id: i32, epoch: i32) -> FetchMetadata {
     FetchMetadata { session_id, epoch }
 }
 
-/// Hears a response without error that names these partitions.
-pub(crate) fn hear(
+/// Handles a response without error that names these partitions.
+pub(crate) fn handle(
     session: &mut FetcherSession,
     version: i16,
     session_id: i32,
     partitions: &[Key],
 ) -> ResponseVerdict {
     let head = ResponseHead { version, error: ErrorCode::None, session_id, throttle_time_ms: 0 };
-    hear_head(session, head, partitions)
+    handle_head(session, head, partitions)
 }
 
-/// Hears a response; below version 13 it carries names, from there on ids.
-pub(crate) fn hear_head(
+/// Handles a response; below version 13 it carries names, from there on ids.
+pub(crate) fn handle_head(
     session: &mut FetcherSession,
     head: ResponseHead,
     partitions: &[Key],

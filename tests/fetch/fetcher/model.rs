@@ -1,4 +1,5 @@
-//! The rules of the fetcher's side, written down plainly: lists and maps, nothing remembered that can be computed.
+//! The rules of the fetcher's side, written down plainly: lists and maps, nothing remembered that
+//! can be computed.
 
 use crate::fetcher::fixture::{Key, NO_ID, metadata};
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, LeakedSession};
@@ -88,8 +89,8 @@ impl Model {
         plan
     }
 
-    /// Hears a response; says whether it may be processed.
-    pub(crate) fn hear(
+    /// Handles a response. Returns whether it may be processed.
+    pub(crate) fn handle(
         &mut self,
         version: i16,
         error: ErrorCode,

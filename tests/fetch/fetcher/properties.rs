@@ -26,7 +26,7 @@ enum Operation {
     /// A wish list that is dropped.
     Abandon(Vec<(Key, FetchParams)>),
     /// A response that lists just these.
-    Hear {
+    Respond {
         version: i16,
         error: ErrorCode,
         session_id: i32,
@@ -75,15 +75,15 @@ fn operations() -> impl Strategy<Value = Operation> {
         ErrorCode::FetchSessionIdNotFound,
         ErrorCode::InvalidFetchSessionEpoch,
     ]);
-    let hear = (select(vec![6_i16, 12, 13, 18]), errors, 0..3_i32, 0..2_i32, topics());
+    let handle = (select(vec![6_i16, 12, 13, 18]), errors, 0..3_i32, 0..2_i32, topics());
     prop_oneof![
         4 => wishes().prop_map(Operation::Build),
         2 => topics().prop_map(Operation::BuildByTopic),
         6 => (0..8_usize, 0..8_usize, 0..12_usize)
             .prop_map(|(rotation, altered, dropped)| Operation::Repeat { rotation, altered, dropped }),
         1 => wishes().prop_map(Operation::Abandon),
-        2 => hear.prop_map(|(version, error, session_id, throttle, topics)| {
-            Operation::Hear { version, error, session_id, throttle, topics }
+        2 => handle.prop_map(|(version, error, session_id, throttle, topics)| {
+            Operation::Respond { version, error, session_id, throttle, topics }
         }),
         6 => (prop_oneof![1 => Just(0), 9 => 1..4_i32], any::<bool>())
             .prop_map(|(session_id, by_id)| Operation::HearAll { session_id, by_id }),
@@ -124,15 +124,15 @@ impl Pair {
                     list.add(id, &name, &PartitionRequest { partition, params });
                 }
             }
-            Operation::Hear { version, error, session_id, throttle, topics } => {
-                self.hear(version, error, session_id, throttle, &topics);
+            Operation::Respond { version, error, session_id, throttle, topics } => {
+                self.handle(version, error, session_id, throttle, &topics);
             }
             Operation::HearAll { session_id, by_id } => {
                 let partitions = self.model.partitions.iter();
                 let topics: Vec<_> = partitions
                     .map(|((name, partition), (id, _))| (*id, name.clone(), vec![*partition]))
                     .collect();
-                self.hear(if by_id { 13 } else { 12 }, ErrorCode::None, session_id, 0, &topics);
+                self.handle(if by_id { 13 } else { 12 }, ErrorCode::None, session_id, 0, &topics);
             }
             Operation::Error => {
                 self.session.handle_error();
@@ -186,7 +186,7 @@ impl Pair {
         self.last = wishes;
     }
 
-    fn hear(
+    fn handle(
         &mut self,
         version: i16,
         error: ErrorCode,
@@ -201,7 +201,7 @@ impl Pair {
             partitions: partitions.iter().copied(),
         });
         let verdict = self.session.handle_response(head, answered);
-        let expected = self.model.hear(version, error, session_id, throttle, topics);
+        let expected = self.model.handle(version, error, session_id, throttle, topics);
         assert_eq!(verdict.is_processable(), expected, "{verdict:?}");
     }
 
@@ -236,7 +236,7 @@ impl Pair {
     }
 }
 
-/// What a plan says, also through its topic lists.
+/// The contents of a plan, also through its topic lists.
 fn read(plan: FetchPlan<'_>) -> Plan {
     let send: Vec<_> = plan
         .to_send()

@@ -1,6 +1,6 @@
 //! How a plan is laid out in a request, and what public bug reports ask of it.
 
-use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, hear, key, plan};
+use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, handle, key, plan};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchParams, FetchPlan, FetcherSession, ResponseVerdict};
 
@@ -32,7 +32,7 @@ fn opened(partitions: &[Key]) -> FetcherSession {
         .map(|(id, name, partition)| (*id, name.as_str(), *partition, at(0)))
         .collect();
     let version = if plan(&mut session, &wishes).can_use_topic_ids() { 13 } else { 12 };
-    assert_eq!(hear(&mut session, version, 9, partitions), ResponseVerdict::Opened);
+    assert_eq!(handle(&mut session, version, 9, partitions), ResponseVerdict::Opened);
     session
 }
 

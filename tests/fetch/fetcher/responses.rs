@@ -1,6 +1,6 @@
 //! What a response means for the session: the table in the docs of the fetcher's side.
 
-use crate::fetcher::fixture::{Key, X, Y, at, hear_head, key, metadata, plan};
+use crate::fetcher::fixture::{Key, X, Y, at, handle_head, key, metadata, plan};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     FetchMetadata, FetcherSession, LeakedSession, Mismatch, ResponseHead, ResponseVerdict,
@@ -17,7 +17,7 @@ fn asked(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
     let mut session = FetcherSession::new(7);
     let _ = plan(&mut session, &wishes);
     if is_incremental {
-        assert_eq!(hear_head(&mut session, HEAD, &all), ResponseVerdict::Opened);
+        assert_eq!(handle_head(&mut session, HEAD, &all), ResponseVerdict::Opened);
         let _ = plan(&mut session, &wishes);
     }
     (session, all)
@@ -29,7 +29,8 @@ fn each_response_has_its_verdict_and_its_next_request() {
     let (gone, stale) = (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
-    // Whether the request was incremental, the response, how many partitions it carries, the verdict, what follows.
+    // Whether the request was incremental, the response, how many partitions it carries, the
+    // verdict, what follows.
     for (is_incremental, head, carried, verdict, next) in [
         (false, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
         (true, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
@@ -42,7 +43,7 @@ fn each_response_has_its_verdict_and_its_next_request() {
         (true, HEAD, 0, ResponseVerdict::Continued, metadata(5, 2)),
     ] {
         let (mut session, all) = asked(is_incremental);
-        assert_eq!(hear_head(&mut session, head, &all[..carried]), verdict);
+        assert_eq!(handle_head(&mut session, head, &all[..carried]), verdict);
         assert_eq!(session.next_metadata(), next, "{verdict:?}");
         let is_refused = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
         assert_eq!(verdict.is_processable(), !is_refused);
@@ -50,10 +51,10 @@ fn each_response_has_its_verdict_and_its_next_request() {
 }
 
 #[test]
-fn a_response_that_does_not_fit_says_how() {
+fn a_mismatched_response_is_reported_with_its_differences() {
     let invalid = |is_incremental, head, partitions: &[Key]| {
         let (mut session, _) = asked(is_incremental);
-        let verdict = hear_head(&mut session, head, partitions);
+        let verdict = handle_head(&mut session, head, partitions);
         let ResponseVerdict::Invalid(Mismatch {
             missing_partitions,
             extra_partitions,
@@ -84,7 +85,7 @@ fn a_session_that_a_misfit_opened_is_closed_if_the_fetcher_wants_so() {
     {
         let (session, _) = asked(false);
         let mut session = session.with_leaked_session(leaked_session);
-        let verdict = hear_head(&mut session, HEAD, &[]);
+        let verdict = handle_head(&mut session, HEAD, &[]);
         assert!(matches!(verdict, ResponseVerdict::Invalid(_)), "{verdict:?}");
         assert_eq!(session.next_metadata(), next);
     }

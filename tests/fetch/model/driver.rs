@@ -56,7 +56,7 @@ pub(crate) struct Begun {
     pub(crate) visited: Vec<Visited>,
 }
 
-/// A context that was answered.
+/// A context that was finished.
 #[derive(Clone, Debug)]
 pub(crate) struct Finished {
     pub(crate) context: usize,
@@ -65,7 +65,7 @@ pub(crate) struct Finished {
     pub(crate) uses_topic_ids: bool,
     pub(crate) readings: Vec<(Key, Reading)>,
     pub(crate) included: Vec<bool>,
-    /// What `response_size` said, asked twice, and whether asking changed anything.
+    /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
     pub(crate) sizing_changed: bool,
     /// Whether the reads came back as they were, but for the mark on those that are included.
@@ -101,7 +101,7 @@ struct Open {
     visited: Vec<Visited>,
 }
 
-/// A cache and those who use it.
+/// A cache and its clients.
 pub(crate) struct Driver {
     pub(crate) cache: FetchCache,
     pub(crate) random: Pcg64Mcg,

@@ -1,7 +1,9 @@
 //! What the properties compare a cache with.
 //!
-//! - [`reference`]: a plain model of a cache. [`twin`] does with it what a cache does, and compares.
-//! - [`tracking`]: a cache that is told what changes beside one that visits everything, on one simulated broker.
+//! - [`reference`]: a plain model of a cache. [`twin`] does with it what a cache does, and
+//!   compares.
+//! - [`tracking`]: a cache with change tracking beside one that visits everything, on one simulated
+//!   broker.
 //!
 //! [`driver`] makes random [operations](operation) concrete and carries them out.
 

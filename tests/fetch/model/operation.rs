@@ -84,7 +84,7 @@ pub(crate) enum Operation {
     Finish(u8, ReadsPlan),
     Throttle(u8, i32),
     Drop(u8),
-    /// A request that is answered at once.
+    /// A request that is finished at once.
     Fetch(RequestPlan, ReadsPlan),
     /// A live session's epoch is put so far from its wrap-around.
     NearWrap(u8, i32),
@@ -160,7 +160,7 @@ fn request() -> impl Strategy<Value = RequestPlan> {
         6 => any::<u8>().prop_map(VersionPlan::Fitting),
         1 => (4..=18_i16).prop_map(VersionPlan::Any),
     ];
-    let who = (any::<bool>(), prop::bool::weighted(0.1), 0..2_u64, 0..3_u64);
+    let identity = (any::<bool>(), prop::bool::weighted(0.1), 0..2_u64, 0..3_u64);
     let lists = (
         prop_oneof![
             40 => vec((key(), params()), 0..5),
@@ -173,22 +173,24 @@ fn request() -> impl Strategy<Value = RequestPlan> {
         ],
         names(),
     );
-    (session, epoch, version, who, lists).prop_map(|(session, epoch, version, who, lists)| {
-        let (is_follower, read_committed, host_profile, principal) = who;
-        let (wanted, forgotten, names) = lists;
-        RequestPlan {
-            session,
-            epoch,
-            version,
-            is_follower,
-            read_committed,
-            host_profile,
-            principal,
-            wanted,
-            forgotten,
-            names,
-        }
-    })
+    (session, epoch, version, identity, lists).prop_map(
+        |(session, epoch, version, identity, lists)| {
+            let (is_follower, read_committed, host_profile, principal) = identity;
+            let (wanted, forgotten, names) = lists;
+            RequestPlan {
+                session,
+                epoch,
+                version,
+                is_follower,
+                read_committed,
+                host_profile,
+                principal,
+                wanted,
+                forgotten,
+                names,
+            }
+        },
+    )
 }
 
 /// One of few.

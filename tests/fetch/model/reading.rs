@@ -38,7 +38,7 @@ impl Reading {
         Self { error, ..Self::of(-1, -1) }
     }
 
-    /// Whether each answer repeats it, whatever the fetcher was told before.
+    /// Whether each response repeats it, whatever was reported before.
     pub(crate) fn is_repeated(&self) -> bool {
         self.records > 0
             || self.error != ErrorCode::None

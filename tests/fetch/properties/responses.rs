@@ -1,4 +1,4 @@
-//! Invariants 14 to 20: what an answer carries and what it leaves behind.
+//! Invariants 14 to 20: what a response carries and what it leaves behind.
 
 use super::{after_each_step, created};
 use crate::model::driver::{Did, Driver, Finished, Step, visit};
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 use std::collections::BTreeMap;
 
-/// A step that generated an answer of a session that lives on.
+/// A step that generated a response of a session that lives on.
 fn generated(step: &Step) -> Option<(&Finished, &SessionState)> {
     let Did::Finished(finished) = &step.did else { return None };
     let session = step.after.session(finished.answer.session_id)?;
@@ -41,7 +41,7 @@ fn is_simple(finished: &Finished) -> bool {
 }
 
 #[test]
-fn fs_14_the_size_is_that_of_the_encoded_answer_and_asking_changes_nothing() {
+fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing() {
     after_each_step(|| {
         |_, step| {
             let Did::Finished(finished) = &step.did else { return Ok(()) };
@@ -67,9 +67,9 @@ fn fs_14_the_size_is_that_of_the_encoded_answer_and_asking_changes_nothing() {
     });
 }
 
-/// Reads the partitions of an answer once more, in a cache of its own that takes the session over:
-/// whether the next answer carries each, and whether it should. `again` says what the second read
-/// finds after the first, and whether that has to be carried.
+/// Reads the partitions of a response once more, in a cache of its own that takes the session over:
+/// whether the next response carries each, and whether it should. `again` returns what the second
+/// read finds after the first, and whether that has to be carried.
 fn read_again(
     driver: &mut Driver,
     step: &Step,
@@ -112,7 +112,7 @@ fn read_again(
 }
 
 #[test]
-fn fs_15_the_same_reads_again_carry_what_every_answer_repeats() {
+fn fs_15_the_same_reads_again_include_what_every_response_repeats() {
     after_each_step(|| {
         |driver, step| {
             read_again(driver, step, |_, reading| Some((*reading, reading.is_repeated())))
@@ -121,7 +121,7 @@ fn fs_15_the_same_reads_again_carry_what_every_answer_repeats() {
 }
 
 #[test]
-fn fs_16_an_answer_carries_reads_as_they_are_and_in_their_order() {
+fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
     after_each_step(|| {
         |_, step| {
             if let Did::Finished(finished) = &step.did {
@@ -136,7 +136,7 @@ fn fs_16_an_answer_carries_reads_as_they_are_and_in_their_order() {
 }
 
 #[test]
-fn fs_17_what_is_left_out_has_nothing_that_the_fetcher_was_not_told() {
+fn fs_17_an_omitted_partition_has_nothing_unreported() {
     after_each_step(|| {
         |_, step| {
             let Some((finished, session)) = generated(step) else { return Ok(()) };
@@ -146,21 +146,21 @@ fn fs_17_what_is_left_out_has_nothing_that_the_fetcher_was_not_told() {
                 }
                 prop_assert!(finished.kind == ContextKind::Incremental);
                 prop_assert!(!reading.is_repeated());
-                let told = Reported {
+                let expected = Reported {
                     high_watermark: reading.high_watermark,
                     log_start_offset: reading.log_start,
                 };
-                prop_assert_eq!(reported(session, key), Some(told));
+                prop_assert_eq!(reported(session, key), Some(expected));
             }
             Ok(())
         }
     });
 }
 
-/// Also if nothing else changed. But the answer that created the session left the high watermark
+/// Also if nothing else changed. But the response that created the session left the high watermark
 /// behind that its error carried, if it carried one.
 #[test]
-fn fs_18_the_first_answer_without_the_error_of_the_last_is_carried() {
+fn fs_18_the_first_read_after_an_error_is_included() {
     after_each_step(|| {
         |driver, step| {
             read_again(driver, step, |finished, reading| {
@@ -196,7 +196,7 @@ fn fs_19_partitions_move_to_the_end_if_they_return_records() {
 }
 
 #[test]
-fn fs_20_a_throttled_answer_leaves_the_session_as_it_was_accepted() {
+fn fs_20_a_throttled_response_leaves_the_session_as_it_was_accepted() {
     after_each_step(|| {
         let mut accepted: BTreeMap<usize, (i32, i32)> = BTreeMap::new();
         move |_, step| {

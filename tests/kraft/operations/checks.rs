@@ -50,11 +50,11 @@ impl Host<'_> {
             }
             ReplicaEffect::HighWatermark(offset) => {
                 assert!(
-                    offset >= self.told,
+                    offset >= self.reported,
                     "the high watermark went back: {offset} after {}",
-                    self.told
+                    self.reported
                 );
-                self.told = offset;
+                self.reported = offset;
             }
             ReplicaEffect::InstallSnapshot(id) => self.outcomes.push_back(Outcome::Installed(id)),
             ReplicaEffect::Deliver { from, to } => {
@@ -121,21 +121,21 @@ impl Host<'_> {
         self.sent.push((correlation, request, now, role));
     }
 
-    /// What an answer says is durable.
+    /// The state in a response is durable.
     pub(super) fn check_reply(&self, reply: &Reply) {
-        fn said<T>(answer: &Answer<T>) -> Option<(i32, Option<i32>)> {
+        fn claimed<T>(answer: &Answer<T>) -> Option<(i32, Option<i32>)> {
             answer.partition.as_ref().map(|partition| (partition.epoch, partition.leader_id))
         }
-        let said = match reply {
-            Reply::Vote(answer) => said(answer),
-            Reply::BeginQuorumEpoch(answer) | Reply::EndQuorumEpoch(answer) => said(answer),
-            Reply::Fetch(answer) => said(answer),
-            Reply::FetchSnapshot(answer) => said(answer),
+        let claimed = match reply {
+            Reply::Vote(answer) => claimed(answer),
+            Reply::BeginQuorumEpoch(answer) | Reply::EndQuorumEpoch(answer) => claimed(answer),
+            Reply::Fetch(answer) => claimed(answer),
+            Reply::FetchSnapshot(answer) => claimed(answer),
             _ => None,
         };
         let disk = self.disk.election.as_ref();
         let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-        assert!(said.is_none() || said == durable, "{reply:?}, and {disk:?} is durable");
+        assert!(claimed.is_none() || claimed == durable, "{reply:?}, and {disk:?} is durable");
     }
 
     pub(super) fn check(&mut self) {
@@ -156,8 +156,8 @@ impl Host<'_> {
         }
         let durable = self.disk.election.as_ref().expect("a start writes it");
         let state_now = state.election();
-        let says = |it: &ElectionState| (it.epoch(), it.leader_id(), it.voted_key());
-        let is_same = says(durable) == says(&state_now);
+        let summary = |it: &ElectionState| (it.epoch(), it.leader_id(), it.voted_key());
+        let is_same = summary(durable) == summary(&state_now);
         // Of a resigned leader that starts again the file may have a vote.
         assert!(
             is_same || matches!(state, EpochState::Resigned(_)),
@@ -230,8 +230,8 @@ impl Host<'_> {
         self.shown = now;
     }
 
-    /// Every request that waits is answered in time. If the clock has gone back, what waits does so until it is again where it
-    /// was.
+    /// Every request that waits gets its response in time. If the clock has gone back, what waits
+    /// does so until it is again where it was.
     pub(super) fn settle(&mut self) {
         self.now = self.now.max(self.latest);
         for _ in 0..4 {

@@ -1,12 +1,12 @@
-//! Anything to one replica, made of any bytes: peers that answer what they like, a host that is slow, a clock that goes
-//! back, crashes. What a replica promises then is what can be checked on it alone: nothing panics, what is said is
-//! durable, nothing that was decided is taken back, the log is what its books say, every request is answered once, and
-//! when nothing is to be done there is a time at which to look again.
+//! Arbitrary inputs to one replica, made of any bytes: peers with arbitrary responses, a slow host,
+//! a clock that goes backwards, crashes. The replica guarantees what can be checked on it alone:
+//! nothing panics, the state in each message is durable, no decision is rolled back, the log
+//! matches its index, every request gets one response, and an idle replica has a deadline.
 
 mod checks;
 mod disk;
 mod input;
-mod said;
+mod messages;
 
 use bytes::Bytes;
 use disk::Disk;
@@ -28,7 +28,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 const LISTENER: &str = "CONTROLLER";
 
-/// Calls in one moment that are enough for everything that is due.
+/// Calls in one moment that are enough foreverything that is due.
 const CALLS: usize = 20;
 
 /// What a replica waits for.
@@ -68,12 +68,12 @@ struct Host<'a> {
     next_request: u64,
     shown: Shown,
     applied: Option<i64>,
-    told: i64,
+    reported: i64,
     announced: i32,
     is_over: bool,
 }
 
-/// Lets a replica see what the bytes say, and then nothing more than time.
+/// Feeds a replica the inputs that the bytes encode, and then only time.
 pub(crate) fn follow(bytes: &[u8]) {
     let mut host = Host::new(Input(bytes));
     host.carry_out();
@@ -137,7 +137,7 @@ impl<'a> Host<'a> {
             waiting: BTreeSet::new(),
             next_request: 0,
             applied: None,
-            told: 0,
+            reported: 0,
             announced: 0,
             is_over: false,
         }
@@ -199,7 +199,7 @@ impl<'a> Host<'a> {
             }
             assert!(call < CALLS, "it turns round and round: {:?}", self.replica.inspect().state());
         }
-        // Who is not alone has always something to wait for.
+        // A replica that is not the only voter always has a deadline.
         let state = self.replica.inspect().state();
         let may_rest = self.replica.fatal().is_some()
             || self.is_over
@@ -332,7 +332,7 @@ impl<'a> Host<'a> {
         self.sent.clear();
         self.late.clear();
         self.waiting.clear();
-        (self.applied, self.told, self.announced) = (None, 0, 0);
+        (self.applied, self.reported, self.announced) = (None, 0, 0);
         let before = std::mem::replace(&mut self.shown, show(&self.replica));
         assert!(self.shown.epoch >= before.epoch, "the epoch went back");
         if self.shown.epoch == before.epoch && self.shown.leader_id.is_none() {

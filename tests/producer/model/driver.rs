@@ -23,14 +23,14 @@ pub(crate) struct Driver {
     pub(crate) index: Vec<(CompletedTransaction, i64)>,
 }
 
-/// One push, with what both sides said.
+/// One push, with the results of both sides.
 #[derive(Debug)]
 pub(crate) struct Push {
     pub(crate) batch: ProducerBatch,
     pub(crate) terms: Terms,
     pub(crate) verdict: Result<ProducerVerdict, ProducerAppendError>,
     pub(crate) expected: Answer,
-    /// Whether the state before the append told of an open transaction of this producer.
+    /// Whether the state before the append had an open transaction of this producer.
     pub(crate) was_open: bool,
 }
 
@@ -169,9 +169,9 @@ impl Driver {
             drop(append);
             return Did::Appended { pushes, fate };
         }
-        let told: Vec<_> = self.states.staged(&append).collect();
+        let stored: Vec<_> = self.states.staged(&append).collect();
         self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
-        for (id, entry) in told {
+        for (id, entry) in stored {
             assert_eq!(self.states.producer(id), Some(&entry), "as it was told before the commit");
         }
         self.oracle = staged;

@@ -1,4 +1,4 @@
-//! The state and its model say the same, step by step (PS-19).
+//! The state and its model agree, step by step (PS-19).
 
 use super::driver::{Did, Driver, Step, run};
 use super::operation::{operations, verify};
@@ -16,7 +16,7 @@ proptest! {
     #![proptest_config(cases(300))]
 
     #[test]
-    fn ps_19_a_state_says_what_a_model_of_the_whole_history_says(
+    fn ps_19_the_state_equals_a_model_of_the_whole_history(
         verify in verify(),
         operations in operations(80),
     ) {

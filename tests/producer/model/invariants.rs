@@ -1,5 +1,5 @@
-//! What holds after each step, whatever producers, coordinators and hosts do: one test an invariant. They judge what the
-//! state says and exports, not what the model does.
+//! What holds after each step, whatever producers, coordinators and hosts do: one test per
+//! invariant. They check what the state returns and exports, not what the model does.
 
 use super::driver::{Did, Driver, EXPIRATION_MS, Push, Step, config, run};
 use super::operation::{Fate, operations, verify};
@@ -155,7 +155,8 @@ fn ps_6_any_of_the_last_five_batches_sent_again_is_a_duplicate() {
                 let batches: Vec<_> = producer.entry.window().iter().collect();
                 let mut spans = BTreeSet::new();
                 for known in batches.iter().filter(|it| it.last_sequence >= 0) {
-                    // A coordinator may have used the same sequences before: then the first is told.
+                    // A coordinator may have used the same sequences before: then the first is
+                    // returned.
                     if !spans.insert((known.first_sequence(), known.last_sequence)) {
                         continue;
                     }
@@ -219,7 +220,7 @@ fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_does_not_go_bac
 }
 
 #[test]
-fn ps_10_expiry_removes_who_is_due_and_nobody_else() {
+fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
     after_each_step(|| {
         |driver, step| {
             let Did::Expired { forgotten } = step.did else { return Ok(()) };

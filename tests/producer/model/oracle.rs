@@ -1,4 +1,4 @@
-//! The model: all that was ever written, and what follows from it, computed anew at each question.
+//! The model: all that was ever written, and what follows from it, computed again at each query.
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{
@@ -15,7 +15,7 @@ pub(crate) enum Event {
     Expired { now: i64 },
 }
 
-/// What the model says of a batch.
+/// The model's verdict on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     New,
@@ -102,7 +102,7 @@ impl Oracle {
         ids
     }
 
-    /// What the whole history says of a producer.
+    /// A producer's state according to the whole history.
     pub(crate) fn known(&self, producer: i64) -> Option<Known> {
         let mut known: Option<Known> = None;
         for event in &self.events {

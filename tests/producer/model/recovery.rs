@@ -29,7 +29,7 @@ fn replicate(
     ended
 }
 
-/// Runs operations without expiry, which followers do not hear of, and confirms all.
+/// Runs operations without expiry, which followers do not replicate, and confirms all.
 fn leader(verify: Verify, operations: &[Operation]) -> Driver {
     let kept: Vec<_> = { operations.iter() }
         .filter(|it| {
@@ -85,7 +85,7 @@ proptest! {
 
         let offset = before.map_end_offset();
         let mut after = ProducerStates::new(config(verify));
-        // Before all records: nobody is due.
+        // Before all records: no producer is due.
         let now = Timestamp::from_millis(0);
         after.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
         prop_assert_eq!(after.map_end_offset(), offset);
@@ -134,7 +134,8 @@ proptest! {
         let loaded = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
         check(&states.export(), &leader.states.export(), loaded)?;
         prop_assert_eq!(states.map_end_offset(), log_end);
-        // Those of the last two segments and the end are there again, if there was anything to write.
+        // Those of the last two segments and the end are there again, if there was anything to
+        // write.
         let known: Vec<_> = states.snapshots().iter().collect();
         prop_assert_eq!(&known, &files.keys().copied().collect::<Vec<_>>());
         if log_end > 0 {
@@ -143,7 +144,7 @@ proptest! {
     }
 }
 
-/// Carries out a rebuild. Returns the offset of the snapshot that was loaded, or 0.
+/// Executes a rebuild. Returns the offset of the snapshot that was loaded, or 0.
 fn rebuild(
     states: &mut ProducerStates,
     segments: &[i64],

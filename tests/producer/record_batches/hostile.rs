@@ -67,7 +67,7 @@ fn damage_under_a_right_checksum_neither_panics_nor_allocates() {
     assert!(refused > 1000 && taken > 1000, "{refused} refused, {taken} taken");
 }
 
-/// What a header claims, where it stands, and what is said of it.
+/// What a header claims, at which position, and the expected error.
 #[test]
 fn claims_of_the_header_are_checked() {
     let offsets =
@@ -111,7 +111,7 @@ fn the_offset_that_a_log_gives_is_checked_too() {
 }
 
 #[test]
-fn markers_that_say_nothing_are_refused() {
+fn markers_without_content_are_refused() {
     const COMMIT: &[u8] = &[0, 0, 0, 1];
     const VALUE: &[u8] = &[0, 0, 0, 0, 0, 15];
     let key = |needed, remaining| {
@@ -154,7 +154,8 @@ fn records_that_lie_about_their_lengths_are_refused() {
     assert_eq!(read(&with_record(&longer)), Err(Error::Trailing { field: "records", count: 1 }));
     let inside = [&[good[0] + 2], &good[1..], &[0]].concat();
     assert_eq!(read(&with_record(&inside)), Err(Error::Trailing { field: "record", count: 1 }));
-    // Length, attributes, timestamp delta, offset delta, key and value of length -2, more headers than bytes.
+    // Length, attributes, timestamp delta, offset delta, key and value of length -2, more headers
+    // than bytes.
     let least = |field, length, least| Err(Error::Length { field, length, least });
     assert_eq!(read(&with_record(&[1; 7])), least("record length", -1, 0));
     assert_eq!(read(&with_record(&[12, 0, 0, 0, 3, 0, 0])), least("key length", -2, -1));

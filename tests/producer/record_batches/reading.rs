@@ -1,4 +1,4 @@
-//! What is read of a batch that says the truth, and what is written.
+//! Reading and writing valid batches.
 
 use super::{altered, bytes, kafka, marker_record, read, seal, with_record};
 use kafka_coordination::producer::{

@@ -1,4 +1,4 @@
-//! The log of a shard, and what it says of groups.
+//! The log of a shard, and the groups in it.
 
 use super::group::{Both, Group, Shard};
 use super::{RequestNumber, Then, Written};
@@ -13,7 +13,7 @@ type Changes = Vec<(String, Option<Group>)>;
 #[derive(Clone, Debug)]
 struct Waiting {
     then: Then,
-    /// How many batches must be committed before it goes on.
+    /// How many batches must be committed before it continues.
     batches: usize,
     since: Monotonic,
 }
@@ -74,7 +74,7 @@ impl Log {
         records.collect()
     }
 
-    /// Appends a batch; answers who goes on at once.
+    /// Appends a batch. Returns the waiters that continue at once.
     pub(crate) fn append(&mut self, changes: Changes, then: Then, now: Monotonic) -> Vec<Then> {
         self.latest.apply(changes.clone());
         self.pending.push_back(changes);
@@ -83,7 +83,7 @@ impl Log {
         if self.commits_at_once { self.commit() } else { Vec::new() }
     }
 
-    /// Appends a batch for which nobody waits.
+    /// Appends a batch without a waiter.
     pub(crate) fn append_part(&mut self, changes: Changes) {
         self.latest.apply(changes.clone());
         self.pending.push_back(changes);
@@ -92,7 +92,7 @@ impl Log {
         }
     }
 
-    /// Waits for all that was appended; answers who goes on at once.
+    /// Waits for all that was appended. Returns the waiters that continue at once.
     pub(crate) fn await_commit(&mut self, then: Then, now: Monotonic) -> Option<Then> {
         if self.pending.is_empty() {
             return Some(then);
@@ -102,7 +102,7 @@ impl Log {
         None
     }
 
-    /// Commits everything; answers who goes on.
+    /// Commits everything. Returns the waiters that continue.
     pub(crate) fn commit(&mut self) -> Vec<Then> {
         while !self.pending.is_empty() {
             self.commit_one();
@@ -118,19 +118,19 @@ impl Log {
         }
     }
 
-    /// Who goes on by what is committed.
+    /// The waiters whose records are committed.
     pub(crate) fn take_ready(&mut self) -> Vec<Then> {
         let committed = self.committed_batches;
         self.waiting.extract_if(.., |it| it.batches <= committed).map(|it| it.then).collect()
     }
 
-    /// Who waited for too long.
+    /// The waiters that have timed out.
     pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Then> {
         let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
         self.waiting.extract_if(.., is_overdue).map(|it| it.then).collect()
     }
 
-    /// Everybody who waits.
+    /// All waiters.
     pub(crate) fn take_waiting(&mut self) -> Vec<Then> {
         std::mem::take(&mut self.waiting).into_iter().map(|it| it.then).collect()
     }

@@ -1,5 +1,6 @@
-//! A broker that coordinates one shard of streams groups: a log that commits when told, a plugin that answers when told,
-//! and no more of a group coordinator than the stored topology epoch needs.
+//! A broker that coordinates one shard of streams groups: a log that commits on command, a plugin
+//! that returns on command, and no more of a group coordinator than the stored topology epoch
+//! needs.
 
 mod group;
 mod log;
@@ -20,10 +21,10 @@ use plugin::ScriptedPlugin;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
 
-/// The number of a request, given by whoever sends it.
+/// The id of a request, chosen by its sender.
 pub(crate) type RequestNumber = u32;
 
-/// What a request is answered, by its kind.
+/// The response to a request, by its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Response {
     /// With the message of a plugin that did not take it.
@@ -39,7 +40,7 @@ pub(crate) enum Response {
     DeleteGroups {
         results: BTreeMap<String, ErrorCode>,
     },
-    /// Of all others, the error is the answer.
+    /// Of all others, the error is the response.
     Other {
         error: ErrorCode,
     },
@@ -70,7 +71,7 @@ pub(crate) enum Event {
     },
 }
 
-/// What goes on when a write is committed, or failed.
+/// What continues when a write is committed, or failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Then {
     Operation(OperationId),
@@ -136,7 +137,7 @@ pub(crate) struct Broker {
     pub(crate) log: Log,
     pub(crate) plugin: ScriptedPlugin,
     pub(crate) now: Monotonic,
-    /// Which request an operation answers.
+    /// The request that an operation belongs to.
     requests: BTreeMap<OperationId, RequestNumber>,
     ready: VecDeque<(Then, Result<(), ErrorCode>)>,
     /// Whether something was asked of a group while another operation had it to itself.
@@ -182,7 +183,7 @@ impl Broker {
         }
     }
 
-    /// The shard goes; whoever waits for the log is told.
+    /// The shard is unloaded, and all waiters of the log fail.
     pub(crate) fn unload(&mut self) {
         self.is_loaded = false;
         self.manager.unloaded();
@@ -226,7 +227,7 @@ impl Broker {
         self.run();
     }
 
-    /// The plugin says that it holds nothing of this epoch, be that true or not.
+    /// The plugin reports that it holds nothing of this epoch, truly or not.
     pub(crate) fn miss(&mut self, group_id: &str, epoch: TopologyEpoch) {
         self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
@@ -274,7 +275,7 @@ impl Broker {
         self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
     }
 
-    /// Goes on until nothing can go on.
+    /// Goes on until nothing can continue.
     fn run(&mut self) {
         loop {
             while let Some(effect) = self.manager.poll_effect() {
@@ -317,7 +318,7 @@ impl Broker {
                 self.respond(request, Response::DeleteGroups { results });
             }
             (Then::Tombstones { request, mut results }, Err(error)) => {
-                // Groups that were refused before the write keep their own answer.
+                // Groups that were refused before the write keep their own response.
                 let kept = ErrorCode::GroupDeletionFailed;
                 let failed = results.values_mut().filter(|it| **it != kept);
                 failed.for_each(|it| *it = answered(error));
@@ -422,7 +423,8 @@ impl Broker {
         }
     }
 
-    /// TB-5: when the plugin is called, uncertainty is committed, and nothing else was written since.
+    /// TB-5: when the plugin is called, uncertainty is committed, and nothing else was written
+    /// since.
     fn check_barrier(&self, group_id: &str) {
         for shard in [&self.log.latest, &self.log.committed] {
             let stored = shard.streams(group_id).map(|group| group.belief.stored);

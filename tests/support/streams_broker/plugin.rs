@@ -1,4 +1,4 @@
-//! A plugin that does what it is told, when it is told.
+//! A plugin whose calls are executed on command.
 
 use super::group::Group;
 use kafka_coordination::topology::{DeleteCall, Ending, SetCall, StoredEpoch, Token};
@@ -48,7 +48,7 @@ pub(crate) struct ScriptedPlugin {
 }
 
 impl ScriptedPlugin {
-    /// A plugin that holds what these groups say.
+    /// A plugin whose content matches these groups.
     pub(crate) fn holding(groups: &BTreeMap<String, Group>) -> Self {
         let held = groups.iter().filter_map(|(id, group)| match group.belief.stored {
             StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
@@ -123,7 +123,7 @@ impl ScriptedPlugin {
         }
     }
 
-    /// Nobody waits any more for the calls of a process that died.
+    /// The calls of a process that died are no longer awaited.
     pub(super) fn lose_calls(&mut self) {
         self.zombies.extend(std::mem::take(&mut self.pending).into_values());
     }

@@ -70,7 +70,7 @@ impl Broker {
         let gate = after.as_ref().or(known).map(|it| Gate { current: it.current, belief });
         let beat = Beat { version, member_epoch, error, gate };
         if !error.is_none() {
-            // Refused before anything is written, and so answered at once.
+            // Refused before anything is written, so the response is immediate.
             self.respond(request, Response::Heartbeat { error, gate: None, is_asked: false });
             return;
         }
@@ -115,7 +115,8 @@ impl Broker {
         }
     }
 
-    /// The join itself, in one write with the conversion. It is answered before its records are committed.
+    /// The join itself, in one write with the conversion. Its response is sent before its records
+    /// are committed.
     pub(super) fn join(&mut self, request: RequestNumber, group_id: &str) {
         let latest = self.log.latest.0.get(group_id).cloned();
         let streams = latest.as_ref().and_then(Group::streams);

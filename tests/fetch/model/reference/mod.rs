@@ -34,7 +34,7 @@ pub(crate) struct Limits {
     pub(crate) principal_sessions: u32,
 }
 
-/// What happened, as the cache's counters tell it.
+/// What happened, according to the cache's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) created: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Model {
     limits: Limits,
 }
 
-/// A request between acceptance and answer.
+/// A request between acceptance and response.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     version: i16,
@@ -87,12 +87,12 @@ pub(crate) struct Context {
 enum Body {
     Error(ErrorCode),
     Sessionless(Vec<Entry>),
-    Full(Wish),
+    Full(RequestedSession),
     Incremental(SharedSession, i32),
 }
 
 #[derive(Clone, Debug)]
-struct Wish {
+struct RequestedSession {
     entries: Vec<Entry>,
     uses_topic_ids: bool,
     fetcher: FetcherKind,
@@ -100,7 +100,7 @@ struct Wish {
     profile: Profile,
 }
 
-/// What a fetch is answered.
+/// The response to a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) error: ErrorCode,
@@ -170,7 +170,7 @@ impl Model {
             if metadata.epoch == -1 {
                 return Body::Sessionless(entries);
             }
-            return Body::Full(Wish {
+            return Body::Full(RequestedSession {
                 entries,
                 uses_topic_ids: request.uses_topic_ids(),
                 fetcher: request.fetcher,
@@ -223,7 +223,9 @@ impl Model {
     pub(crate) fn visit(context: &Context) -> Vec<Entry> {
         match &context.body {
             Body::Error(_) => Vec::new(),
-            Body::Sessionless(entries) | Body::Full(Wish { entries, .. }) => entries.clone(),
+            Body::Sessionless(entries) | Body::Full(RequestedSession { entries, .. }) => {
+                entries.clone()
+            }
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();
                 // What an overtaken fetch reads is of no account.
@@ -232,7 +234,7 @@ impl Model {
         }
     }
 
-    /// Which of the readings an answer would carry now.
+    /// Which of the readings a response would carry now.
     fn included(context: &Context, readings: &[(Key, Reading)], commits: bool) -> Vec<bool> {
         let uses_topic_ids = context.version >= 13;
         let listed = |entries: &[Entry], key: &Key| {
@@ -240,7 +242,7 @@ impl Model {
         };
         match &context.body {
             Body::Error(_) => readings.iter().map(|_| false).collect(),
-            Body::Sessionless(entries) | Body::Full(Wish { entries, .. }) => {
+            Body::Sessionless(entries) | Body::Full(RequestedSession { entries, .. }) => {
                 readings.iter().map(|(key, _)| listed(entries, key)).collect()
             }
             Body::Incremental(session, epoch) => {
@@ -271,7 +273,8 @@ impl Model {
         4 + encode(context.version, 0, 0, &carried).len() as u64
     }
 
-    /// Answers; a session that is created gets the id that is offered, which must be free.
+    /// Finishes the fetch; a session that is created gets the id that is offered, which must be
+    /// free.
     pub(crate) fn finish(
         &mut self,
         context: &Context,
@@ -303,7 +306,7 @@ impl Model {
 
     fn create(
         &mut self,
-        wish: &Wish,
+        wish: &RequestedSession,
         readings: &[(Key, Reading)],
         offered_id: i32,
         now: i64,

@@ -51,7 +51,7 @@ impl Entry {
         self.is_named.then_some(self.key.name.as_str())
     }
 
-    /// Whether an answer carries the reading; tells the fetcher so if `commits`.
+    /// Whether a response includes the reading. Records it as reported if `commits`.
     pub(crate) fn includes(&mut self, reading: &Reading, commits: bool) -> bool {
         let mut includes = reading.records > 0;
         if self.high_watermark != reading.high_watermark {
@@ -110,7 +110,7 @@ pub(crate) fn put_all(entries: &mut Vec<Entry>, request: &Request) -> usize {
 pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) fetcher: FetcherKind,
-    /// Who sent the last request.
+    /// The kind of the last request's sender.
     pub(crate) asked_by: FetcherKind,
     pub(crate) principal: u64,
     pub(crate) profile: Profile,
@@ -128,7 +128,7 @@ impl Session {
         matches!(self.fetcher, FetcherKind::Follower)
     }
 
-    /// Applies an accepted request's lists; answers how many partitions it added.
+    /// Applies an accepted request's lists; returns how many partitions it added.
     pub(crate) fn update(&mut self, request: &Request) -> usize {
         let added = put_all(&mut self.entries, request);
         for key in &request.forgotten {

@@ -1,4 +1,4 @@
-//! A cache that is told which partitions change answers as one that visits all.
+//! A cache with change tracking gives the same responses as one that visits all partitions.
 
 use super::{FEW, TOPICS, Twins, operations};
 use crate::seed::cases;
@@ -25,7 +25,7 @@ proptest! {
     }
 }
 
-/// Equal answers are worth little if all is visited for them.
+/// Equal responses prove little if all partitions are visited for them.
 #[test]
 fn quiet_partitions_are_left_out() {
     let mut runner = TestRunner::deterministic();

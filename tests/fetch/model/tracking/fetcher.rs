@@ -1,4 +1,4 @@
-//! Those who fetch from the simulated broker, and what they may ask of it.
+//! The fetchers of the simulated broker, and their requests.
 
 use super::log::FOLLOWERS;
 use super::read::Who;
@@ -54,16 +54,16 @@ pub(crate) struct FetchPlan {
     pub(crate) by_id: bool,
     pub(crate) wanted: Vec<WantedPlan>,
     pub(crate) forgotten: Vec<(usize, i32)>,
-    /// Whether it goes on from the records that it was answered.
+    /// Whether it continues from the records that it received.
     pub(crate) advances: bool,
     /// A follower learns its new epoch; a consumer reads another way.
     pub(crate) renews: Option<u8>,
     pub(crate) min_bytes: i64,
     pub(crate) max_bytes: i64,
     pub(crate) waits: bool,
-    /// It does not wait for the answer to the one before.
+    /// It does not wait for the response to the one before.
     pub(crate) overtakes: bool,
-    /// What happens between the read and the answer.
+    /// What happens between the read and the response.
     pub(crate) during: Option<Event>,
     pub(crate) end: End,
 }
@@ -80,23 +80,23 @@ pub(crate) enum Operation {
 /// A fetcher, as far as it remembers.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetcher {
-    pub(crate) who: Who,
+    pub(crate) identity: Who,
     pub(crate) metadata: FetchMetadata,
     pub(crate) by_id: bool,
     pub(crate) offsets: Vec<(Key, i64)>,
-    /// Where it goes on, after the records that it was answered.
+    /// Where it continues, after the records that it received.
     pub(crate) next: Vec<(Key, i64)>,
 }
 
 impl Fetcher {
     pub(crate) const fn new(number: usize) -> Self {
-        let who = match number {
+        let identity = match number {
             0 | 1 => Who::Follower { broker: FOLLOWERS[number], broker_epoch: 0 },
             2 => Who::Consumer { read_committed: true, rack: Some(0), principal: 0 },
             _ => Who::Consumer { read_committed: false, rack: None, principal: 1 },
         };
         Self {
-            who,
+            identity,
             metadata: FetchMetadata::INITIAL,
             by_id: true,
             offsets: Vec::new(),
@@ -106,7 +106,7 @@ impl Fetcher {
 
     /// Reads another way from now on.
     pub(crate) fn renew(&mut self, world: &World, how: u8) {
-        self.who = match self.who {
+        self.identity = match self.identity {
             Who::Follower { broker, .. } => {
                 Who::Follower { broker, broker_epoch: world.broker_epochs[&broker] }
             }
@@ -254,7 +254,7 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
             last_epoch_behind,
         },
     );
-    let who = (
+    let identity = (
         0..FETCHERS,
         prop_oneof![60 => Just(None), 1 => (0..FETCHERS).prop_map(Some)],
         prop::bool::weighted(0.02),
@@ -281,12 +281,12 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
         prop_oneof![5 => Just(None), 1 => event(topics).prop_map(Some)],
         prop_oneof![8 => Just(End::Answer), 1 => Just(End::Throttle), 1 => Just(End::Drop)],
     );
-    (who, lists, how).prop_map(|(who, lists, how)| FetchPlan {
-        fetcher: who.0,
-        sender: who.1,
-        restarts: who.2,
-        by_id: who.3,
-        renews: who.4,
+    (identity, lists, how).prop_map(|(identity, lists, how)| FetchPlan {
+        fetcher: identity.0,
+        sender: identity.1,
+        restarts: identity.2,
+        by_id: identity.3,
+        renews: identity.4,
         wanted: lists.0,
         forgotten: lists.1,
         advances: lists.2,

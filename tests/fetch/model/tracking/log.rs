@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The broker ids of the two followers.
 pub(crate) const FOLLOWERS: [i32; 2] = [1, 2];
 
-/// Who gets no data at the moment.
+/// The fetcher that gets no data at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Throttled {
     Nobody,
@@ -37,7 +37,7 @@ pub(crate) struct Log {
     pub(crate) throttled: Throttled,
     /// What lies before this offset is in the remote tier.
     pub(crate) remote_end: i64,
-    /// Whether the remote tier answers at once.
+    /// Whether the remote tier responds at once.
     pub(crate) is_remote_ready: bool,
 }
 

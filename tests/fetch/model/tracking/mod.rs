@@ -1,4 +1,5 @@
-//! Invariant 25: a cache that is told which partitions change answers as one that visits all.
+//! Invariant 25: a cache with change tracking gives the same responses as one that visits all
+//! partitions.
 
 #[cfg(test)]
 mod equality;

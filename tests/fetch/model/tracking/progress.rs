@@ -1,4 +1,4 @@
-//! How far a follower is, as its leader keeps it to decide who is in sync.
+//! A follower's progress, as its leader tracks it for the ISR.
 
 /// One follower of one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

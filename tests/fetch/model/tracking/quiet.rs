@@ -1,5 +1,5 @@
-//! What a cache knows of partitions that it does not show: since when a follower is caught up.
-//! The cases in which it was lost or told too early, each by itself.
+//! What a cache knows of partitions that it does not show: since when a follower is caught up. The
+//! cases in which it was lost or reported too early, each by itself.
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -134,7 +134,7 @@ fn what_a_whole_visit_shows_is_asked_for_during_it() {
 }
 
 #[test]
-fn a_partition_that_an_answer_leaves_quiet_was_not_so_when_the_request_came() {
+fn a_partition_that_a_response_leaves_quiet_was_not_quiet_during_its_request() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);

@@ -40,7 +40,7 @@ pub(crate) struct Outcome {
 /// All partitions of a visit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pass {
-    /// In the order of the answer.
+    /// In the order of the response.
     pub(crate) outcomes: Vec<Outcome>,
     /// How many were refused before the read.
     pub(crate) refused: usize,
@@ -51,12 +51,12 @@ pub(crate) struct Pass {
 
 impl Pass {
     /// Reads what a visit shows, in its order and within the budget.
-    pub(crate) fn new(world: &World, who: Who, visited: Vec<Visited>, max_bytes: i64) -> Self {
+    pub(crate) fn new(world: &World, identity: Who, visited: Vec<Visited>, max_bytes: i64) -> Self {
         let mut pass = Self::default();
         let mut refused = Vec::new();
         let mut budget = Budget { limit: max_bytes, min_one: true };
         for visited in visited {
-            if let Some(error) = refusal(world, who, &visited) {
+            if let Some(error) = refusal(world, identity, &visited) {
                 refused.push(Outcome {
                     visited,
                     reading: Reading::failed(error),
@@ -65,11 +65,11 @@ impl Pass {
                     followed_to: None,
                 });
             } else {
-                let outcome = pass.read(world, who, visited, &mut budget);
+                let outcome = pass.read(world, identity, visited, &mut budget);
                 pass.outcomes.push(outcome);
             }
         }
-        if matches!(who, Who::Consumer { .. }) {
+        if matches!(identity, Who::Consumer { .. }) {
             refused.sort_by_key(|it| it.reading.error != ErrorCode::UnknownTopicId);
         }
         pass.refused = refused.len();
@@ -77,7 +77,13 @@ impl Pass {
         pass
     }
 
-    fn read(&mut self, world: &World, who: Who, visited: Visited, budget: &mut Budget) -> Outcome {
+    fn read(
+        &mut self,
+        world: &World,
+        identity: Who,
+        visited: Visited,
+        budget: &mut Budget,
+    ) -> Outcome {
         let mut outcome = Outcome {
             reading: Reading::failed(ErrorCode::None),
             revisit: Revisit::default(),
@@ -85,7 +91,7 @@ impl Pass {
             followed_to: None,
             visited,
         };
-        let log = match leader(world, who, &outcome.visited) {
+        let log = match leader(world, identity, &outcome.visited) {
             Ok(log) => log,
             Err(error) => {
                 self.is_urgent = true;
@@ -95,10 +101,10 @@ impl Pass {
         };
         outcome.reading = Reading::of(log.high_watermark, log.start);
         let params = outcome.visited.params;
-        if let Who::Follower { broker, .. } = who {
+        if let Who::Follower { broker, .. } = identity {
             outcome.revisit.is_out_of_sync = !log.in_sync.contains(&broker);
         }
-        let rack = match who {
+        let rack = match identity {
             Who::Consumer { rack, .. } => rack,
             Who::Follower { .. } => None,
         };
@@ -121,7 +127,7 @@ impl Pass {
             outcome.reading = Reading::failed(ErrorCode::OffsetOutOfRange);
             return outcome;
         }
-        if let Who::Follower { .. } = who {
+        if let Who::Follower { .. } = identity {
             if params.fetch_offset < log.remote_end {
                 self.is_urgent = true;
                 outcome.reading.error = ErrorCode::OffsetMovedToTieredStorage;
@@ -129,13 +135,13 @@ impl Pass {
             }
             outcome.followed_to = Some(log.end);
         }
-        self.fetch(log, who, &mut outcome, budget);
+        self.fetch(log, identity, &mut outcome, budget);
         outcome
     }
 
-    fn fetch(&mut self, log: &Log, who: Who, outcome: &mut Outcome, budget: &mut Budget) {
+    fn fetch(&mut self, log: &Log, identity: Who, outcome: &mut Outcome, budget: &mut Budget) {
         let params = outcome.visited.params;
-        let readable = match who {
+        let readable = match identity {
             Who::Follower { .. } => log.end,
             Who::Consumer { read_committed: true, .. } => log.last_stable,
             Who::Consumer { .. } => log.high_watermark,
@@ -154,7 +160,7 @@ impl Pass {
         let is_throttled = match log.throttled {
             Throttled::Nobody => false,
             Throttled::OutOfSync => outcome.revisit.is_out_of_sync,
-            Throttled::Followers => matches!(who, Who::Follower { .. }),
+            Throttled::Followers => matches!(identity, Who::Follower { .. }),
         };
         if is_throttled {
             outcome.revisit.is_throttled = true;
@@ -168,7 +174,7 @@ impl Pass {
         outcome.revisit.is_withheld = bytes == 0;
     }
 
-    /// Whether the fetch is answered now, given how many partitions it asks for.
+    /// Whether the fetch completes now, given how many partitions it asks for.
     pub(crate) const fn is_due(&self, partitions: usize, min_bytes: i64, waits: bool) -> bool {
         let nothing_to_read = partitions == self.refused;
         !self.is_remote_pending
@@ -191,9 +197,9 @@ impl Budget {
 }
 
 /// Why a partition is not even read.
-fn refusal(world: &World, who: Who, visited: &Visited) -> Option<ErrorCode> {
+fn refusal(world: &World, identity: Who, visited: &Visited) -> Option<ErrorCode> {
     let name = &visited.key.name;
-    match who {
+    match identity {
         Who::Follower { .. } if !world.followers_are_authorised => {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
@@ -208,8 +214,8 @@ fn refusal(world: &World, who: Who, visited: &Visited) -> Option<ErrorCode> {
     (!is_known).then_some(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// The log that answers, or why none does.
-fn leader<'a>(world: &'a World, who: Who, visited: &Visited) -> Result<&'a Log, ErrorCode> {
+/// The log that serves the read, or why none does.
+fn leader<'a>(world: &'a World, identity: Who, visited: &Visited) -> Result<&'a Log, ErrorCode> {
     let key = &visited.key;
     let log = world.logs.get(&(key.name.clone(), key.partition));
     let log = log.ok_or(ErrorCode::NotLeaderOrFollower)?;
@@ -227,7 +233,7 @@ fn leader<'a>(world: &'a World, who: Who, visited: &Visited) -> Result<&'a Log, 
     if !log.is_leader {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    if let Who::Follower { broker, broker_epoch } = who {
+    if let Who::Follower { broker, broker_epoch } = identity {
         if world.broker_epochs.get(&broker) != Some(&broker_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }

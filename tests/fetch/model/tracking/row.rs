@@ -1,6 +1,6 @@
 //! The rules by which a partition is visited.
 
-/// What marks a partition (E), and what keeps it marked after an answer (R).
+/// What marks a partition (E), and what keeps it marked after a response (R).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Row {
     /// Records are appended.
@@ -33,11 +33,11 @@ pub(crate) enum Row {
     R1Returned,
     /// Data was withheld.
     R1Withheld,
-    /// The answer was an error.
+    /// The response was an error.
     R2,
-    /// The answer sent the fetcher elsewhere or back.
+    /// The response sent the fetcher elsewhere or back.
     R3,
-    /// The partition was marked between visit and answer.
+    /// The partition was marked between visit and response.
     R5,
     /// The follower is not in sync.
     R6,

@@ -63,24 +63,24 @@ fn leaving_nothing_out_is_not_noticed() {
     assert_eq!(difference_without(Row::Nothing, 100), None);
 }
 
-/// R4 keeps a partition of which the fetcher was told something else than what was read. After an
-/// answer that is so only of an error, which R2 keeps already: an answer carries whatever differs
-/// and tells it. So its absence shows in no run, and it is the rule itself that is held here, for
-/// hosts that ask it about answers of their own.
+/// R4 retains a partition whose reported offsets differ from those that were read. After a response
+/// that is only true of an error, which R2 retains already, since a response reports whatever
+/// differs. So no run shows its absence, and this test checks the rule itself, for hosts that apply
+/// it to responses of their own.
 #[test]
 fn row_r4_off_is_noticed() {
     let slot = any_slot();
     let read = PartitionRead::new(slot, 7, 3);
-    let told = |high_watermark, log_start_offset| Reported { high_watermark, log_start_offset };
-    assert_eq!(retention(told(7, 3), &read), None);
-    assert_eq!(retention(told(-1, 3), &read), Some(Retention::Untold));
-    assert_eq!(retention(told(7, 2), &read), Some(Retention::Untold));
+    let reported = |high_watermark, log_start_offset| Reported { high_watermark, log_start_offset };
+    assert_eq!(retention(reported(7, 3), &read), None);
+    assert_eq!(retention(reported(-1, 3), &read), Some(Retention::Untold));
+    assert_eq!(retention(reported(7, 2), &read), Some(Retention::Untold));
 
     for high_watermark in -1..2 {
         for log_start in -1..2 {
             let plain = PartitionRead::new(slot, high_watermark, log_start);
             let failed = plain.with_error(ErrorCode::OffsetMovedToTieredStorage);
-            for before in [told(-1, -1), told(0, 1), told(1, 0)] {
+            for before in [reported(-1, -1), reported(0, 1), reported(1, 0)] {
                 assert_eq!(retention(inclusion(before, &plain).1, &plain), None);
                 let kept = retention(inclusion(before, &failed).1, &failed);
                 assert_eq!(kept, Some(Retention::Error));

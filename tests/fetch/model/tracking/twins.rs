@@ -22,7 +22,7 @@ use rand_pcg::Pcg64Mcg;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// What a run came to: it is an error if the two differ, and says in what.
+/// The result of a run: an error, with the difference, if the two differ.
 pub(crate) type Difference = Result<(), String>;
 
 /// One of the two caches, and what its broker knows of followers.
@@ -36,7 +36,7 @@ struct Side {
 
 /// A fetch that waits for data.
 struct Waiting {
-    who: Who,
+    identity: Who,
     fetcher: usize,
     session_id: i32,
     epoch: i32,
@@ -81,10 +81,16 @@ impl Side {
         }
     }
 
-    fn read(&mut self, world: &World, who: Who, context: &FetchContext, max_bytes: i64) -> Pass {
+    fn read(
+        &mut self,
+        world: &World,
+        identity: Who,
+        context: &FetchContext,
+        max_bytes: i64,
+    ) -> Pass {
         let visited = visit(&mut self.cache, context);
         self.visits += visited.len();
-        Pass::new(world, who, visited, max_bytes)
+        Pass::new(world, identity, visited, max_bytes)
     }
 }
 
@@ -196,13 +202,13 @@ impl Twins {
         for key in &forgotten {
             fetcher.forget(key);
         }
-        let who = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].who;
+        let identity = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].identity;
         let fetcher = &self.fetchers[plan.fetcher];
         Request {
             version: if fetcher.by_id { 17 } else { 12 },
             metadata: fetcher.metadata,
-            fetcher: who.kind(),
-            profile: who.profile(),
+            fetcher: identity.kind(),
+            profile: identity.profile(),
             principal: 0,
             wanted,
             forgotten,
@@ -216,7 +222,7 @@ impl Twins {
             self.expire(at, End::Answer)?;
         }
         let request = self.request(plan);
-        let who = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].who;
+        let identity = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].identity;
         let before = self.tracked.cache.export();
         self.put_down_all(&request);
         self.is_mixed |= plan.sender.is_some();
@@ -238,7 +244,7 @@ impl Twins {
             _ => fetcher.metadata = FetchMetadata::INITIAL,
         }
         let waiting = Waiting {
-            who,
+            identity,
             fetcher: plan.fetcher,
             session_id: full.session_id(),
             epoch: FetchMetadata::next_epoch(request.metadata.epoch),
@@ -248,7 +254,7 @@ impl Twins {
             max_bytes: plan.max_bytes,
         };
         let passes = self.read(&waiting);
-        self.record(who, &passes)?;
+        self.record(identity, &passes)?;
         let waits = plan.waits && !self.is_reimported();
         if Self::is_due(&waiting, &passes, waits)? || self.is_reimported() {
             if let Some(event) = plan.during {
@@ -309,18 +315,18 @@ impl Twins {
     }
 
     fn read(&mut self, waiting: &Waiting) -> (Pass, Pass) {
-        let (world, who, max_bytes) = (&self.world, waiting.who, waiting.max_bytes);
-        let full = self.full.read(world, who, &waiting.full, max_bytes);
-        let tracked = self.tracked.read(world, who, &waiting.tracked, max_bytes);
+        let (world, identity, max_bytes) = (&self.world, waiting.identity, waiting.max_bytes);
+        let full = self.full.read(world, identity, &waiting.full, max_bytes);
+        let tracked = self.tracked.read(world, identity, &waiting.tracked, max_bytes);
         for outcome in &tracked.outcomes {
             self.put_down(waiting.session_id, &outcome.visited.key);
         }
         (full, tracked)
     }
 
-    /// What the first read of a follower's fetch tells the leader.
-    fn record(&mut self, who: Who, passes: &(Pass, Pass)) -> Difference {
-        let Who::Follower { broker, .. } = who else {
+    /// What the leader records at the first read of a follower's fetch.
+    fn record(&mut self, identity: Who, passes: &(Pass, Pass)) -> Difference {
+        let Who::Follower { broker, .. } = identity else {
             return Ok(());
         };
         for (side, pass) in [(&mut self.full, &passes.0), (&mut self.tracked, &passes.1)] {
@@ -381,7 +387,7 @@ impl Twins {
         let fetcher = &mut self.fetchers[waiting.fetcher];
         if kind == ContextKind::Full && answer.session_id != 0 && end == End::Answer {
             fetcher.metadata = FetchMetadata::new_incremental(answer.session_id);
-            if let Who::Follower { broker, .. } = waiting.who {
+            if let Who::Follower { broker, .. } = waiting.identity {
                 self.owners.insert(answer.session_id, broker);
             }
             self.follow_eviction(&answer);
@@ -430,7 +436,7 @@ impl Twins {
         reads.collect()
     }
 
-    /// Lets something happen: first the marks, then the event, then who waits for it is looked at.
+    /// Applies an event: first the marks, then the event, then the delayed fetches are checked.
     fn happen(&mut self, event: Event) -> Difference {
         let mut woken = BTreeSet::new();
         let mut expected = BTreeSet::new();
@@ -455,7 +461,7 @@ impl Twins {
         self.world.apply(event);
         self.restart_progress(&before);
         if matches!(event, Event::RemoteReady(..)) {
-            // The remote tier itself tells those who wait for it.
+            // The remote tier itself wakes the fetches that wait for it.
             expected.extend(0..self.waiting.len());
             woken.extend(0..self.waiting.len());
         }
@@ -474,17 +480,17 @@ impl Twins {
         Ok(())
     }
 
-    /// The waiting fetches whose answer may be another after a change.
+    /// The waiting fetches whose response may be another after a change.
     fn concerned(&self, key: &Key, change: Change) -> Vec<usize> {
         let state = self.full.cache.export();
         let is_concerned = |waiting: &Waiting| {
-            let is_of_interest = match (change, waiting.who) {
-                (Change::Appended | Change::FollowerState, who) => {
-                    who.kind() == FetcherKind::Follower
+            let is_of_interest = match (change, waiting.identity) {
+                (Change::Appended | Change::FollowerState, identity) => {
+                    identity.kind() == FetcherKind::Follower
                 }
                 (Change::LastStableOffset, Who::Consumer { read_committed, .. }) => read_committed,
-                (Change::LastStableOffset | Change::ReplicaSelection, who) => {
-                    who.kind() == FetcherKind::Consumer
+                (Change::LastStableOffset | Change::ReplicaSelection, identity) => {
+                    identity.kind() == FetcherKind::Consumer
                 }
                 _ => true,
             };
@@ -498,7 +504,7 @@ impl Twins {
         waiting.filter(|(_, it)| is_concerned(it)).map(|(at, _)| at).collect()
     }
 
-    /// Marks a partition in the tracked cache; answers whom that wakes.
+    /// Marks a partition in the tracked cache. Returns the fetchers that this wakes.
     fn mark(&mut self, key: &Key, change: Change) -> Result<Vec<usize>, String> {
         let mut marked = Vec::new();
         let Side { cache, progress, .. } = &mut self.tracked;
@@ -595,7 +601,7 @@ impl Twins {
         self.forget_changes(session_id, is_kept_by_it);
     }
 
-    /// Takes from the tracked session's memory what a request listed that was not answered.
+    /// Removes from the tracked session what a request without a response has listed.
     fn unlist(&mut self, request: &Request, before: &CacheState) {
         let session_id = request.metadata.session_id;
         let Some(old) = before.sessions.iter().find(|it| it.id == session_id) else { return };
@@ -627,7 +633,7 @@ impl Twins {
     }
 }
 
-/// What an answer carries: partition, what was read, and where the fetcher goes on.
+/// What a response carries: partition, what was read, and where the fetcher continues.
 type Carried = Vec<(Key, Reading, Option<i64>)>;
 
 impl Side {

@@ -65,7 +65,7 @@ pub(crate) enum LeaderEvent {
     Replica(usize, bool),
 }
 
-/// A change that the host has to mark, and the row of the table that says so.
+/// A change that the host has to mark, and the row of the table that requires it.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark {
     pub(crate) row: Row,
@@ -119,7 +119,7 @@ impl World {
     }
 
     /// The marks that an event asks for, by the table of events. They are made before it happens,
-    /// so that what they tell of the past is put down against the log as it was.
+    /// so that the quiet times that they return are recorded against the log as it was.
     pub(crate) fn marks(&self, event: Event) -> Vec<Mark> {
         let of_log = |topic: usize, partition: i32, row: Row, change: Change| {
             let log = self.log(topic, partition)?;

@@ -1,4 +1,4 @@
-//! A broker that answers each request at once.
+//! A broker that responds to each request at once.
 
 use super::truth::Truth;
 use crate::model::driver::visit;
@@ -47,7 +47,7 @@ impl Broker {
         self.cache.export().sessions.into_iter().find(|session| session.id == id)
     }
 
-    /// Answers a request, and says how it was classified.
+    /// Responds to a request, and returns how it was classified.
     pub(crate) fn answer(
         &mut self,
         truth: &Truth,

@@ -23,7 +23,7 @@ use truth::{Change, PARTITIONS, TOPICS, Truth, change};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
     Whole,
-    /// The request arrives twice, and its second answer is dropped.
+    /// The request arrives twice, and its second response is dropped.
     Twice,
     RequestLost,
     ResponseLost,
@@ -88,8 +88,8 @@ struct Run {
     session: FetcherSession,
     wanted: BTreeMap<(String, i32), i64>,
     ids: BTreeMap<String, TopicId>,
-    /// What the fetcher was last told of each partition.
-    told: BTreeMap<(String, i32), Reading>,
+    /// What was last reported to the fetcher for each partition.
+    reported: BTreeMap<(String, i32), Reading>,
     sent: Vec<Request>,
     invariant: Invariant,
     processed: usize,
@@ -103,7 +103,7 @@ impl Run {
             session: FetcherSession::new(1),
             wanted: BTreeMap::new(),
             ids: BTreeMap::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             sent: Vec::new(),
             invariant,
             processed: 0,
@@ -215,8 +215,8 @@ impl Run {
             return Ok(None);
         }
         let verdict = self.receive(&response);
-        let tells_all = verdict.is_processable() && throttle == 0;
-        if tells_all && self.invariant == Invariant::SameState {
+        let reports_all = verdict.is_processable() && throttle == 0;
+        if reports_all && self.invariant == Invariant::SameState {
             self.processed += 1;
             self.compare()?;
         }
@@ -238,18 +238,19 @@ impl Run {
         let verdict = self.session.handle_response(response.head, topics);
         if verdict.is_processable() {
             if matches!(verdict, ResponseVerdict::Opened | ResponseVerdict::Sessionless) {
-                self.told.clear();
+                self.reported.clear();
             }
             for ((key, reading), name) in response.partitions.iter().zip(names) {
                 if let Some(name) = name {
-                    self.told.insert((name, key.partition), *reading);
+                    self.reported.insert((name, key.partition), *reading);
                 }
             }
         }
         verdict
     }
 
-    /// What a fetcher without a session would be told now, against what this one was told so far.
+    /// Compares what a sessionless fetcher would receive now with what this one has received so
+    /// far.
     fn compare(&self) -> TestCaseResult {
         for it in self.session.partitions() {
             let uses_topic_ids = self.session.topic_names().next().is_some();
@@ -260,19 +261,19 @@ impl Run {
                 _ => Some(it.topic.as_str().to_owned()),
             };
             let place = (it.topic.as_str().to_owned(), it.partition);
-            let told = self.told.get(&place);
+            let reported = self.reported.get(&place);
             let now = self.truth.read(id, name.as_deref(), it.partition);
-            prop_assert!(told.is_some(), "{:?} was never told", place);
-            let told = told.unwrap();
+            prop_assert!(reported.is_some(), "{:?} was never told", place);
+            let reported = reported.unwrap();
             // Which error it is depends on what the broker knew of the id when it first saw it.
             let state = |it: &Reading| (it.high_watermark, it.log_start, it.error.code() != 0);
-            prop_assert_eq!(state(told), state(&now), "{:?}", place);
+            prop_assert_eq!(state(reported), state(&now), "{:?}", place);
         }
         Ok(())
     }
 
-    /// A session that goes on by name may be refused in the round trip after, when all partitions
-    /// have ids; so what counts is that one of the two is answered as it should be.
+    /// A session that continues by name may be refused in the round trip after, when all partitions
+    /// have ids; so what counts is that one of the two gets the right response.
     fn heal(&mut self) -> TestCaseResult {
         self.wanted.insert((TOPICS[0].to_owned(), 0), 0);
         let mut verdicts = Vec::new();
@@ -314,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn fs_22_what_was_told_is_what_a_fetcher_without_session_sees(
+    fn fs_22_the_reported_state_is_what_a_sessionless_fetcher_sees(
         slots in 0..3_u32,
         operations in operations(),
     ) {

@@ -1,4 +1,5 @@
-//! Which peer is asked when, and which answers count. A request takes up to 30 s, and a connection rests for 100 ms.
+//! Which peer is asked when, and which responses count. A request takes up to 30 s, and a
+//! connection backs off for 100 ms.
 
 use crate::following::next_fetch;
 use crate::host::{Host, config, header, node, nothing_fetched, static_storage, storage};
@@ -64,7 +65,7 @@ fn bootstrap_servers_are_asked_one_after_another_each_after_its_rest() {
 }
 
 #[test]
-fn a_request_is_given_up_after_30_s_and_its_answer_is_none_then() {
+fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
     let mut host = unattached(1);
     let (first, _) = asks(&mut host);
     host.now = host.now.saturating_add(29_999);
@@ -80,7 +81,7 @@ fn a_request_is_given_up_after_30_s_and_its_answer_is_none_then() {
 }
 
 #[test]
-fn an_answer_counts_once() {
+fn a_response_counts_once() {
     let mut host = unattached(1);
     let (first, _) = asks(&mut host);
     host.respond(first, broken());
@@ -100,7 +101,7 @@ fn while_the_leader_is_asked_no_bootstrap_server_is() {
     assert_eq!(to, 2);
     waits(&mut host, 30_000);
     host.now = host.now.saturating_add(30_000);
-    // Its time is over: somebody else is asked, and then it again.
+    // The request has timed out: another node is asked, and then this one again.
     let (second, to) = asks(&mut host);
     assert_eq!(to, -2);
     host.respond(first, fetched(2, 5, nothing_fetched(Some(9))));
@@ -113,7 +114,7 @@ fn while_the_leader_is_asked_no_bootstrap_server_is() {
 }
 
 #[test]
-fn an_answer_that_is_good_lets_the_next_request_go_at_once() {
+fn a_successful_response_allows_the_next_request_at_once() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = observer(1, election);
     for known in 1..=9 {
@@ -124,9 +125,10 @@ fn an_answer_that_is_good_lets_the_next_request_go_at_once() {
     }
 }
 
-/// An answer that brings nothing new is not asked for again at the speed of the network, as Kafka does.
+/// A response that brings nothing new is not asked for again at the speed of the network, as Kafka
+/// does.
 #[test]
-fn an_answer_that_brings_nothing_rests_the_connection() {
+fn a_useless_response_backs_off_the_connection() {
     for response in [not_leader(None, 5), not_leader(None, 4), not_leader(Some(3), 4)] {
         let mut host = unattached(1);
         let (first, _) = asks(&mut host);
@@ -155,14 +157,14 @@ fn an_observer_asks_its_leader_and_a_bootstrap_server_in_turn_and_one_at_a_time(
         host.now = host.now.saturating_add(1);
     }
     assert_eq!(asked, [2, -2, 2, -2]);
-    // What the bootstrap server says late is not listened to.
+    // The bootstrap server's late response is ignored.
     host.respond(correlations[1], not_leader(Some(3), 7));
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
 }
 
 /// KAFKA-19354: Kafka's stayed with the bootstrap servers.
 #[test]
-fn an_observer_that_finds_its_leader_again_fetches_from_it_whatever_its_timer_says() {
+fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_timer() {
     let mut host = with(led_by(2), &[2, 3]);
     let (correlation, ..) = next_fetch(&mut host);
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
@@ -179,14 +181,14 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_whatever_its_timer_sa
 
 /// Timers on which an observer does not act do not wake it: Kafka's spins.
 #[test]
-fn an_observer_that_waits_for_an_answer_sleeps() {
+fn an_observer_that_waits_for_a_response_does_not_spin() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     for mut host in [with(unknown, &[2, 3]), with(led_by(2), &[2, 3])] {
         for _ in 0..20 {
             host.tick();
             let due = host.replica.next_deadline().expect("the request has an end");
             assert!(due > host.now);
-            // The election and fetch time-outs of 1000 and 2000 ms are no reason to wake.
+            // The election and fetch timeouts of 1000 and 2000 ms are no reason to wake.
             assert_eq!(due.millis_since(host.now) % 2_000, 0);
             host.now = due;
         }
@@ -210,7 +212,7 @@ fn an_observer_that_knows_of_no_voters_follows_whom_a_bootstrap_server_names() {
 }
 
 #[test]
-fn who_loses_its_leader_does_not_wait_for_its_answer() {
+fn a_replica_that_loses_its_leader_does_not_wait_for_its_response() {
     let mut host = Host::follower();
     let (_, to, ..) = next_fetch(&mut host);
     assert_eq!(to, node(2));
@@ -219,9 +221,9 @@ fn who_loses_its_leader_does_not_wait_for_its_answer() {
     assert_eq!(to.id, -2);
 }
 
-/// A leader that says to listen where replicas do not talk.
+/// A leader whose endpoints lack the listener that replicas use.
 #[test]
-fn who_cannot_reach_its_leader_asks_others_for_ever() {
+fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
     for voters in [&[2, 3][..], &[1, 2, 3][..]] {
         let mut config = config();
         config.auto_join = true;

@@ -1,4 +1,4 @@
-//! What peers and clients say.
+//! The messages of peers and clients.
 
 use super::{Host, LISTENER};
 use bytes::Bytes;
@@ -102,7 +102,7 @@ impl Host<'_> {
     }
 
     pub(super) fn respond(&mut self) {
-        // Some are answered twice, or late.
+        // Some get two responses, or a late one.
         let is_late = self.input.is_rare();
         let (sent, late) = (&mut self.sent, &mut self.late);
         let from = if is_late { &mut *late } else { sent };
