@@ -60,6 +60,7 @@ struct Broker {
     // [
     names: BTreeMap<TopicId, TopicName>,
     producer_ids: i64,
+    clock: SystemClock,
     sessions: FetchCache,
     /// A broker takes a generator whose numbers clients cannot predict.
     random: Option<SeededRandom>,
@@ -168,7 +169,7 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
         Instant::now() + Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
     let mut broker = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
     // [
-    let clock = SystemClock::new();
+    let clock = broker.clock;
     let Broker { sessions, names, .. } = &mut *broker;
     let context = with_request(request, version, FetchSender::default(), |request| {
         sessions.begin(request, names, clock.monotonic())
