@@ -1,4 +1,4 @@
-//! Directories that the released broker and controller wrote open whole.
+//! Directories that the broker and the controller of commit `0f22f80` wrote open whole.
 
 use crate::program::{Client, Directory, Program, output};
 use bytes::Bytes;
@@ -17,9 +17,20 @@ const BY_NAME: i16 = 12;
 const READ_COMMITTED: i8 = 1;
 
 /// All of a partition, from its start.
-fn fetch(client: &mut Client, topic: &str, partition: i32) -> PartitionData {
-    let partition =
-        FetchPartition::default().with_partition(partition).with_partition_max_bytes(i32::MAX);
+pub(crate) fn fetch(client: &mut Client, topic: &str, partition: i32) -> PartitionData {
+    fetch_from(client, topic, partition, 0)
+}
+
+pub(crate) fn fetch_from(
+    client: &mut Client,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> PartitionData {
+    let partition = FetchPartition::default()
+        .with_partition(partition)
+        .with_fetch_offset(offset)
+        .with_partition_max_bytes(i32::MAX);
     let topic = FetchTopic::default()
         .with_topic(StrBytes::from_string(topic.to_owned()).into())
         .with_partitions(vec![partition]);
@@ -34,7 +45,7 @@ fn fetch(client: &mut Client, topic: &str, partition: i32) -> PartitionData {
 }
 
 /// The values that a consumer reads: none of control records, nor of transactions that were aborted.
-fn values(data: &PartitionData) -> Vec<String> {
+pub(crate) fn values(data: &PartitionData) -> Vec<String> {
     let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     let mut bytes = data.records.clone().unwrap_or_default();
     let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();

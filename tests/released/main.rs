@@ -1,4 +1,4 @@
-//! What was written for the released version `0.1.0`, and what it has written itself, still works.
+//! What was written for the released commits `0f22f80` and `5678956`, and what they wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,
@@ -8,6 +8,7 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod coordinators;
 mod directories;
 mod program;
 #[allow(
@@ -20,6 +21,7 @@ mod program;
     reason = "they stay as they are, whatever has changed since"
 )]
 mod programs;
+mod states;
 
 /// Where the programs look for it.
 use programs::host;

@@ -1,0 +1,193 @@
+//! A consumer of either protocol, as a client's library has it.
+
+use super::{GROUP, Host, ORDERS, PARTITIONS, TOPIC};
+use bytes::Bytes;
+use kafka_coordination::RequestId;
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
+    OffsetToFetch, OffsetsAnswer,
+};
+use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupAnswer, GroupProtocol, Heartbeat, JoinGroup, JoinedMember, LeaveGroup,
+    LeavingMember, MemberAssignment, SyncGroup,
+};
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(crate) struct Consumer {
+    pub(crate) number: u64,
+    /// Whether it speaks the next generation's protocol.
+    pub(crate) is_next: bool,
+    pub(crate) member_id: String,
+    /// Its generation or epoch; 0 before it has joined.
+    epoch: i32,
+    pub(crate) partitions: Vec<i32>,
+    pub(crate) is_waiting: bool,
+}
+
+impl Consumer {
+    pub(crate) fn new(number: u64) -> Self {
+        Self { number, ..Self::default() }
+    }
+
+    /// Says that it is alive, or joins.
+    pub(crate) fn heartbeat(&mut self, host: &mut Host) {
+        let (request, member_id) = (RequestId(self.number), &*self.member_id);
+        if self.is_next {
+            let joins = self.epoch == 0;
+            let heartbeat = ConsumerHeartbeat {
+                group_id: GROUP,
+                member_id,
+                member_epoch: self.epoch,
+                instance_id: None,
+                rack_id: None,
+                rebalance_timeout_ms: if joins { 300_000 } else { -1 },
+                topics: joins.then_some(&[TOPIC]),
+                expression: None,
+                assignor: None,
+                owned: Some(if joins { &[] } else { &[(ORDERS, &self.partitions)] }),
+                client_id: "example",
+                client_host: "/127.0.0.1",
+                version: 1,
+            };
+            host.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
+        } else if self.epoch == 0 {
+            let (topics, mut metadata) = ([TOPIC.into()], Vec::new());
+            let subscription = Subscription {
+                version: 3,
+                topics: (&topics).into(),
+                user_data: None,
+                owned: [].as_slice().into(),
+                generation: -1,
+                rack_id: None,
+            };
+            subscription.encode(&mut metadata).unwrap();
+            let join = JoinGroup {
+                version: 9,
+                group_id: GROUP,
+                member_id,
+                instance_id: None,
+                client_id: "example",
+                client_host: "/127.0.0.1",
+                session_timeout_ms: 45_000,
+                rebalance_timeout_ms: 300_000,
+                protocol_type: "consumer",
+                protocols: &[GroupProtocol { name: "range", metadata: &metadata.into() }],
+            };
+            self.is_waiting = true;
+            host.call(|it, env| it.join(request, &join, env));
+        } else {
+            let generation = self.epoch;
+            let alive = Heartbeat { group_id: GROUP, member_id, instance_id: None, generation };
+            host.call(|it, env| it.heartbeat(request, &alive, env));
+        }
+    }
+
+    pub(crate) fn answered(&mut self, answer: GroupAnswer, host: &mut Host) {
+        match answer {
+            GroupAnswer::Join(answer) => {
+                self.is_waiting = false;
+                self.member_id = answer.member_id.as_deref().unwrap_or_default().into();
+                if answer.result.is_ok() {
+                    self.epoch = answer.generation;
+                    self.sync(&answer.members, host);
+                }
+            }
+            GroupAnswer::Sync(Ok(answer)) => {
+                let assignment = Assignment::decode(&answer.assignment).unwrap();
+                self.partitions =
+                    assignment.partitions.iter().flat_map(|it| it.partitions).collect();
+            }
+            GroupAnswer::ConsumerHeartbeat(Ok(answer)) => {
+                self.epoch = answer.member_epoch;
+                if let Some(assignment) = answer.assignment {
+                    self.partitions = assignment.iter().map(|it| it.partition.partition).collect();
+                }
+            }
+            // Something has changed: the consumer gives all up, and joins again.
+            GroupAnswer::Sync(Err(_)) | GroupAnswer::Heartbeat(Err(_)) => {
+                (self.epoch, self.partitions) = (0, Vec::new());
+            }
+            _ => {}
+        }
+    }
+
+    /// If the consumer leads its group, it says who reads what.
+    fn sync(&mut self, members: &[JoinedMember], host: &mut Host) {
+        let mut assigned = Vec::new();
+        for at in 0..members.len() {
+            let partitions: Vec<i32> = (0..PARTITIONS).skip(at).step_by(members.len()).collect();
+            let topic =
+                [TopicPartitions { topic: TOPIC.into(), partitions: (&*partitions).into() }];
+            let mut bytes = Vec::new();
+            let assignment =
+                Assignment { version: 3, partitions: (&topic).into(), user_data: None };
+            assignment.encode(&mut bytes).unwrap();
+            assigned.push(Bytes::from(bytes));
+        }
+        let assignments = members.iter().zip(&assigned);
+        let assignments: Vec<_> = assignments
+            .map(|(it, assignment)| MemberAssignment { member_id: &it.member_id, assignment })
+            .collect();
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id: &self.member_id,
+            instance_id: None,
+            generation: self.epoch,
+            protocol_type: None,
+            protocol: None,
+            assignments: &assignments,
+        };
+        host.call(|it, env| it.sync(RequestId(self.number), &sync, env));
+    }
+
+    /// Reads the next record of each partition, and commits that.
+    pub(crate) fn read(&self, host: &mut Host, read: &mut BTreeMap<(i32, i64), u64>) {
+        let (topic, topic_id, member_id) = (TOPIC, ORDERS, &*self.member_id);
+        for &partition in &self.partitions {
+            let fetch = FetchOffsets {
+                group_id: GROUP,
+                member_id: None,
+                epoch: -1,
+                require_stable: true,
+                partitions: Some(&[OffsetToFetch { topic, topic_id, partition }]),
+            };
+            host.call(|it, env| it.fetch_offsets(RequestId(self.number), &fetch, env));
+            let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
+                host.answers.pop()
+            else {
+                panic!("offsets are there for whoever asks");
+            };
+            let offset = match found {
+                FetchedOffsets::Asked(found) => match found.first() {
+                    Some(&FetchedOffset::Committed { offset, .. }) => offset,
+                    _ => 0,
+                },
+                FetchedOffsets::All(_) => 0,
+            };
+            let commit = OffsetToCommit {
+                topic,
+                topic_id,
+                partition,
+                offset: offset + 1,
+                leader_epoch: None,
+                metadata: "",
+            };
+            let caller = Caller { version: 10, member_id, instance_id: None, epoch: self.epoch };
+            let commit =
+                CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets: &[commit] };
+            host.call(|it, env| it.commit_offsets(RequestId(self.number), &commit, env));
+            let answer = host.answers.pop();
+            if matches!(answer, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
+                assert_eq!(read.insert((partition, offset), self.number), None, "read twice");
+            }
+        }
+    }
+
+    pub(crate) fn leave(&mut self, host: &mut Host) {
+        let members = &[LeavingMember { member_id: &self.member_id, instance_id: None }];
+        host.call(|it, env| it.leave(RequestId(9), &LeaveGroup { group_id: GROUP, members }, env));
+        *self = Self { number: self.number, ..Self::default() };
+    }
+}

@@ -1,0 +1,150 @@
+//! Two consumers of one group over a vector for a log. The host loses its memory, and then the consumers change one by one from the
+//! classic protocol to the next generation (KIP-848). Each record is read once.
+//!
+//! `cargo run --example group`
+
+#![allow(
+    clippy::cast_possible_wrap,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::unwrap_used,
+    reason = "a program that may end by panicking, with small numbers"
+)]
+
+mod consumer;
+
+use consumer::Consumer;
+use kafka_coordination::group::{
+    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,
+};
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
+use std::collections::BTreeMap;
+
+const GROUP: &str = "billing";
+const TOPIC: &str = "orders";
+const ORDERS: TopicId = TopicId::from_u128(7);
+const PARTITIONS: i32 = 4;
+
+/// All that a host needs for groups.
+struct Host {
+    groups: GroupCoordinator,
+    /// The partition of `__consumer_offsets`: all that outlives a crash.
+    log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    image: ClusterImage,
+    /// A broker takes a cryptographic generator, and draws `GroupConfig::with_hash_seed` from it.
+    random: SeededRandom,
+    /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
+    now: i64,
+    answers: Vec<(u64, GroupAnswer)>,
+}
+
+impl Host {
+    fn call(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+        let mut env = GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now),
+            image: &self.image,
+            random: &mut self.random,
+        };
+        call(&mut self.groups, &mut env);
+        while let Some(effect) = self.groups.poll_effect() {
+            match effect {
+                // Only plain writes come here. A host with transactions looks at `write.kind()`: a marker has no records, and is
+                // one control record in the log, with an offset of its own.
+                GroupEffect::Append(write) => {
+                    let first = self.log.len() as i64;
+                    let records = write.records();
+                    self.log
+                        .extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
+                    self.groups.appended(write.id(), Ok(first), &mut env);
+                    self.groups.committed(self.log.len() as i64, &mut env);
+                }
+                GroupEffect::Answer { request, answer } => self.answers.push((request.0, answer)),
+                // A host that does not look topics up refuses regular expressions: `TopicExpression::compiles`.
+                GroupEffect::Resolve { .. } => {}
+            }
+        }
+    }
+
+    /// A new coordinator reads the log.
+    fn crash(&mut self) {
+        self.groups = GroupCoordinator::new(GroupConfig::default());
+        for (key, value) in &self.log {
+            // One damaged record must not take the other groups of the partition with it.
+            if let Err(error) = self.groups.replay(key, value.as_deref()) {
+                println!("a record is left out: {error}");
+            }
+        }
+        self.call(GroupCoordinator::loaded);
+    }
+}
+
+#[test]
+fn main() {
+    let mut delta = ImageDelta::new(1);
+    delta.create_topic(ORDERS, TOPIC);
+    for partition in 0..PARTITIONS {
+        delta.add_partition(ORDERS, partition, &[1]);
+    }
+    let mut host = Host {
+        groups: GroupCoordinator::new(GroupConfig::default()),
+        log: Vec::new(),
+        image: ClusterImage::new(),
+        random: SeededRandom::new(1),
+        now: 1_000_000,
+        answers: Vec::new(),
+    };
+    let changes = host.image.apply(&delta).unwrap();
+    host.call(GroupCoordinator::loaded);
+    host.call(|it, env| it.image_changed(&changes, env));
+    let mut consumers = [0, 1].map(Consumer::new);
+    let mut read = BTreeMap::new();
+    let steps = [
+        ("two classic consumers", "classic"),
+        ("a crash", "classic"),
+        ("one changes", "consumer"),
+        ("both changed", "consumer"),
+    ];
+    for (step, (what, group_type)) in steps.into_iter().enumerate() {
+        let read_before = read.len();
+        match step {
+            0 => {}
+            1 => {
+                host.log.push((b"damaged".into(), None));
+                host.crash();
+            }
+            next => {
+                let consumer: &mut Consumer = &mut consumers[next - 2];
+                consumer.leave(&mut host);
+                (consumer.is_next, consumer.member_id) = (true, format!("next-{next}"));
+            }
+        }
+        for _ in 0..20 {
+            host.now += 3_000;
+            while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
+                host.call(GroupCoordinator::handle_timeout);
+            }
+            for consumer in consumers.iter_mut().filter(|it| !it.is_waiting) {
+                consumer.heartbeat(&mut host);
+            }
+            while !host.answers.is_empty() {
+                let (request, answer) = host.answers.remove(0);
+                if let Some(consumer) = consumers.iter_mut().find(|it| it.number == request) {
+                    consumer.answered(answer, &mut host);
+                }
+            }
+            for consumer in &consumers {
+                consumer.read(&mut host, &mut read);
+            }
+        }
+        let [one, other] = consumers.each_ref().map(|it| &it.partitions);
+        println!("{what:<24} {one:?} {other:?}, {} records read", read.len());
+        assert_eq!((one.len(), other.len()), (2, 2));
+        assert!(read.len() > read_before, "the consumers go on");
+        let all = GroupFilter::default();
+        let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));
+        assert_eq!(groups.collect::<Vec<_>>(), [(group_type, "Stable")]);
+    }
+}

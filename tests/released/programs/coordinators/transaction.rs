@@ -1,0 +1,195 @@
+//! A producer writes a record to each of two partitions and an offset of its consumer group, and commits all three in one
+//! transaction, although the coordinator crashes.
+//!
+//! The program loses the coordinator before each thing that it asks for, one in each run. The next coordinator reads the log, the
+//! producer asks again, and a reader of committed data finds all three: `cargo run --example transaction`.
+
+#![allow(clippy::panic, clippy::std_instead_of_alloc, reason = "a program that fails by panicking")]
+
+use kafka_coordination::transaction::{
+    AddPartitions, EndTransaction, InitProducerId, MarkOutcome, TopicPartitions, TransactionAnswer,
+    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
+};
+use kafka_coordination::{
+    Clock, ErrorCode, ManualClock, RequestId, Timestamp, TopicName, TopicPartition,
+    TransactionVersion, partition_of,
+};
+use std::collections::BTreeMap;
+
+const ID: &str = "payments-0";
+const VERSION: TransactionVersion = TransactionVersion::V2;
+
+/// What the log of a partition holds.
+enum Entry {
+    Data(&'static str),
+    /// The end of a transaction, and whether it is committed.
+    Marker(bool),
+}
+
+/// The broker around the coordinator. Its logs survive a crash; the coordinator does not.
+struct Broker {
+    coordinator: TransactionCoordinator,
+    epoch: i32,
+    clock: ManualClock,
+    next_producer_id: i64,
+    /// The records of `__transaction_state`, each with key and value.
+    state_log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    partitions: BTreeMap<TopicPartition, Vec<Entry>>,
+    /// How many effects are carried out before the crash.
+    steps_left: usize,
+}
+
+impl Broker {
+    fn new(steps_left: usize) -> Self {
+        let mut broker = Self {
+            coordinator: TransactionCoordinator::new(TransactionConfig::default(), 1),
+            epoch: 1,
+            clock: ManualClock::new(Timestamp::from_millis(1_700_000_000_000)),
+            next_producer_id: 4_000,
+            state_log: Vec::new(),
+            partitions: BTreeMap::new(),
+            steps_left,
+        };
+        broker.call(TransactionCoordinator::loaded);
+        broker
+    }
+
+    /// Calls the coordinator and carries out its effects. Returns the answer, or `None` if the coordinator crashes first.
+    fn call(
+        &mut self,
+        call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
+    ) -> Option<TransactionAnswer> {
+        // Ids may be left out, but none is given out twice.
+        self.next_producer_id += 1;
+        let env = &mut TransactionEnv {
+            now: self.clock.monotonic(),
+            time: self.clock.timestamp(),
+            transaction_version: VERSION,
+            producer_id: &mut Some(Ok(self.next_producer_id)),
+        };
+        call(&mut self.coordinator, env);
+        let mut answered = None;
+        while let Some(effect) = self.coordinator.poll_effect() {
+            if self.steps_left == 0 {
+                self.steps_left = usize::MAX;
+                self.restart();
+                return None;
+            }
+            self.steps_left -= 1;
+            match effect {
+                TransactionEffect::Append { write, .. } => {
+                    let log = &mut self.state_log;
+                    self.coordinator.records(write, |key, value| {
+                        log.push((key.to_vec(), value.map(<[u8]>::to_vec)));
+                    });
+                    self.coordinator.appended(write, Ok(()), env);
+                }
+                TransactionEffect::Mark { mark, marker, partition } => {
+                    let log = self.partitions.entry(partition.clone()).or_default();
+                    log.push(Entry::Marker(marker.commit));
+                    let outcome = MarkOutcome::Answered(ErrorCode::None);
+                    let marked = (partition.topic.as_str(), partition.partition, outcome);
+                    self.coordinator.marked(mark, [marked], env);
+                }
+                TransactionEffect::Answer { answer, .. } => answered = Some(answer),
+            }
+        }
+        answered
+    }
+
+    /// The coordinator is gone. The next one, of a higher epoch, knows what is in the log.
+    fn restart(&mut self) {
+        self.epoch += 1;
+        self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.epoch);
+        for (key, value) in &self.state_log {
+            if let Err(error) = self.coordinator.replay(key, value.as_deref()) {
+                println!("left out: {error}");
+            }
+        }
+        self.call(TransactionCoordinator::loaded);
+    }
+
+    /// Sends a request as a client does: again, as long as there is no answer or one that says so.
+    fn ask(
+        &mut self,
+        call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
+    ) -> TransactionAnswer {
+        loop {
+            let Some(answer) = self.call(&call) else { continue };
+            let error = match answer {
+                TransactionAnswer::InitProducerId(result) => result.err(),
+                TransactionAnswer::AddPartitions(result) => result.err(),
+                TransactionAnswer::EndTransaction(result) => result.err(),
+            };
+            match error {
+                None => return answer,
+                Some(error) if error.code().is_retriable() => {}
+                Some(error) => panic!("the producer cannot go on: {error}"),
+            }
+        }
+    }
+}
+
+/// The producer: it starts, writes to three partitions, and commits.
+fn produce(broker: &mut Broker) {
+    let init = InitProducerId {
+        transactional_id: ID,
+        timeout_ms: 60_000,
+        enable_two_phase_commit: false,
+        keep_prepared: false,
+        expected: None,
+    };
+    let started = broker.ask(|it, env| it.init_producer_id(RequestId(1), &init, env));
+    let TransactionAnswer::InitProducerId(Ok(producer)) = started else { return };
+
+    // The offset of a group is a record in the group's partition of `__consumer_offsets`.
+    let (orders, offsets) = (TopicName::from("orders"), TopicName::from("__consumer_offsets"));
+    let group = partition_of("billing", 50).cast_signed();
+    let partitions = &[
+        TopicPartitions { topic: &orders, partitions: &[0, 1] },
+        TopicPartitions { topic: &offsets, partitions: &[group] },
+    ];
+    let add = AddPartitions { transactional_id: ID, producer, partitions, client_version: VERSION };
+    broker.ask(|it, env| it.add_partitions(RequestId(2), &add, env));
+    for (topic, partition, data) in
+        [(&orders, 0, "order 1"), (&orders, 1, "order 2"), (&offsets, group, "offset 17")]
+    {
+        let partition = TopicPartition::new(topic.clone(), partition);
+        broker.partitions.entry(partition).or_default().push(Entry::Data(data));
+    }
+
+    let end =
+        EndTransaction { transactional_id: ID, producer, commit: true, client_version: VERSION };
+    broker.ask(|it, env| it.end_transaction(RequestId(3), &end, env));
+}
+
+/// What a reader of committed data finds in all partitions.
+fn committed(broker: &Broker) -> Vec<&'static str> {
+    let mut read = Vec::new();
+    for log in broker.partitions.values() {
+        let mut open = Vec::new();
+        for entry in log {
+            match *entry {
+                Entry::Data(data) => open.push(data),
+                Entry::Marker(true) => read.append(&mut open),
+                Entry::Marker(false) => open.clear(),
+            }
+        }
+    }
+    read
+}
+
+#[test]
+fn main() {
+    // The first run has no crash, and counts the steps.
+    let mut calm = Broker::new(usize::MAX);
+    produce(&mut calm);
+    let steps = usize::MAX - calm.steps_left;
+    for step in 0..steps {
+        let mut broker = Broker::new(step);
+        produce(&mut broker);
+        let read = committed(&broker);
+        assert_eq!(read, ["offset 17", "order 1", "order 2"]);
+        println!("crash before step {} of {steps}: committed {}", step + 1, read.join(", "));
+    }
+}
