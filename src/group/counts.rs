@@ -1,44 +1,40 @@
-//! How often each of a few things occurs.
+//! A multiset.
 
-use alloc::vec::Vec;
+use alloc::collections::BTreeMap;
 
-/// How often each thing occurs, in their order. For few different ones: a new one costs O(different ones).
+/// How often each value occurs, in the order of the values. A change is O(log distinct values).
 #[derive(Clone, Debug)]
-pub(super) struct Counts<K>(Vec<(K, u32)>);
+pub(super) struct Counts<K>(BTreeMap<K, u32>);
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self(BTreeMap::new())
     }
 }
 
 impl<K: Ord> Counts<K> {
-    pub(super) fn add(&mut self, thing: K) {
-        match self.0.binary_search_by(|(other, _)| other.cmp(&thing)) {
-            Ok(place) => {
-                if let Some((_, count)) = self.0.get_mut(place) {
-                    *count += 1;
-                }
-            }
-            Err(place) => self.0.insert(place, (thing, 1)),
+    pub(super) fn add(&mut self, value: K) {
+        *self.0.entry(value).or_default() += 1;
+    }
+
+    pub(super) fn remove(&mut self, value: &K) {
+        debug_assert!(self.0.contains_key(value), "a value is removed that was not added");
+        match self.0.get_mut(value) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.0.remove(value),
         }
     }
 
-    pub(super) fn remove(&mut self, thing: &K) {
-        let Ok(place) = self.0.binary_search_by(|(other, _)| other.cmp(thing)) else { return };
-        match self.0.get_mut(place) {
-            Some((_, count)) if *count > 1 => *count -= 1,
-            _ => _ = self.0.remove(place),
-        }
+    pub(super) fn of(&self, value: &K) -> u32 {
+        self.0.get(value).copied().unwrap_or_default()
     }
 
-    pub(super) fn of(&self, thing: &K) -> u32 {
-        let place = self.0.binary_search_by(|(other, _)| other.cmp(thing));
-        place.ok().and_then(|place| self.0.get(place)).map_or(0, |&(_, count)| count)
+    pub(super) fn max(&self) -> Option<&K> {
+        self.0.keys().next_back()
     }
 
-    /// What occurs, in order, with how often it does.
+    /// The distinct values in order, each with its count.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, u32)> {
-        self.0.iter().map(|(thing, count)| (thing, *count))
+        self.0.iter().map(|(value, count)| (value, *count))
     }
 }

@@ -9,6 +9,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 use thiserror::Error;
+use tracing::warn;
 
 use super::heap::{self, HeapSize};
 use super::timers::Due;
@@ -404,6 +405,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             Err(code) => code,
         };
         let (is_shared, is_oversized) = (write.operations > 1, write.is_oversized);
+        warn!(%code, is_oversized, "the log has refused a write: rolling back");
         let mut undo = UndoSpan { store_start: write.undo.store_start, ..UndoSpan::default() };
         for write in self.writes.drain(self.appended..) {
             self.write_bytes -= write.record_bytes + write.undo.bytes;

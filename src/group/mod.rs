@@ -3,15 +3,15 @@
 //!
 //! A [`GroupCoordinator`] is one partition of the log `__consumer_offsets`, under one leader epoch of that partition.
 //! [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The host hands in requests, the time, and what became of
-//! writes; it polls [effects](GroupEffect), and carries them out in their order.
+//! writes; it [polls](GroupCoordinator::poll) outputs, and executes them in their order.
 //!
 //! # A classic group, from its first member on
 //!
 //! ```
 //! use bytes::Bytes;
 //! use kafka_coordination::group::{
-//!     ClassicGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-//!     GroupProtocol, Heartbeat, JoinGroup, MemberAssignment, SyncGroup,
+//!     ClassicGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol,
+//!     GroupResponse, Heartbeat, JoinGroup, MemberAssignment, SyncGroup,
 //! };
 //! use kafka_coordination::metadata::ClusterImage;
 //! use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
@@ -24,14 +24,14 @@
 //!     groups: &mut GroupCoordinator,
 //!     log: &mut Vec<Record>,
 //!     env: &mut GroupEnv<'_>,
-//! ) -> Option<GroupAnswer> {
+//! ) -> Option<GroupResponse> {
 //!     let mut last = None;
-//!     while let Some(effect) = groups.poll_effect() {
-//!         match effect {
+//!     while let Some(output) = groups.poll() {
+//!         match output {
 //!             // To the log, as one batch. Only plain writes come here. A host with transactions
 //!             // looks at `write.kind()`: a marker has no records, and is one control record in
 //!             // the log, with an offset of its own.
-//!             GroupEffect::Append(write) => {
+//!             GroupOutput::Append(write) => {
 //!                 let first_offset = log.len() as i64;
 //!                 for (key, value) in write.records() {
 //!                     log.push((key.into(), value.map(Into::into)));
@@ -40,9 +40,9 @@
 //!                 groups.committed(log.len() as i64, env);
 //!             }
 //!             // To the socket.
-//!             GroupEffect::Answer { answer, .. } => last = Some(answer),
+//!             GroupOutput::Respond { response, .. } => last = Some(response),
 //!             // Only consumer groups (KIP-848) have regular expressions.
-//!             GroupEffect::Resolve { .. } => {}
+//!             other => unreachable!("{other:?}"),
 //!         }
 //!     }
 //!     last
@@ -77,9 +77,10 @@
 //!     protocols: &[GroupProtocol { name: "range", metadata: &metadata }],
 //! };
 //! groups.join(RequestId(1), &join, env);
-//! let Some(GroupAnswer::Join(told)) = run(&mut groups, &mut log, env) else { unreachable!() };
-//! assert_eq!(told.result, Err(ClassicGroupError::MemberIdRequired));
-//! let member_id = &*told.member_id.unwrap_or_default();
+//! let response = run(&mut groups, &mut log, env);
+//! let Some(GroupResponse::JoinGroup(first)) = response else { unreachable!() };
+//! assert_eq!(first.result, Err(ClassicGroupError::MemberIdRequired));
+//! let member_id = &*first.member_id.unwrap_or_default();
 //! groups.join(RequestId(2), &JoinGroup { member_id, ..join }, env);
 //!
 //! // A new group waits for more members before its first generation begins.
@@ -88,7 +89,8 @@
 //! while groups.next_deadline().is_some_and(|due| due <= env.now) {
 //!     groups.handle_timeout(env);
 //! }
-//! let Some(GroupAnswer::Join(joined)) = run(&mut groups, &mut log, env) else { unreachable!() };
+//! let response = run(&mut groups, &mut log, env);
+//! let Some(GroupResponse::JoinGroup(joined)) = response else { unreachable!() };
 //! assert_eq!((joined.generation, joined.members.len()), (1, 1));
 //!
 //! // The client leads the group, so it says what everybody has to do.
@@ -103,13 +105,14 @@
 //!     assignments: &[MemberAssignment { member_id, assignment: &assignment }],
 //! };
 //! groups.sync(RequestId(3), &sync, env);
-//! let Some(GroupAnswer::Sync(synced)) = run(&mut groups, &mut log, env) else { unreachable!() };
+//! let response = run(&mut groups, &mut log, env);
+//! let Some(GroupResponse::SyncGroup(synced)) = response else { unreachable!() };
 //! assert_eq!(synced?.assignment, assignment);
 //!
 //! // From now on it says that it is alive.
 //! let alive = Heartbeat { group_id: "billing", member_id, instance_id: None, generation: 1 };
 //! groups.heartbeat(RequestId(4), &alive, env);
-//! assert_eq!(run(&mut groups, &mut log, env), Some(GroupAnswer::Heartbeat(Ok(()))));
+//! assert_eq!(run(&mut groups, &mut log, env), Some(GroupResponse::Heartbeat(Ok(()))));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -124,20 +127,24 @@
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
-//! | topics were looked up for a [`Resolve`](GroupEffect::Resolve) effect | [`resolved`](GroupCoordinator::resolved) |
-//! | after each call | carry out the [effects](GroupEffect), in order |
+//! | topics were looked up for a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output | [`resolved`](GroupCoordinator::resolved) |
+//! | after each call | [`poll`](GroupCoordinator::poll), and execute the [outputs](GroupOutput) in order |
 //! | the log has answered a write | [`appended`](GroupCoordinator::appended) |
 //! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
 //! | [`next_deadline`](GroupCoordinator::next_deadline) has come | [`handle_timeout`](GroupCoordinator::handle_timeout) |
 //! | an administrator asks | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
-//! | another broker is elected | [`close`](GroupCoordinator::close), then the last effects |
+//! | another broker is elected | [`close`](GroupCoordinator::close), then the last outputs |
 //!
 //! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing. The coordinator does not check
 //! the epochs of a producer or of a transaction's coordinator: the log does, and refuses the write.
 //!
 //! Batches of this log may be compressed (Kafka's `offsets.topic.compression.codec`). The host
 //! decompresses them before it replays their records.
+//!
+//! The coordinator emits `tracing` events with structured fields: `INFO` for a rebalance with its
+//! reason, for a member that is removed and for deleted groups and offsets, `WARN` for a skipped
+//! record and a refused write, and `DEBUG` for a refused request, which its client sees anyway.
 //!
 //! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!
@@ -288,7 +295,7 @@ pub use consumer::{
 pub use coordinator::InspectGroups;
 pub use coordinator::{
     DeleteGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-    GroupFilter, GroupStats, ListedGroup,
+    GroupFilter, GroupOutput, GroupResponse, GroupStats, ListedGroup,
 };
 pub use group_metadata::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate,

@@ -418,7 +418,7 @@ impl Subscriptions {
     }
 
     /// The memory of its buffers, and of the rest of its tables. O(1).
-    pub(super) const fn spare_bytes(&self) -> usize {
+    pub(super) fn spare_bytes(&self) -> usize {
         let keys = self.wanted.capacity() + self.affected.capacity();
         let buffers = self.bytes.capacity() + keys * size_of::<u32>();
         self.topics.spare_bytes() + self.groups.spare_bytes() + buffers

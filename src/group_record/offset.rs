@@ -46,14 +46,12 @@ impl<'a> OffsetCommitKey<'a> {
     }
 
     /// Appends the key to `out`. What was written before an error stays there.
-    #[inline(always)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         out.extend_from_slice(&super::record::OFFSET_COMMIT.to_be_bytes());
         self.put(out)
     }
 
     /// Appends the key to `out`, without the type.
-    #[inline(always)]
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         put_short_text(Some(self.group_id.as_bytes()), "a group id", out)?;
         put_short_text(Some(self.topic.as_bytes()), "a topic", out)?;
@@ -133,7 +131,6 @@ impl<'a> OffsetCommitValue<'a> {
     }
 
     /// The version of nearly all commits, in few pieces.
-    #[inline(always)]
     fn put_flexible(&self, out: &mut Vec<u8>) {
         let mut head = [0; 14];
         head[..2].copy_from_slice(&FLEXIBLE.to_be_bytes());

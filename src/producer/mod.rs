@@ -218,6 +218,7 @@ mod entry;
 mod expiry;
 mod export;
 mod ids;
+mod index;
 mod judge;
 mod recovery;
 mod snapshot;

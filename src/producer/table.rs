@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 
 use super::entry::ProducerEntry;
-use crate::slab::{Index, Pages};
+use super::index::{Index, Pages};
 
 /// The stamp of a producer that cannot expire, because it has a transaction open.
 pub(super) const NEVER: i64 = i64::MAX;

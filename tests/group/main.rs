@@ -16,6 +16,8 @@ mod assignors;
 mod classic;
 mod coordinator;
 mod deviations;
+#[path = "../support/events.rs"]
+mod events;
 mod hash;
 mod limits;
 #[allow(

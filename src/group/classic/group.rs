@@ -13,7 +13,6 @@ use crate::group::coordinator::{
     Then, TimerKey,
 };
 use crate::group::timers::{Timer, Timers};
-use crate::slab::is_same_name;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 
@@ -64,10 +63,7 @@ pub(in crate::group) struct InitialDelay {
 /// A classic group.
 ///
 /// Its state is the truth, and its record is a copy: a failed write takes nothing back here.
-///
-/// What a heartbeat reads comes first and lies together.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: ClassicGroupState,
     /// The leader's assignments are on their way to the log.
@@ -150,7 +146,7 @@ impl ClassicGroup {
 
     #[inline]
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
-        self.protocol_type.as_deref().is_some_and(|own| is_same_name(own, protocol_type))
+        self.protocol_type.as_deref() == Some(protocol_type)
     }
 }
 
@@ -244,7 +240,6 @@ impl GroupCoordinator {
     }
 
     /// Which kind of group a classic member speaks to. O(1).
-    #[inline(always)]
     pub(super) fn addressed(&self, group_id: &str) -> Addressed {
         let found = self.groups.find(group_id);
         let Some((number, group)) = found.and_then(|it| Some((it, self.groups.get(it)?))) else {

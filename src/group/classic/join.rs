@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use tracing::{debug, info};
 use uuid::fmt::Hyphenated;
 
 use super::error::ClassicGroupError;
@@ -67,6 +68,7 @@ impl GroupCoordinator {
             (Ok(()), Ok(())) => self.addressed(join.group_id),
         };
         if let Err(limit) = self.check_join_limits(addressed, join) {
+            debug!(group = join.group_id, %limit, "refused a join");
             return self.reply(request, GroupAnswer::Join(named(limit.into())));
         }
         let group = match addressed {
@@ -234,7 +236,7 @@ impl Turn<'_> {
             return Ok(());
         }
         if let Some(seat) = seat {
-            self.remove(seat, ClassicGroupError::UnknownMember);
+            self.evict(seat, "the group is full");
         }
         // Deviation: in Kafka those who wait for the refused member do so until their time is over.
         self.try_complete();
@@ -259,7 +261,7 @@ impl Turn<'_> {
         if self.group.members.pending() >= self.config.pending_members_max
             && let Some(oldest) = self.group.members.first_pending()
         {
-            self.remove(oldest, ClassicGroupError::UnknownMember);
+            self.evict(oldest, "too many member ids are pending");
         }
         let seat = self.group.members.give_out(&id, join.session_timeout_ms);
         self.renew_session(seat);
@@ -280,7 +282,7 @@ impl Turn<'_> {
         self.group.leader.get_or_insert(seat);
         self.group.members.set_join(seat, Some(Parked::new(request)));
         self.set_session(seat, NEW_MEMBER_MS);
-        self.rebalance_or_complete();
+        self.rebalance_or_complete("a new member has joined");
         self.waits(seat, request)
     }
 
@@ -289,11 +291,11 @@ impl Turn<'_> {
         ClassicThen::Parked { group: self.key, seat, request }
     }
 
-    fn rebalance_or_complete(&mut self) {
+    fn rebalance_or_complete(&mut self, reason: &'static str) {
         if self.group.state == ClassicGroupState::PreparingRebalance {
             self.try_complete();
         } else {
-            self.prepare();
+            self.rebalance(reason);
         }
     }
 
@@ -318,7 +320,11 @@ impl Turn<'_> {
             return None;
         }
         self.update(seat, request, join);
-        self.rebalance_or_complete();
+        self.rebalance_or_complete(if is_leader {
+            "the leader has rejoined"
+        } else {
+            "a member has rejoined with other metadata"
+        });
         Some(self.waits(seat, request))
     }
 
@@ -369,6 +375,8 @@ impl Turn<'_> {
         let member = members.member(seat);
         let former_timeouts = (session_ms, member.map_or(0, |member| member.rebalance_timeout_ms));
         let former_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
+        let (group, instance) = (self.id, join.instance_id);
+        info!(group, instance, member = &*id, fenced = &*former_id, "a static member has rejoined");
         let seat = self.rename(seat, &id).unwrap_or(seat);
         if let Some(member) = self.group.members.member_mut(seat) {
             member.is_new = false;
@@ -381,7 +389,7 @@ impl Turn<'_> {
             || self.group.elect_protocol() != self.group.protocol
             || self.group.outdates_assignment(seat, &former_protocols)
         {
-            self.rebalance_or_complete();
+            self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
             return self.waits(seat, request);
         }
         self.write_group();
@@ -424,7 +432,9 @@ impl Turn<'_> {
                 }
             }
             // The record of the next generation brings the id into the log.
-            (None, Err(_)) if self.group.state == ClassicGroupState::Stable => self.prepare(),
+            (None, Err(_)) if self.group.state == ClassicGroupState::Stable => {
+                self.rebalance("the rejoin of a static member was not written")
+            }
             (None, _) => {}
         }
     }

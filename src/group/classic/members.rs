@@ -9,9 +9,9 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::error::ClassicGroupError;
-use super::longest::Longest;
 use super::protocols::{Protocol, ProtocolCounts, is_same_list};
 use super::request::{GroupProtocol, JoinGroup};
+use crate::group::counts::Counts;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_text::{ClientHost, ClientId};
 use crate::group::timers::Timer;
@@ -173,7 +173,6 @@ impl Order {
 ///
 /// All counts are kept: whether everybody has joined is known in O(1).
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(in crate::group) struct Members {
     seats: Registry<Seat>,
     order: Order,
@@ -181,7 +180,7 @@ pub(in crate::group) struct Members {
     /// Static members by instance id. Invariant: exactly those of the members.
     instances: HashMap<Arc<str>, u32, FixedState>,
     protocols: ProtocolCounts,
-    longest: Longest,
+    rebalance_timeouts: Counts<i32>,
     joining: usize,
     owing_sync: usize,
     /// The memory of ids and members, without assignments.
@@ -206,7 +205,7 @@ impl Members {
             pending: Order::EMPTY,
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
-            longest: Longest::default(),
+            rebalance_timeouts: Counts::default(),
             joining: 0,
             owing_sync: 0,
             bytes: 0,
@@ -337,7 +336,6 @@ impl Members {
     }
 
     /// The id of the static member with this instance id.
-    #[inline(never)]
     fn owner(&self, instance_id: &str) -> Option<&str> {
         self.seats.get(self.find_instance(instance_id)?).map(|seat| &*seat.id)
     }
@@ -410,7 +408,7 @@ impl Members {
             self.instances.insert(instance_id.clone(), number);
         }
         self.bytes += member.metadata_bytes();
-        self.longest.add(member.rebalance_timeout_ms);
+        self.rebalance_timeouts.add(member.rebalance_timeout_ms);
         self.joining += usize::from(member.join.is_some());
         self.owing_sync += usize::from(member.owes_sync);
         if let Some(seat) = self.seats.get_mut(number) {
@@ -429,7 +427,7 @@ impl Members {
         self.joining -= usize::from(member.join.is_some());
         self.owing_sync -= usize::from(member.owes_sync);
         self.bytes -= member.metadata_bytes();
-        self.longest.remove(member.rebalance_timeout_ms);
+        self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
         Some(member)
     }
 
@@ -513,15 +511,15 @@ impl Members {
         let member = seat.member.as_deref_mut()?;
         let former_ms = core::mem::replace(&mut member.rebalance_timeout_ms, rebalance_ms);
         if former_ms != rebalance_ms {
-            self.longest.remove(former_ms);
-            self.longest.add(rebalance_ms);
+            self.rebalance_timeouts.remove(&former_ms);
+            self.rebalance_timeouts.add(rebalance_ms);
         }
         Some((former_session_ms, former_ms))
     }
 
-    /// How long members may take to join again: as long as the slowest of them wants. O(1).
-    pub(in crate::group) const fn rebalance_timeout_ms(&self) -> i32 {
-        self.longest.ms()
+    /// How long members may take to join again: as long as the slowest of them wants.
+    pub(in crate::group) fn rebalance_timeout_ms(&self) -> i32 {
+        self.rebalance_timeouts.max().copied().unwrap_or_default()
     }
 
     /// Every id that was given out, with its seat.

@@ -42,7 +42,6 @@ mod describe;
 mod error;
 mod group;
 mod join;
-mod longest;
 mod members;
 mod protocols;
 mod rebalance;

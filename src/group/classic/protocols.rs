@@ -11,7 +11,6 @@ use hashbrown::HashMap;
 use super::request::GroupProtocol;
 use crate::coordinator::java_hash;
 use crate::group::heap;
-use crate::slab::is_same_name;
 
 /// A protocol that a member supports, with what it says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +46,7 @@ pub(in crate::group) fn is_same_list(held: &[Protocol], listed: &[GroupProtocol<
 #[inline]
 fn have_same_names(held: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
     held.len() == listed.len()
-        && held.iter().zip(listed).all(|(held, listed)| is_same_name(&*held.name, listed.name))
+        && held.iter().zip(listed).all(|(held, listed)| *held.name == *listed.name)
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -188,9 +187,7 @@ pub(in crate::group) fn elect<'a>(
     'few: while let Some(names) = members.next() {
         for name in names {
             // What has a vote is a candidate.
-            if let Some((_, votes)) =
-                votes.iter_mut().find(|(chosen, _)| is_same_name(*chosen, name))
-            {
+            if let Some((_, votes)) = votes.iter_mut().find(|(chosen, _)| *chosen == name) {
                 *votes += 1;
                 break;
             }

@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use tracing::info;
 
 use super::error::ClassicGroupError;
 use super::group::{ClassicGroup, ClassicGroupState, InitialDelay, Turn};
@@ -23,7 +24,6 @@ impl ClassicGroup {
     }
 
     /// All members as the leader sees them.
-    #[inline(never)]
     fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|(_, seat, member)| JoinedMember {
@@ -42,7 +42,6 @@ impl ClassicGroup {
         self.joined_as(member_id, self.leader_id(), with_members)
     }
 
-    #[inline(always)]
     fn joined_as(
         &self,
         member_id: Option<Arc<str>>,
@@ -72,7 +71,6 @@ impl ClassicGroup {
 }
 
 impl Turn<'_> {
-    #[inline(always)]
     pub(super) fn answer_join(&mut self, parked: Parked, answer: JoinAnswer) {
         if !parked.is_answered {
             let answer = GroupAnswer::Join(answer);
@@ -85,6 +83,20 @@ impl Turn<'_> {
             let answer = GroupAnswer::Sync(Err(error));
             self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
         }
+    }
+
+    /// Starts a rebalance, and logs why.
+    pub(super) fn rebalance(&mut self, reason: &'static str) {
+        info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
+        self.prepare();
+    }
+
+    /// Removes a member or a pending member id, and logs why.
+    pub(super) fn evict(&mut self, seat: u32, reason: &'static str) {
+        if let Some(seat) = self.group.members.seat(seat).filter(|seat| seat.member.is_some()) {
+            info!(group = self.id, member = &*seat.id, reason, "removed a member");
+        }
+        self.remove(seat, ClassicGroupError::UnknownMember);
     }
 
     /// Begins to gather the members of the next generation. O(1), if all members had synced, else O(members).
@@ -173,7 +185,7 @@ impl Turn<'_> {
                 let is_absent =
                     |member: &Member| member.instance_id.is_none() && member.join().is_none();
                 if turn.group.members.member(seat).is_some_and(is_absent) {
-                    turn.remove(seat, ClassicGroupError::UnknownMember);
+                    turn.evict(seat, "it has not rejoined within the rebalance timeout");
                 }
             });
             self.replace_absent_leader();
@@ -187,6 +199,8 @@ impl Turn<'_> {
         self.group.downgrade = None;
         // Deviation: Kafka goes on with negative numbers, which stand for "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
+        let (generation, members) = (self.group.generation, self.group.members.len());
+        info!(group = self.id, generation, members, "a generation begins");
         if self.group.members.is_empty() {
             self.cancel_phase();
             self.group.protocol = None;
@@ -234,7 +248,7 @@ impl Turn<'_> {
     }
 
     /// Takes a member out, or a pending id. What it waits for is answered with `error`. O(protocols).
-    pub(super) fn remove(&mut self, seat: u32, error: ClassicGroupError) {
+    fn remove(&mut self, seat: u32, error: ClassicGroupError) {
         self.cancel_session(seat);
         let Some(member) = self.group.members.remove(seat) else { return };
         if let Some(parked) = member.join() {

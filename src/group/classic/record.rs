@@ -31,7 +31,7 @@ impl Turn<'_> {
     /// Takes up the rebalance of a group whose last record was written by a downgrade.
     pub(in crate::group) fn resume_downgrade(&mut self) {
         self.group.downgrade = Some(Downgrade { is_loaded: true, has_new_static_id: false });
-        self.prepare();
+        self.rebalance("the group was loaded right after a downgrade");
     }
 
     fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
@@ -89,7 +89,7 @@ impl GroupCoordinator {
         self.each_classic_group(env, |turn| {
             turn.each_member(Turn::renew_session);
             if turn.group.members.len() > turn.config.group_max_size {
-                turn.prepare();
+                turn.rebalance("the group was loaded with more than group.max.size members");
             }
         });
         self.note(None, env);

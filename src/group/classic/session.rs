@@ -112,13 +112,13 @@ impl Turn<'_> {
             let result = self.find_leaving(member);
             if let Ok(seat) = result {
                 has_left = true;
-                self.remove(seat, ClassicGroupError::UnknownMember);
+                self.evict(seat, "LeaveGroup");
             }
             left(member, result.map(drop))
         });
         let answers = answers.collect();
         if has_left {
-            self.lost_members();
+            self.lost_members("a member has left");
         }
         answers
     }
@@ -138,11 +138,13 @@ impl Turn<'_> {
     }
 
     /// The group has fewer members, or fewer ids to wait for.
-    fn lost_members(&mut self) {
+    fn lost_members(&mut self, reason: &'static str) {
         match self.group.state {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.try_complete(),
-            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => self.prepare(),
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.rebalance(reason)
+            }
         }
     }
 
@@ -151,7 +153,7 @@ impl Turn<'_> {
         self.cancel_session(seat);
         match self.group.members.member(seat) {
             None => {
-                self.remove(seat, ClassicGroupError::UnknownMember);
+                self.evict(seat, "its session has timed out");
                 // Deviation: in Kafka this ends the wait for more members in a group that was empty.
                 self.try_complete();
             }
@@ -159,8 +161,8 @@ impl Turn<'_> {
             Some(member)
                 if !member.is_new && (member.join().is_some() || member.sync().is_some()) => {}
             Some(_) => {
-                self.remove(seat, ClassicGroupError::UnknownMember);
-                self.lost_members();
+                self.evict(seat, "its session has timed out");
+                self.lost_members("the session of a member has timed out");
             }
         }
     }
@@ -174,10 +176,10 @@ impl Turn<'_> {
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 self.each_member(|turn, seat| {
                     if turn.group.members.member(seat).is_some_and(Member::owes_sync) {
-                        turn.remove(seat, ClassicGroupError::UnknownMember);
+                        turn.evict(seat, "it has not sent SyncGroup within the rebalance timeout");
                     }
                 });
-                self.prepare();
+                self.rebalance("a member has not sent SyncGroup");
             }
         }
     }

@@ -69,7 +69,7 @@ impl Turn<'_> {
                     }
                     if former.is_none() {
                         // An upgrade has dismissed it, and was refused. The result of its first record may have come meanwhile.
-                        self.prepare();
+                        self.rebalance("an upgrade was rolled back");
                     }
                 }
                 Ok(Some(self.waits(seat, request)))
@@ -162,7 +162,7 @@ impl Turn<'_> {
         }
         if let Err(code) = result {
             self.drop_assignments(ClassicGroupError::Coordinator { code });
-            self.prepare();
+            self.rebalance("the assignment was not written");
             return false;
         }
         self.group.is_assigning = false;

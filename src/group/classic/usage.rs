@@ -14,7 +14,7 @@ use crate::topic::TopicName;
 /// The memory of a member, from the lengths of its strings and protocols.
 fn member_bytes(strings: [usize; 3], protocols: impl Iterator<Item = (usize, usize)>) -> usize {
     // With its entry among the rebalance timeouts.
-    const MEMBER: usize = heap::array::<Member>(1) + heap::tree_entry::<(i32, usize)>();
+    const MEMBER: usize = heap::array::<Member>(1) + heap::tree_entry::<(i32, u32)>();
     MEMBER + strings.into_iter().map(heap::allocation).sum::<usize>() + protocols_bytes(protocols)
 }
 

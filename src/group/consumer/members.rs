@@ -11,7 +11,6 @@ use crate::codec::SHORT_TEXT_MAX;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
-use crate::slab::is_same_name;
 use crate::topic::TopicName;
 
 /// Who a request is from.
@@ -186,8 +185,8 @@ impl MemberMetadata {
     #[inline(always)]
     pub(super) fn has_client_of(&self, heartbeat: &ConsumerHeartbeat<'_>) -> bool {
         let timeout_ms = heartbeat.rebalance_timeout_ms;
-        is_same_name(&*self.client_id, heartbeat.client_id)
-            && is_same_name(&*self.client_host, heartbeat.client_host)
+        *self.client_id == *heartbeat.client_id
+            && *self.client_host == *heartbeat.client_host
             && self.classic.is_none()
             && !differs(self.instance_id.as_deref(), heartbeat.instance_id)
             && !differs(self.rack_id.as_deref(), heartbeat.rack_id)

@@ -11,7 +11,8 @@ use crate::group::offsets::{OffsetsAnswer, OffsetsError};
 use crate::group::write::GroupWrite;
 use crate::request_id::RequestId;
 
-/// What the host has to do, in this order.
+/// What the host has to do, in this order. New hosts use [`GroupOutput`](super::GroupOutput),
+/// because this enum cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum GroupEffect {
@@ -37,7 +38,8 @@ pub enum GroupEffect {
     },
 }
 
-/// What a client is answered.
+/// The response to a request. New hosts use [`GroupResponse`](super::GroupResponse), because this
+/// enum cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum GroupAnswer {

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use tracing::warn;
 
 use super::{ForeignKind, GroupCoordinator, GroupEnv, Kind, Status};
 use crate::group_record::{GroupRecord, GroupRecordError};
@@ -37,7 +38,12 @@ impl GroupCoordinator {
             return Ok(());
         }
         self.loading.offset = offset;
-        self.take_record(key, value).inspect_err(|_| self.stats.skipped_records += 1)
+        self.take_record(key, value).inspect_err(|&error| self.skip_record(Some(offset), error))
+    }
+
+    pub(super) fn skip_record(&mut self, offset: Option<i64>, error: GroupRecordError) {
+        warn!(offset, %error, "skipped a record of __consumer_offsets");
+        self.stats.skipped_records += 1;
     }
 
     pub(super) fn take_record(

@@ -9,6 +9,7 @@ mod foreign;
 mod inspect;
 mod load;
 mod offsets;
+mod output;
 mod replicated;
 mod stats;
 mod table;
@@ -26,6 +27,7 @@ pub use existence::{DeleteGroupError, GroupFilter, ListedGroup};
 pub(super) use foreign::{ForeignGroup, ForeignKind};
 #[doc(hidden)]
 pub use inspect::InspectGroups;
+pub use output::{GroupOutput, GroupResponse};
 pub(super) use replicated::ReplicatedGroup;
 pub use stats::GroupStats;
 

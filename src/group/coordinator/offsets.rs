@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use tracing::info;
 
 use super::replicated::ReplicatedGroup;
 use super::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
@@ -231,7 +232,7 @@ impl GroupCoordinator {
             return Ok(());
         }
         let record =
-            GroupRecord::decode(key, value).inspect_err(|_| self.stats.skipped_records += 1)?;
+            GroupRecord::decode(key, value).inspect_err(|&error| self.skip_record(None, error))?;
         self.replay_offset(&record, Some(producer_id));
         Ok(())
     }
@@ -366,6 +367,7 @@ impl GroupCoordinator {
         let is_gone = doomed.is_last && may_go;
         self.journal.delete_offsets(doomed);
         if is_gone {
+            info!(group = %id, "deleted a group that is empty and has no offsets");
             self.journal.store.forget(id);
             if let Some(number) = number {
                 self.bury(number);
@@ -380,6 +382,7 @@ impl GroupCoordinator {
 
     /// Forgets all offsets of a group that is to be deleted, and writes so.
     pub(super) fn delete_offsets_of(&mut self, group_id: &str) {
+        info!(group = group_id, "deleted a group on request");
         let doomed = self.journal.store.all_of(group_id.into());
         self.journal.delete_offsets(doomed);
         self.journal.store.forget(group_id.into());

@@ -1,5 +1,7 @@
 //! Committing offsets, at once or in a transaction.
 
+use tracing::debug;
+
 use super::error::OffsetsError;
 use super::permit::may_commit;
 use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
@@ -58,14 +60,20 @@ impl OffsetStore {
         let found = self.find(group_id);
         let is_simple = group.is_none() && found.is_some_and(|number| self.exists(number));
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
-        let permit = may_commit(group, &commit.caller, producer_id.is_some())?;
+        let log = |error: &OffsetsError| {
+            let (group, member) = (commit.group_id, commit.caller.member_id);
+            debug!(group, member, %error, "refused a commit");
+        };
+        let permit = may_commit(group, &commit.caller, producer_id.is_some()).inspect_err(log)?;
         let new_group = if group.is_some() {
             Usage::NONE
         } else {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
-        self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)?;
+        self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)
+            .map_err(OffsetsError::Limit)
+            .inspect_err(log)?;
         // Deviation: Kafka's sum has no end to stop at, and an offset that is to be kept for ever expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
@@ -92,11 +100,11 @@ impl OffsetStore {
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
             let value = value_of(first, time, expire_time);
             let numbers = |it| value_of(it, time, expire_time).numbers(it.partition);
-            permit.partition(first)?;
+            permit.partition(first).inspect_err(log)?;
             let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
             room = room.checked_sub(names).ok_or(TOO_LARGE)?;
             records.put_offsets(&key, &value, others.iter().map(numbers))?;
-            others.iter().try_for_each(|offset| permit.partition(offset))?;
+            others.iter().try_for_each(|offset| permit.partition(offset)).inspect_err(log)?;
             self.write(number, key.topic, &value, run.iter().map(numbers), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();

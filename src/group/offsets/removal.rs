@@ -3,6 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use tracing::info;
 
 use super::error::OffsetsError;
 use super::request::RefusedPartitions;
@@ -181,6 +182,9 @@ impl OffsetStore {
                 is_last = false;
             }
         }
+        if !keys.is_empty() {
+            info!(group = %group_id, offsets = keys.len(), "offsets have expired");
+        }
         keys.reverse();
         Doomed { keys, is_last: is_last && view.is_unused() }
     }
@@ -246,6 +250,13 @@ impl OffsetStore {
             });
             ids.all(|id| or_unknown_id && id.is_zero() || topics.contains(&(key.topic, id)))
         });
+        if !keys.is_empty() {
+            info!(
+                topics = topics.len(),
+                offsets = keys.len(),
+                "deleting offsets of deleted topics"
+            );
+        }
         keys.reverse();
         Doomed { keys, is_last: false }
     }

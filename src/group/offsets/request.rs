@@ -182,7 +182,7 @@ impl RefusedPartitions {
 /// What a client is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
-// With a tag of a whole word, it moves through queues in aligned pieces.
+// Released with this representation.
 #[repr(u64)]
 pub enum OffsetsAnswer {
     /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions are refused whose metadata are too long. An error counts for each partition.

@@ -4,6 +4,7 @@ mod batches;
 mod classic_client;
 mod consumers;
 mod costs;
+mod events;
 mod failover;
 mod host;
 mod large_groups;

@@ -1,0 +1,72 @@
+//! What an operator learns from `tracing` events.
+
+use super::host::{GROUP, Host, SESSION_MS};
+use super::requests::offset;
+use crate::events::events;
+use kafka_coordination::group::GroupConfig;
+
+/// Each expected event is there, in this order. `*` stands for any string.
+fn assert_events(events: &[String], expected: &[&str]) {
+    let mut rest = events.iter();
+    for pattern in expected {
+        let (start, end) = pattern.split_once('*').unwrap_or((pattern, ""));
+        let is_found = rest.any(|event| event.starts_with(start) && event.ends_with(end));
+        assert!(is_found, "{pattern} is not in {events:#?}");
+    }
+}
+
+#[test]
+fn a_classic_rebalance_has_its_reason() {
+    let mut host = Host::new(GroupConfig::default());
+    let events = events(|| {
+        host.join("i", &["a"], &[]);
+        host.pass(3_000);
+        host.sync("i", &[("a", &[0, 1])]);
+        host.pass(SESSION_MS);
+    });
+    let expected = [
+        r#"INFO preparing a rebalance group="g" generation=0 reason="a new member has joined""#,
+        r#"INFO a generation begins group="g" generation=1 members=1"#,
+        r#"INFO removed a member group="g" member="i-*" reason="its session has timed out""#,
+        r#"INFO preparing a rebalance group="g" generation=1 reason="the session of a member"#,
+        r#"INFO a generation begins group="g" generation=2 members=0"#,
+    ];
+    assert_events(&events, &expected);
+    assert_eq!(events.len(), expected.len(), "{events:#?}");
+}
+
+#[test]
+fn offsets_that_are_refused_or_deleted_are_logged_and_other_commits_are_not() {
+    let config = GroupConfig::default().with_groups_max(1).with_offsets_retention_ms(1);
+    let mut host = Host::new(config);
+    let offsets = [offset("a", 0), offset("a", 1), offset("b", 0)];
+    assert_eq!(events(|| _ = host.commit_to(GROUP, None, &offsets)), [""; 0]);
+    let events = events(|| {
+        host.commit_to("other", None, &offsets);
+        host.delete_topic("b");
+        host.pass(600_000);
+    });
+    let expected = [
+        r#"DEBUG refused a commit group="other" *limit of 1 groups"#,
+        "INFO deleting offsets of deleted topics topics=1 offsets=1",
+        "INFO offsets have expired group=g offsets=2",
+        "INFO deleted a group that is empty and has no offsets group=g",
+    ];
+    assert_events(&events, &expected);
+}
+
+#[test]
+fn a_refused_write_and_a_skipped_record_are_warnings() {
+    let mut host = Host::new(GroupConfig::default());
+    host.writes_left = 0;
+    host.log.push((vec![0, 99], None));
+    let events = events(|| {
+        host.commit_to(GROUP, None, &[offset("a", 0)]);
+        host.reload();
+    });
+    let expected = [
+        "WARN the log has refused a write",
+        "WARN skipped a record of __consumer_offsets offset=1 error=key type 99",
+    ];
+    assert_events(&events, &expected);
+}
