@@ -1,7 +1,7 @@
 //! The records of groups: what the log `__consumer_offsets` holds.
 //!
-//! Keys and values are Kafka's, byte for byte. A record without a value is a tombstone. [`GroupRecord`] reads and writes all that
-//! classic and consumer groups keep there:
+//! Keys and values are Kafka's, byte for byte. A record without a value is a tombstone.
+//! [`GroupRecord`] reads and writes all that classic and consumer groups keep there:
 //!
 //! | type | record | value |
 //! | --- | --- | --- |
@@ -15,16 +15,17 @@
 //! | 8 | what a member has | [`ConsumerGroupCurrentMemberAssignmentValue`] |
 //! | 16 | the topics that a regular expression matches | [`ConsumerGroupRegularExpressionValue`] |
 //!
-//! Values borrow: [`Text`] and [`List`] point into the bytes that were read, or into the state that is to be written. Text that is
-//! not UTF-8 stays as it is, so that a tombstone meets the record that it is for. Deviation: Kafka reads it as `U+FFFD`, and two
-//! keys may become one.
+//! Values borrow: [`Text`] and [`List`] point into the bytes that were read, or into the state that
+//! is to be written. Text that is not UTF-8 stays as it is, so that a tombstone meets the record
+//! that it is for. Deviation: Kafka reads it as `U+FFFD`, and two keys may become one.
 //!
 //! # Epochs alone
 //!
-//! A host that only watches the epochs of groups reads [`GroupRecordKey`], and then [`ConsumerGroupMetadataValue`],
-//! [`ShareGroupMetadataValue`] or [`StreamsGroupMetadataValue`]. These refuse bytes that Kafka would not have written (behind the
-//! end, tags out of order or twice, sizes that do not fit, text that is not UTF-8). Deviation: Kafka's reader takes those that it
-//! can make sense of.
+//! A host that only watches the epochs of groups reads [`GroupRecordKey`], and then
+//! [`ConsumerGroupMetadataValue`], [`ShareGroupMetadataValue`] or [`StreamsGroupMetadataValue`].
+//! These refuse bytes that Kafka would not have written (behind the end, tags out of order or
+//! twice, sizes that do not fit, text that is not UTF-8). Deviation: Kafka's reader takes those
+//! that it can make sense of.
 
 mod classic;
 mod consumer;

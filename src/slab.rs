@@ -9,10 +9,10 @@ use core::marker::PhantomData;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-/// How many things a slab has at most that doubles its memory when it is full.
+/// How many entries a slab has at most that doubles its memory when it is full.
 const DOUBLED: usize = 1024;
 
-/// Things, each with a number that stays while it is here and is given to another one later.
+/// Entries, each with a key that stays while it is here and is given to another one later.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {
     slots: Vec<Option<T>>,
@@ -27,64 +27,64 @@ impl<T> Default for Slab<T> {
 
 impl<T> Slab<T> {
     #[inline]
-    pub(crate) fn get(&self, number: u32) -> Option<&T> {
-        self.slots.get(number as usize)?.as_ref()
+    pub(crate) fn get(&self, key: u32) -> Option<&T> {
+        self.slots.get(key as usize)?.as_ref()
     }
 
     #[inline]
-    pub(crate) fn get_mut(&mut self, number: u32) -> Option<&mut T> {
-        self.slots.get_mut(number as usize)?.as_mut()
+    pub(crate) fn get_mut(&mut self, key: u32) -> Option<&mut T> {
+        self.slots.get_mut(key as usize)?.as_mut()
     }
 
-    /// Takes a thing in. Returns its number.
-    pub(crate) fn insert(&mut self, thing: T) -> u32 {
-        let number = self.free.pop().unwrap_or_else(|| {
+    /// Takes a entry in. Returns its key.
+    pub(crate) fn insert(&mut self, entry: T) -> u32 {
+        let key = self.free.pop().unwrap_or_else(|| {
             if self.slots.is_empty() {
-                // Many hold one thing for ever, as groups of one member do.
+                // Many hold one entry for ever, as groups of one member do.
                 self.slots.reserve_exact(1);
             } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
                 // Doubling would leave up to half of it unused.
                 self.slots.reserve_exact(self.slots.len() / 8);
             }
             self.slots.push(None);
-            // So many things take more memory than there is.
+            // So many entries take more memory than there is.
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
-        if let Some(slot) = self.slots.get_mut(number as usize) {
-            *slot = Some(thing);
+        if let Some(slot) = self.slots.get_mut(key as usize) {
+            *slot = Some(entry);
         }
-        number
+        key
     }
 
-    /// Puts back what was removed, under the number that it had. Returns whether the number is free.
-    fn put_back(&mut self, number: u32, thing: T) -> bool {
-        let Some(place) = self.free.iter().rposition(|&free| free == number) else { return false };
+    /// Puts back what was removed, under the key that it had. Returns whether the key is free.
+    fn put_back(&mut self, key: u32, entry: T) -> bool {
+        let Some(place) = self.free.iter().rposition(|&free| free == key) else { return false };
         self.free.remove(place);
-        if let Some(slot) = self.slots.get_mut(number as usize) {
-            *slot = Some(thing);
+        if let Some(slot) = self.slots.get_mut(key as usize) {
+            *slot = Some(entry);
         }
         true
     }
 
-    pub(crate) fn remove(&mut self, number: u32) -> Option<T> {
-        let thing = self.slots.get_mut(number as usize)?.take()?;
-        self.free.push(number);
-        Some(thing)
+    pub(crate) fn remove(&mut self, key: u32) -> Option<T> {
+        let entry = self.slots.get_mut(key as usize)?.take()?;
+        self.free.push(key);
+        Some(entry)
     }
 
-    /// How many numbers have been given, those that are free included.
+    /// How many keys have been given, those that are free included.
     pub(crate) const fn numbers(&self) -> usize {
         self.slots.len()
     }
 
-    /// All, in the order of their numbers.
+    /// All, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter().flatten()
     }
 
-    /// All with their numbers, in their order.
+    /// All with their keys, in their order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..).zip(&mut self.slots).filter_map(|(number, slot)| Some((number, slot.as_mut()?)))
+        (0..).zip(&mut self.slots).filter_map(|(key, slot)| Some((key, slot.as_mut()?)))
     }
 }
 
@@ -101,10 +101,10 @@ fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Things with distinct names, each with a number as in a [`Slab`].
+/// Entries with distinct names, each with a key as in a [`Slab`].
 #[derive(Debug)]
 pub(crate) struct Registry<T, N: ?Sized = str> {
-    things: Slab<T>,
+    entries: Slab<T>,
     index: HashTable<u32>,
     hasher: FixedState,
     names: PhantomData<fn(&N)>,
@@ -113,7 +113,7 @@ pub(crate) struct Registry<T, N: ?Sized = str> {
 impl<T: Clone, N: ?Sized> Clone for Registry<T, N> {
     fn clone(&self) -> Self {
         Self {
-            things: self.things.clone(),
+            entries: self.entries.clone(),
             index: self.index.clone(),
             hasher: self.hasher.clone(),
             names: PhantomData,
@@ -124,7 +124,7 @@ impl<T: Clone, N: ?Sized> Clone for Registry<T, N> {
 impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            things: Slab::default(),
+            entries: Slab::default(),
             index: HashTable::new(),
             hasher: FixedState::with_seed(seed),
             names: PhantomData,
@@ -132,13 +132,13 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     }
 
     pub(crate) const fn len(&self) -> usize {
-        self.things.slots.len() - self.things.free.len()
+        self.entries.slots.len() - self.entries.free.len()
     }
 
     /// The memory of the table, without what its entries keep on the heap. O(1).
     pub(crate) fn table_bytes(&self) -> usize {
-        self.things.slots.capacity() * size_of::<Option<T>>()
-            + self.things.free.capacity() * size_of::<u32>()
+        self.entries.slots.capacity() * size_of::<Option<T>>()
+            + self.entries.free.capacity() * size_of::<u32>()
             + self.index.allocation_size()
     }
 
@@ -153,16 +153,16 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     }
 
     #[inline]
-    pub(crate) fn get(&self, number: u32) -> Option<&T> {
-        self.things.get(number)
+    pub(crate) fn get(&self, key: u32) -> Option<&T> {
+        self.entries.get(key)
     }
 
     #[inline]
-    pub(crate) fn get_mut(&mut self, number: u32) -> Option<&mut T> {
-        self.things.get_mut(number)
+    pub(crate) fn get_mut(&mut self, key: u32) -> Option<&mut T> {
+        self.entries.get_mut(key)
     }
 
-    /// The number of the thing with this name.
+    /// The key of the entry with this name.
     #[inline]
     pub(crate) fn find(&self, name: &N) -> Option<u32> {
         let name = name.as_ref();
@@ -179,21 +179,21 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     /// The key of the entry with this name, which is made if it is not here.
     pub(crate) fn find_or_insert(&mut self, name: &N, make: impl FnOnce() -> T) -> u32 {
         self.find(name).unwrap_or_else(|| {
-            let key = self.things.insert(make());
+            let key = self.entries.insert(make());
             self.add_to_index(key);
             key
         })
     }
 
     fn add_to_index(&mut self, key: u32) {
-        let Self { things, index, hasher, .. } = self;
+        let Self { entries, index, hasher, .. } = self;
         let hash =
-            |&key: &u32| things.get(key).map_or(0, |it| hash_name(hasher, it.name().as_ref()));
+            |&key: &u32| entries.get(key).map_or(0, |it| hash_name(hasher, it.name().as_ref()));
         index.insert_unique(hash(&key), key, hash);
     }
 
     pub(crate) fn remove(&mut self, key: u32) -> Option<T> {
-        let entry = self.things.remove(key)?;
+        let entry = self.entries.remove(key)?;
         let hash = hash_name(&self.hasher, entry.name().as_ref());
         if let Ok(indexed) = self.index.find_entry(hash, |&other| other == key) {
             indexed.remove();
@@ -203,29 +203,29 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
 
     /// Restores a removed entry under the key that it had. Does nothing if the key is taken.
     pub(crate) fn put_back(&mut self, key: u32, entry: T) {
-        if self.things.put_back(key, entry) {
+        if self.entries.put_back(key, entry) {
             self.add_to_index(key);
         }
     }
 
-    /// No number is as high as this.
+    /// No key is as high as this.
     pub(crate) fn end(&self) -> u32 {
-        u32::try_from(self.things.numbers()).unwrap_or(u32::MAX)
+        u32::try_from(self.entries.numbers()).unwrap_or(u32::MAX)
     }
 
-    /// All, in the order of their numbers.
+    /// All, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.things.iter()
+        self.entries.iter()
     }
 
-    /// All with their numbers, in their order.
+    /// All with their keys, in their order.
     pub(crate) fn numbered(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0..).zip(&self.things.slots).filter_map(|(number, slot)| Some((number, slot.as_ref()?)))
+        (0..).zip(&self.entries.slots).filter_map(|(key, slot)| Some((key, slot.as_ref()?)))
     }
 
-    /// All with their numbers, in their order.
+    /// All with their keys, in their order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        self.things.iter_mut()
+        self.entries.iter_mut()
     }
 }
 
@@ -242,14 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stay_and_are_given_again() {
+    fn keys_stay_and_are_given_again() {
         let mut registry = Registry::new(3);
         let insert = |registry: &mut Registry<String>, name: &str| {
             registry.find_or_insert(name, || name.into())
         };
         let names: Vec<String> = (0..100).map(|at| format!("name {at}")).collect();
-        for (number, name) in (0..).zip(&names) {
-            assert_eq!(insert(&mut registry, name), number);
+        for (key, name) in (0..).zip(&names) {
+            assert_eq!(insert(&mut registry, name), key);
         }
         assert_eq!(registry.remove(7).as_deref(), Some("name 7"));
         assert_eq!(registry.remove(7), None);
@@ -257,11 +257,11 @@ mod tests {
         assert_eq!((registry.len(), registry.iter().count()), (99, 99));
         assert_eq!(insert(&mut registry, "another"), 7);
         assert_eq!(insert(&mut registry, "another"), 7);
-        for (number, name) in (0..).zip(&names).filter(|(number, _)| *number != 7) {
-            assert_eq!(registry.find(name), Some(number));
+        for (key, name) in (0..).zip(&names).filter(|(key, _)| *key != 7) {
+            assert_eq!(registry.find(name), Some(key));
         }
         assert_eq!(
-            registry.iter_mut().nth(7).map(|(number, name)| (number, name.as_str())),
+            registry.iter_mut().nth(7).map(|(key, name)| (key, name.as_str())),
             Some((7, "another"))
         );
 

@@ -10,24 +10,28 @@ const SEED: u32 = 104_729;
 /// What the draft multiplies with.
 const FACTOR: i64 = 63;
 
-/// A topic's hash by the formula in the first text of KIP-1101: sums of 64-bit hashes, computed without any order.
+/// A topic's hash by the formula in the first text of KIP-1101: sums of 64-bit hashes, computed
+/// without any order.
 ///
-/// To study and to compare with, not to store: **no release of Kafka stores or computes it**, and it compares equal to
-/// no [`TopicHash`](super::TopicHash). It is weak: racks that change places between partitions, as when two replicas
-/// are swapped, leave it as it was, so a group would not be rebalanced.
+/// To study and to compare with, not to store: **no release of Kafka stores or computes it**, and
+/// it compares equal to no [`TopicHash`](super::TopicHash). It is weak: racks that change places
+/// between partitions, as when two replicas are swapped, leave it as it was, so a group would not
+/// be rebalanced.
 ///
-/// The 64-bit hash is the lower half of `MurmurHash3_x64_128` from the crate `murmur3`, seed 104729. The draft took the
-/// 64-bit function of the class `Murmur3` in Kafka's module for streams, a variant of its own with one lane, which gives
-/// other numbers for every text.
+/// The 64-bit hash is the lower half of `MurmurHash3_x64_128` from the crate `murmur3`, seed
+/// 104729. The draft took the 64-bit function of the class `Murmur3` in Kafka's module for streams,
+/// a variant of its own with one lane, which gives other numbers for every text.
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DraftTopicHash(i64);
 
 impl DraftTopicHash {
-    /// The hash of a topic whose brokers have the racks that `image` says. O(replicas log replicas of a partition).
+    /// The hash of a topic whose brokers have the racks in `image`. O(replicas log replicas of a
+    /// partition).
     ///
-    /// With K the hash, U the exclusive or of the id's four words of 32 bits as a signed number, and everything modulo
-    /// 2^64: 63 (63 (63 U + K(name)) + K(count)) + Σ (63 K(partition) + Σ K(rack)). Each rack counts once a partition.
+    /// With K the hash, U the exclusive or of the id's four words of 32 bits as a signed number,
+    /// and everything modulo 2^64: 63 (63 (63 U + K(name)) + K(count)) + Σ (63 K(partition) + Σ
+    /// K(rack)). Each rack counts once a partition.
     pub fn of(image: &(impl MetadataImage + ?Sized), topic: TopicView<'_>) -> Self {
         let count = topic.partition_count();
         let mut head = times(i64::from(fold(topic.id().as_u128())));

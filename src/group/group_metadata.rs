@@ -11,7 +11,7 @@ pub const REFRESH_INTERVAL_MS: i64 = 2_147_483_647;
 /// The epoch and metadata hash of a group, and when the hash has to be compared with the cluster
 /// again. Kafka: the parts of `ModernGroup` and `StreamsGroup` that changes of metadata act on.
 ///
-/// It is a small value that the host keeps with its group, so that a heartbeat needs no look-up.
+/// It is a small value that the host keeps with its group, so that a heartbeat needs no lookup.
 /// Epoch and hash are durable in the group's record, the deadline is not. The [module page](super)
 /// shows its place in a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,8 @@ pub struct GroupMetadata {
 pub struct RefreshDeadline {
     /// When it is computed again.
     pub at: Monotonic,
-    /// The group's epoch by the decision that set this deadline. If the group's is lower, its record was lost.
+    /// The group's epoch by the decision that set this deadline. If the group's is lower, its
+    /// record was lost.
     pub epoch: i32,
 }
 
@@ -277,8 +278,8 @@ impl From<GroupMetadataState> for GroupMetadata {
     }
 }
 
-/// The stored form of a [`GroupMetadataState`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The stored form of a [`GroupMetadataState`]: a variant for each version that a release wrote.
+/// The newest is written, all are read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredMetadata {

@@ -1,4 +1,4 @@
-//! Texts that every request is compared with.
+//! Strings that every request is compared with.
 
 use alloc::boxed::Box;
 use arrayvec::ArrayString;
@@ -13,12 +13,12 @@ pub(super) type ClientId = InlineText<40>;
 /// Where a client connects from. A slash and any IPv4 address fit.
 pub(super) type ClientHost = InlineText<16>;
 
-/// A text that lies in its holder if it has at most `N` bytes. Among many groups, each further piece of memory that a request reads
-/// is a cache miss.
+/// A string that lies in its holder if it has at most `N` bytes. Among many groups, each further
+/// piece of memory that a request reads is a cache miss.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct InlineText<const N: usize>(Place<N>);
 
-/// The length alone decides, so that equal texts have equal places.
+/// The length alone decides, so that equal strings have equal places.
 #[derive(Clone, PartialEq, Eq)]
 enum Place<const N: usize> {
     Inline(ArrayString<N>),

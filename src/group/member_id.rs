@@ -1,4 +1,4 @@
-//! Random numbers for ids of members. Who knows the id of a member can speak for it.
+//! Random numbers for ids of members. A client that knows a member id can act as that member.
 
 use core::num::NonZeroU32;
 use uuid::Uuid;

@@ -1,9 +1,10 @@
-//! Groups: who is a member, who works on what, which offsets are committed, and when a change of the cluster must rebalance a
-//! group.
+//! Groups: their members, assignments and committed offsets, and when a change of the cluster must
+//! rebalance a group.
 //!
-//! A [`GroupCoordinator`] is one partition of the log `__consumer_offsets`, under one leader epoch of that partition.
-//! [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The host hands in requests, the time, and what became of
-//! writes; it [polls](GroupCoordinator::poll) outputs, and executes them in their order.
+//! A [`GroupCoordinator`] is one partition of the log `__consumer_offsets`, under one leader epoch
+//! of that partition. [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The
+//! host hands in requests, the time, and what became of writes; it [polls](GroupCoordinator::poll)
+//! outputs, and executes them in their order.
 //!
 //! # A classic group, from its first member on
 //!
@@ -93,7 +94,7 @@
 //! let Some(GroupResponse::JoinGroup(joined)) = response else { unreachable!() };
 //! assert_eq!((joined.generation, joined.members.len()), (1, 1));
 //!
-//! // The client leads the group, so it says what everybody has to do.
+//! // The client leads the group, so it sends the assignments of all members.
 //! let assignment = Bytes::from_static(b"all partitions");
 //! let sync = SyncGroup {
 //!     group_id: "billing",
@@ -109,7 +110,7 @@
 //! let Some(GroupResponse::SyncGroup(synced)) = response else { unreachable!() };
 //! assert_eq!(synced?.assignment, assignment);
 //!
-//! // From now on it says that it is alive.
+//! // From now on it sends heartbeats.
 //! let alive = Heartbeat { group_id: "billing", member_id, instance_id: None, generation: 1 };
 //! groups.heartbeat(RequestId(4), &alive, env);
 //! assert_eq!(run(&mut groups, &mut log, env), Some(GroupResponse::Heartbeat(Ok(()))));
@@ -121,23 +122,24 @@
 //! | when | call |
 //! | --- | --- |
 //! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded_at`](GroupCoordinator::loaded_at) ([`loaded`](GroupCoordinator::loaded) if the log has no other replicas). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
-//! | a group has settings of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
-//! | a classic member speaks | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
-//! | a consumer of the next generation (KIP-848) speaks | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
+//! | a group has configs of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
+//! | a classic member sends a request | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
+//! | a consumer of the next generation (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
 //! | topics were looked up for a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output | [`resolved`](GroupCoordinator::resolved) |
 //! | after each call | [`poll`](GroupCoordinator::poll), and execute the [outputs](GroupOutput) in order |
-//! | the log has answered a write | [`appended`](GroupCoordinator::appended) |
+//! | the log has appended or refused a write | [`appended`](GroupCoordinator::appended) |
 //! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
 //! | [`next_deadline`](GroupCoordinator::next_deadline) has come | [`handle_timeout`](GroupCoordinator::handle_timeout) |
 //! | an administrator asks | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then the last outputs |
 //!
-//! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing. The coordinator does not check
-//! the epochs of a producer or of a transaction's coordinator: the log does, and refuses the write.
+//! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing.
+//! The coordinator does not check the epochs of a producer or of a transaction's coordinator: the
+//! log does, and refuses the write.
 //!
 //! Batches of this log may be compressed (Kafka's `offsets.topic.compression.codec`). The host
 //! decompresses them before it replays their records.
@@ -148,8 +150,9 @@
 //!
 //! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!
-//! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both kinds can share a group, which changes its
-//! type while they go on. [`MigrationPolicy`] says whether it may; the host has nothing to do for it.
+//! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both
+//! kinds can share a group, which changes its type while they go on. [`MigrationPolicy`] decides
+//! whether it may; the host has nothing to do for it.
 //!
 //! # A limit of classic groups
 //!
@@ -160,21 +163,23 @@
 //!
 //! # Without a coordinator
 //!
-//! A host that keeps groups elsewhere takes their rules alone: [`select_protocol`], [`validate_member`], [`accepts`] for classic groups,
-//! [`reconcile`] and [`may_commit`] for consumer groups.
+//! A host that keeps groups elsewhere takes their rules alone: [`select_protocol`],
+//! [`validate_member`], [`accepts`] for classic groups, [`reconcile`] and [`may_commit`] for
+//! consumer groups.
 //!
 //! # Topics of groups
 //!
-//! A `GroupCoordinator` does all of this by itself; its host only calls `image_changed`. The rest of this page is for
-//! hosts that keep groups of their own.
+//! A `GroupCoordinator` does all of this by itself; its host only calls `image_changed`. The rest
+//! of this page is for hosts that keep groups of their own.
 //!
-//! A group needs a new assignment when a topic that it subscribes to is created, deleted or created again, gets more
-//! partitions, or has a replica in another rack. To detect this, the coordinator keeps the
-//! [metadata hash](MetadataHash) of the topics in the group's record. If the hash changes, the group is rebalanced.
-//! Consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071) all work this way.
+//! A group needs a new assignment when a topic that it subscribes to is created, deleted or created
+//! again, gets more partitions, or has a replica in another rack. To detect this, the coordinator
+//! keeps the [metadata hash](MetadataHash) of the topics in the group's record. If the hash
+//! changes, the group is rebalanced. Consumer groups (KIP-848), share groups (KIP-932) and streams
+//! groups (KIP-1071) all work this way.
 //!
-//! [`Subscriptions`] knows the topics of all groups, and returns the groups that a change concerns. Beside it, the host
-//! keeps a [`GroupMetadata`] for each group.
+//! [`Subscriptions`] knows the topics of all groups, and returns the groups that a change concerns.
+//! Beside it, the host keeps a [`GroupMetadata`] for each group.
 //!
 //! ## Vocabulary
 //!

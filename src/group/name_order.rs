@@ -4,9 +4,9 @@ use core::cmp::Ordering;
 
 /// Compares as Java does: by UTF-16 code unit.
 ///
-/// That is the order of Rust's strings but for one case. U+E000 to U+FFFF are one code unit, above those (U+D800 to
-/// U+DFFF) of which a character beyond U+FFFF takes two; in UTF-8 the first bytes are 0xEE and 0xEF, below the 0xF0 to
-/// 0xF4 of those characters.
+/// That is the order of Rust's strings but for one case. U+E000 to U+FFFF are one code unit, above
+/// those (U+D800 to U+DFFF) of which a character beyond U+FFFF takes two; in UTF-8 the first bytes
+/// are 0xEE and 0xEF, below the 0xF0 to 0xF4 of those characters.
 pub(super) fn compare_names(a: &str, b: &str) -> Ordering {
     let differ = a.bytes().zip(b.bytes()).find(|(a, b)| a != b);
     differ.map_or_else(|| a.len().cmp(&b.len()), |(a, b)| rank(a).cmp(&rank(b)))

@@ -1,9 +1,11 @@
-//! The consumer protocol: what consumers of classic groups say to each other through their coordinator.
+//! The consumer protocol: the subscriptions and assignments that classic consumers exchange through
+//! their coordinator.
 //!
-//! A consumer puts its [`Subscription`] into its `JoinGroup` request, and the leader of the group puts an [`Assignment`] for each member
-//! into its `SyncGroup` request. In a classic group the coordinator hands these bytes on; only the expiry of offsets reads the
-//! [topics](subscribed_topics). When classic members are in a consumer group (KIP-848), the coordinator reads their subscriptions
-//! and writes their assignments itself.
+//! A consumer puts its [`Subscription`] into its `JoinGroup` request, and the leader of the group
+//! puts an [`Assignment`] for each member into its `SyncGroup` request. In a classic group the
+//! coordinator hands these bytes on; only the expiry of offsets reads the
+//! [topics](subscribed_topics). When classic members are in a consumer group (KIP-848), the
+//! coordinator reads their subscriptions and writes their assignments itself.
 //!
 //! ```
 //! use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
@@ -100,7 +102,8 @@ pub struct Subscription<'a> {
     pub topics: List<'a, Text<'a>>,
     /// What the client's assignor has added.
     pub user_data: Option<&'a [u8]>,
-    /// The partitions that the consumer has. Versions 1 and up have them. A topic may come more than once.
+    /// The partitions that the consumer has. Versions 1 and up have them. A topic may come more
+    /// than once.
     pub owned: List<'a, TopicPartitions<'a>>,
     /// The generation in which it got them; -1 if that is not known. Versions 2 and up have it.
     pub generation: i32,
@@ -166,7 +169,8 @@ impl<'a> Subscription<'a> {
     }
 }
 
-/// The topics of a subscription, whatever its version: all that a classic group knows of what its members consume.
+/// The topics of a subscription, whatever its version: all that a classic group knows of what its
+/// members consume.
 ///
 /// # Errors
 /// [`ProtocolError`]. Kafka takes the group for one that may consume everything then.
@@ -182,7 +186,8 @@ pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolErr
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
 pub struct Assignment<'a> {
-    /// The version. The coordinator writes that of the member's [`Subscription`], at most [`HIGHEST_VERSION`]. All look alike.
+    /// The version. The coordinator writes that of the member's [`Subscription`], at most
+    /// [`HIGHEST_VERSION`]. All look alike.
     pub version: i16,
     /// The partitions. If a topic comes twice, the last one counts.
     pub partitions: List<'a, TopicPartitions<'a>>,

@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-/// How many brokers are remembered at a time: any, but those whose ids differ by a multiple of it displace each other.
+/// How many brokers are remembered at a time: any, but those whose ids differ by a multiple of it
+/// displace each other.
 const PLACES: usize = 1024;
 
 /// How many combinations of racks are remembered at a time.
@@ -40,7 +41,8 @@ struct Block {
 /// A rack, with what is needed to order and to hash it.
 #[derive(Clone, Debug)]
 struct Rack {
-    /// The first bytes of the name, so that their order is that of names: decides between most names at once.
+    /// The first bytes of the name, so that their order is that of names: decides between most
+    /// names at once.
     key: u128,
     /// Where it stands in `names`.
     name: Range<usize>,
@@ -173,7 +175,8 @@ impl Racks {
         self.bytes.get(range).unwrap_or_default()
     }
 
-    /// Appends what is fed into the hash for the racks of a partition, given in any order, which is lost.
+    /// Appends what is fed into the hash for the racks of a partition, given in any order, which is
+    /// lost.
     #[inline]
     pub(super) fn put(&mut self, racks: &mut [RackIndex], out: &mut Vec<u8>) {
         let key = key_of_racks(racks);
@@ -219,7 +222,8 @@ impl Racks {
     }
 }
 
-/// The racks in one number, which no other racks have: up to four, whose numbers are below 65535; else 0, as for none.
+/// The racks in one number, which no other racks have: up to four, whose numbers are below 65535;
+/// else 0, as for none.
 #[inline]
 fn key_of_racks(racks: &[RackIndex]) -> u64 {
     if racks.len() > size_of::<u64>() / size_of::<u16>() {
@@ -234,7 +238,8 @@ fn key_of_racks(racks: &[RackIndex]) -> u64 {
         .unwrap_or_default()
 }
 
-/// Appends the code units of a text and, after them, how many they are: `putString` of hash4j, Kafka's hash library.
+/// Appends the code units of a string and, after them, how many they are: `putString` of hash4j,
+/// Kafka's hash library.
 pub(super) fn put_text(bytes: &mut Vec<u8>, text: &str) {
     let start = bytes.len();
     if text.is_ascii() {

@@ -1,11 +1,12 @@
-//! Lists that many hold and nobody changes.
+//! Immutable lists with shared ownership.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
 
-/// A list that does not change, used as a slice. Clones share it, in O(1); an empty one takes no memory.
+/// A list that does not change, used as a slice. Clones share it, in O(1); an empty one takes no
+/// memory.
 #[derive(Clone)]
 pub struct SharedList<T>(Option<Arc<[T]>>);
 

@@ -1,4 +1,5 @@
-//! What groups are subscribed to, the hashes of those topics, and what changes of the cluster mean for the groups.
+//! What groups are subscribed to, the hashes of those topics, and what changes of the cluster mean
+//! for the groups.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -47,8 +48,8 @@ pub struct Subscriptions {
 #[derive(Clone, Debug)]
 struct Group {
     id: Arc<str>,
-    /// Numbers of topics in the order of their names. Invariant: not empty, none twice, and the group is in each one's
-    /// set.
+    /// Numbers of topics in the order of their names. Invariant: not empty, none twice, and the
+    /// group is in each one's set.
     topics: Vec<u32>,
     /// The last update that named the group.
     update: u64,
@@ -93,7 +94,8 @@ impl Topic {
         Self { name: name.into(), groups: BTreeSet::new(), known: Known::Nothing }
     }
 
-    /// Looks the topic up, and remembers the answer unless the image is older than that of the last update.
+    /// Looks the topic up, and remembers the response unless the image is older than that of the
+    /// last update.
     fn look_up(
         &mut self,
         image: &(impl MetadataImage + ?Sized),

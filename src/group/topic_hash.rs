@@ -113,7 +113,8 @@ pub(super) fn xxh3(bytes: &[u8]) -> i64 {
 /// The first byte: it would change with the formula.
 const MAGIC: u8 = 0;
 
-/// The buffer's bytes are hashed when they are so many, so that a topic of any size takes no more memory.
+/// The buffer's bytes are hashed when they are so many, so that a topic of any size takes no more
+/// memory.
 const CHUNK: usize = 1 << 16;
 
 /// Computes [`TopicHash`]es, and reuses its buffers.
@@ -150,11 +151,11 @@ impl TopicHasher {
         Self { buffer: Vec::new(), racks: Racks::new(), of_partition: Vec::new() }
     }
 
-    /// The hash of a topic whose brokers have the racks that `image` says. O(replicas); allocates nothing once the
-    /// buffers have grown to the racks, and to the topic or 64 KiB.
+    /// The hash of a topic whose brokers have the racks in `image`. O(replicas); allocates nothing
+    /// once the buffers have grown to the racks, and to the topic or 64 KiB.
     ///
-    /// Deviation: a partition that is missing between others counts as one without racks. Kafka fails with
-    /// an unknown server error.
+    /// Deviation: a partition that is missing between others counts as one without racks. Kafka
+    /// fails with an unknown server error.
     ///
     /// ```
     /// use kafka_coordination::TopicId;
@@ -184,7 +185,8 @@ impl TopicHasher {
         ImageHasher { hasher: self, image }
     }
 
-    /// The hash, and where the topic has replicas, if no rack changed since [`forget_racks`](Self::forget_racks).
+    /// The hash, and where the topic has replicas, if no rack changed since
+    /// [`forget_racks`](Self::forget_racks).
     pub(super) fn hash_with_known_racks(
         &mut self,
         image: &(impl MetadataImage + ?Sized),
@@ -283,7 +285,8 @@ impl<I: MetadataImage + ?Sized> ImageHasher<'_, I> {
     }
 }
 
-/// A set of brokers that may hold others too: those whose ids differ from its brokers' by a multiple of 64.
+/// A set of brokers that may hold others too: those whose ids differ from its brokers' by a
+/// multiple of 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Brokers(u64);
 

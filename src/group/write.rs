@@ -40,7 +40,8 @@ pub enum GroupWriteKind {
     },
 }
 
-/// Records in the order of the log, in one piece of memory: each with the lengths of its key and value in front.
+/// Records in the order of the log, in one piece of memory: each with the lengths of its key and
+/// value in front.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Records {
     bytes: Vec<u8>,
@@ -124,7 +125,8 @@ impl Records {
         Ok(())
     }
 
-    /// Adds the record of an offset, and those of `others` that differ from it in their numbers alone.
+    /// Adds the record of an offset, and those of `others` that differ from it in their numbers
+    /// alone.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.

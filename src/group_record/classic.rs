@@ -16,7 +16,7 @@ const WRITTEN: i16 = 3;
 /// The highest version of a value, and the first one with tagged fields.
 const FLEXIBLE: i16 = 4;
 
-/// A time-out that version 0 does not have.
+/// A timeout that version 0 does not have.
 const NONE: i32 = -1;
 
 /// A time that versions 0 and 1 do not have.
@@ -56,7 +56,8 @@ pub struct GroupMetadataMember<'a> {
     pub rebalance_timeout_ms: i32,
     /// How long it may be silent, in milliseconds.
     pub session_timeout_ms: i32,
-    /// What it subscribes to, as it has put it itself ([`Subscription`](crate::group::protocol::Subscription)).
+    /// What it subscribes to, as it has put it itself
+    /// ([`Subscription`](crate::group::protocol::Subscription)).
     pub subscription: &'a [u8],
     /// What the leader has assigned to it ([`Assignment`](crate::group::protocol::Assignment)).
     pub assignment: &'a [u8],
@@ -66,8 +67,8 @@ impl<'a> GroupMetadataValue<'a> {
     /// The version that Kafka writes.
     pub const VERSION: i16 = WRITTEN;
 
-    /// Appends the value to `out` without the fields that this version lacks. A version that does not exist is written as the
-    /// nearest one of 0 to 4. O(bytes).
+    /// Appends the value to `out` without the fields that this version lacks. A version that does
+    /// not exist is written as the nearest one of 0 to 4. O(bytes).
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was written.

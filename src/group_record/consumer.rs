@@ -1,4 +1,5 @@
-//! The values of consumer groups' records (KIP-848), but for the [epoch](super::ConsumerGroupMetadataValue).
+//! The values of consumer groups' records (KIP-848), but for the
+//! [epoch](super::ConsumerGroupMetadataValue).
 
 use alloc::vec::Vec;
 
@@ -21,7 +22,7 @@ const ENCODING: Encoding = Encoding { version: VERSION, is_flexible: true };
 const NULL: u32 = 0;
 const PRESENT: u32 = 1;
 
-/// What a member of a consumer group has said of itself.
+/// The metadata of a member of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupMemberMetadataValue<'a> {
@@ -41,7 +42,8 @@ pub struct ConsumerGroupMemberMetadataValue<'a> {
     pub rebalance_timeout_ms: i32,
     /// The assignor that it votes for.
     pub assignor: Option<Text<'a>>,
-    /// What a member of the classic protocol has beyond that; `None` for one of the consumer protocol.
+    /// What a member of the classic protocol has beyond that; `None` for one of the consumer
+    /// protocol.
     pub classic: Option<ClassicMemberMetadata<'a>>,
 }
 
@@ -189,7 +191,8 @@ pub struct AssignedPartitions<'a> {
     pub topic_id: TopicId,
     /// The partitions' numbers.
     pub partitions: List<'a, i32>,
-    /// The epochs at which the member got them, in the same order. Empty in a target, and in what brokers before Kafka 4.3 wrote.
+    /// The epochs at which the member got them, in the same order. Empty in a target, and in what
+    /// brokers before Kafka 4.3 wrote.
     pub epochs: List<'a, i32>,
 }
 
@@ -256,7 +259,7 @@ pub struct ConsumerGroupCurrentMemberAssignmentValue<'a> {
     pub state: i8,
     /// What it reads.
     pub assigned: List<'a, AssignedPartitions<'a>>,
-    /// What it has been told to give up.
+    /// The partitions pending revocation.
     pub revoking: List<'a, AssignedPartitions<'a>>,
 }
 

@@ -49,7 +49,7 @@ pub enum GroupRecordError {
     TagSize {
         /// The tag.
         tag: u32,
-        /// How many bytes it says to have.
+        /// Its declared size.
         size: u32,
     },
 }

@@ -63,7 +63,8 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// Hands each tagged field to `read`, which answers whether it knows the tag and has read the field.
+    /// Hands each tagged field to `read`, which answers whether it knows the tag and has read the
+    /// field.
     pub(super) fn tags(
         &mut self,
         mut read: impl FnMut(u32, &mut Self) -> Result<bool, GroupRecordError>,

@@ -89,7 +89,8 @@ impl<'a> OffsetCommitValue<'a> {
         OffsetNumbers { partition, offset: self.offset, leader_epoch: self.leader_epoch }
     }
 
-    /// What is read back after the value was [written](Self::version): one that expires has neither leader epoch nor topic id.
+    /// What is read back after the value was [written](Self::version): one that expires has neither
+    /// leader epoch nor topic id.
     #[must_use]
     pub const fn as_written(mut self) -> Self {
         if self.expire_time.is_some() {
@@ -99,8 +100,8 @@ impl<'a> OffsetCommitValue<'a> {
         self
     }
 
-    /// Appends the value to `out` without the fields that this version lacks. A version that does not exist is written as the
-    /// nearest one of 0 to 4.
+    /// Appends the value to `out` without the fields that this version lacks. A version that does
+    /// not exist is written as the nearest one of 0 to 4.
     ///
     /// # Errors
     /// [`TextTooLong`], if the metadata do not fit into this version. Nothing was written.
@@ -154,7 +155,8 @@ impl<'a> OffsetCommitValue<'a> {
         out.extend_from_slice(&tail);
     }
 
-    /// `highest` is the last version that there is: records of the legacy type have version 0 alone.
+    /// `highest` is the last version that there is: records of the legacy type have version 0
+    /// alone.
     pub(super) fn read(bytes: &'a [u8], highest: i16) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(bytes);
         let reader = &mut reader;
@@ -194,7 +196,8 @@ pub(crate) struct OffsetNumbers {
 }
 
 impl OffsetNumbers {
-    /// Puts the numbers in place of others, from the end of a key into its value, which has this version.
+    /// Puts the numbers in place of others, from the end of a key into its value, which has this
+    /// version.
     #[inline]
     pub(crate) fn replace(&self, version: i16, place: &mut [u8; 18]) {
         place[..4].copy_from_slice(&self.partition.to_be_bytes());

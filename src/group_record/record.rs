@@ -27,10 +27,10 @@ const SHARE_GROUP_METADATA: i16 = 11;
 const CONSUMER_GROUP_REGULAR_EXPRESSION: i16 = 16;
 const STREAMS_GROUP_METADATA: i16 = 17;
 
-/// A record of `__consumer_offsets`, borrowed from its bytes or from the state that it is to say.
+/// A record of `__consumer_offsets`, borrowed from its bytes or from the state that it stores.
 ///
-/// Without a value it is a tombstone: what the key names is gone. The names of variants and of values are those of Kafka's message
-/// formats.
+/// Without a value it is a tombstone: what the key names is gone. The names of variants and of
+/// values are those of Kafka's message formats.
 ///
 /// ```
 /// use kafka_coordination::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
@@ -87,7 +87,7 @@ pub enum GroupRecord<'a> {
     ConsumerGroupPartitionMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// Whether the log has a value, which nobody reads any more.
+        /// Whether the log has a value, which is no longer read.
         is_present: bool,
     },
     /// A member of a consumer group.
@@ -96,7 +96,7 @@ pub enum GroupRecord<'a> {
         group_id: Text<'a>,
         /// The member's id.
         member_id: Text<'a>,
-        /// What it has said of itself.
+        /// Its metadata.
         value: Option<ConsumerGroupMemberMetadataValue<'a>>,
     },
     /// The epoch of a consumer group's assignment.
@@ -133,14 +133,16 @@ pub enum GroupRecord<'a> {
         /// What it matches.
         value: Option<ConsumerGroupRegularExpressionValue<'a>>,
     },
-    /// The epoch of a share group. It can be read alone: see [`ShareGroupMetadataValue`](super::ShareGroupMetadataValue).
+    /// The epoch of a share group. It can be read alone: see
+    /// [`ShareGroupMetadataValue`](super::ShareGroupMetadataValue).
     ShareGroupMetadata {
         /// The group's id.
         group_id: Text<'a>,
         /// Whether the group exists.
         is_present: bool,
     },
-    /// The epoch of a streams group. It can be read alone: see [`StreamsGroupMetadataValue`](super::StreamsGroupMetadataValue).
+    /// The epoch of a streams group. It can be read alone: see
+    /// [`StreamsGroupMetadataValue`](super::StreamsGroupMetadataValue).
     StreamsGroupMetadata {
         /// The group's id.
         group_id: Text<'a>,
@@ -152,11 +154,13 @@ pub enum GroupRecord<'a> {
 impl<'a> GroupRecord<'a> {
     /// Reads a record. Nothing is allocated. O(bytes).
     ///
-    /// As in Kafka, bytes behind the last field and tagged fields that are not known are passed over.
+    /// As in Kafka, bytes behind the last field and tagged fields that are not known are passed
+    /// over.
     ///
     /// # Errors
-    /// [`GroupRecordError`]; `KeyType` for records of other groups, and for what newer brokers write. Deviation: a tagged field that
-    /// is shorter than what it holds is refused, where Kafka reads on in what follows.
+    /// [`GroupRecordError`]; `KeyType` for records of other groups, and for what newer brokers
+    /// write. Deviation: a tagged field that is shorter than what it holds is refused, where Kafka
+    /// reads on in what follows.
     pub fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(key);
         let key = &mut reader;
@@ -287,8 +291,9 @@ impl<'a> GroupRecord<'a> {
         second.map_or(Ok(()), |(text, field)| put_short_text(Some(text.as_bytes()), field, out))
     }
 
-    /// Appends the value to `out`, in the version that Kafka writes. Returns whether there is one: a tombstone has none, and
-    /// neither have the variants that only say whether there is one. O(bytes).
+    /// Appends the value to `out`, in the version that Kafka writes. Returns whether there is one:
+    /// a tombstone has none, and neither have the variants that only record whether there is one.
+    /// O(bytes).
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was written.

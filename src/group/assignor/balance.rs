@@ -1,4 +1,5 @@
-//! Evens out the subscribers of one topic. The *size* of a member is how many partitions it has, over all topics.
+//! Evens out the subscribers of one topic. The *size* of a member is how many partitions it has,
+//! over all topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,7 +15,8 @@ pub(super) struct Balancer<'a> {
     /// The subscribers of the topic at hand, by size.
     line: Vec<u32>,
     stacks: Stacks,
-    /// The last set that was measured, until a size changes. Topics that follow each other often have the same subscribers.
+    /// The last set that was measured, until a size changes. Topics that follow each other often
+    /// have the same subscribers.
     measured: Option<(MemberSet<'a>, Spread)>,
 }
 
@@ -34,16 +36,16 @@ impl<'a> Balancer<'a> {
         }
         let spread = self.spread(subscribers);
         self.sizes.line_up(subscribers, spread, &mut self.line);
-        let mut takers = Takers::new(spread);
+        let mut least_loaded = LeastLoaded::new(spread);
         for owner in owners.iter_mut().filter(|owner| **owner == NOBODY) {
-            let Some(taker) = takers.next(&self.line, &self.sizes) else { break };
-            self.sizes.transfer(owner, taker);
+            let Some(receiver) = least_loaded.next(&self.line, &self.sizes) else { break };
+            self.sizes.transfer(owner, receiver);
         }
         self.measured = None;
     }
 
-    /// Moves partitions of a topic from large subscribers to small ones, until they differ by one or the large ones have nothing
-    /// of the topic left. Returns whether any moved.
+    /// Moves partitions of a topic from large subscribers to small ones, until they differ by one
+    /// or the large ones have nothing of the topic left. Returns whether any moved.
     pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
         let spread = self.spread(subscribers);
         // Something moves exactly if an owner is two or more above the smallest subscriber.
@@ -53,16 +55,19 @@ impl<'a> Balancer<'a> {
         }
         self.sizes.line_up(subscribers, spread, &mut self.line);
         self.stacks.fill(self.sizes.0.len(), &self.line, owners);
-        let (mut givers, mut takers) = (Givers::new(&self.line), Takers::new(spread));
-        while let Some(giver) = givers.next(&self.line, &self.sizes)
-            && givers.level > takers.goal
+        let (mut most_loaded, mut least_loaded) =
+            (MostLoaded::new(&self.line), LeastLoaded::new(spread));
+        while let Some(donor) = most_loaded.next(&self.line, &self.sizes)
+            && most_loaded.level > least_loaded.goal
         {
-            let Some(owner) = self.stacks.pop(giver).and_then(|top| owners.get_mut(top)) else {
-                givers.exclude(&mut self.line);
+            let Some(owner) = self.stacks.pop(donor).and_then(|top| owners.get_mut(top)) else {
+                most_loaded.exclude(&mut self.line);
                 continue;
             };
-            match takers.next(&self.line, &self.sizes) {
-                Some(taker) if givers.level > takers.goal => self.sizes.transfer(owner, taker),
+            match least_loaded.next(&self.line, &self.sizes) {
+                Some(receiver) if most_loaded.level > least_loaded.goal => {
+                    self.sizes.transfer(owner, receiver)
+                }
                 _ => break,
             }
         }
@@ -93,12 +98,12 @@ impl Sizes {
         self.0.get(member as usize).copied().unwrap_or_default()
     }
 
-    /// Moves a partition from its owner, if it has one, to `taker`.
-    fn transfer(&mut self, owner: &mut u32, taker: u32) {
-        if let Some(size) = self.0.get_mut(mem::replace(owner, taker) as usize) {
+    /// Moves a partition from its owner, if it has one, to `receiver`.
+    fn transfer(&mut self, owner: &mut u32, receiver: u32) {
+        if let Some(size) = self.0.get_mut(mem::replace(owner, receiver) as usize) {
             *size -= 1;
         }
-        if let Some(size) = self.0.get_mut(taker as usize) {
+        if let Some(size) = self.0.get_mut(receiver as usize) {
             *size += 1;
         }
     }
@@ -114,7 +119,8 @@ impl Sizes {
     fn line_up(&self, members: MemberSet<'_>, spread: Spread, line: &mut Vec<u32>) {
         let level = |member| self.of(member) - spread.least;
         let levels = spread.most - spread.least + 1;
-        // Counting pays only if many members share a level. The loops use `for_each`, which runs through a set word by word.
+        // Counting pays only if many members share a level. The loops use `for_each`, which runs
+        // through a set word by word.
         if levels > members.len() / 8 {
             line.clear();
             line.reserve(members.len());
@@ -134,15 +140,16 @@ impl Sizes {
     }
 }
 
-/// The low end of a line. Names the members that get a partition: level by level from the lowest, each member once a level.
-struct Takers {
+/// The low end of a line. Names the members that get a partition: level by level from the lowest,
+/// each member once a level.
+struct LeastLoaded {
     end: usize,
     next: usize,
     /// The size to which the members before `end` are being raised.
     goal: usize,
 }
 
-impl Takers {
+impl LeastLoaded {
     fn new(spread: Spread) -> Self {
         Self { end: 0, next: 0, goal: spread.least }
     }
@@ -160,8 +167,9 @@ impl Takers {
     }
 }
 
-/// The high end of a line. Names the members that give a partition: level by level from the highest.
-struct Givers {
+/// The high end of a line. Names the members that give a partition: level by level from the
+/// highest.
+struct MostLoaded {
     start: usize,
     end: usize,
     /// The place of the member that was named last.
@@ -170,7 +178,7 @@ struct Givers {
     level: usize,
 }
 
-impl Givers {
+impl MostLoaded {
     fn new(line: &[u32]) -> Self {
         Self { start: line.len(), end: line.len(), last: line.len(), level: 0 }
     }
@@ -201,8 +209,8 @@ impl Givers {
     }
 }
 
-/// What each subscriber can give of one topic, as linked lists with the highest partition on top. A partition that a member
-/// receives is not put on its stack.
+/// What each subscriber can give of one topic, as linked lists with the highest partition on top. A
+/// partition that a member receives is not put on its stack.
 #[derive(Default)]
 struct Stacks {
     /// By member.

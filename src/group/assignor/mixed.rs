@@ -10,8 +10,8 @@ use super::subscribers::{MemberSet, Subscribers};
 use super::{AssignorError, GroupAssignment, GroupSpec, TopicSpec};
 use crate::topic::TopicId;
 
-/// How often all topics are balanced. Long chains of half-shared subscriptions may stay uneven by two then; the next assignment
-/// goes on.
+/// How often all topics are balanced. Long chains of half-shared subscriptions may stay uneven by
+/// two then; the next assignment goes on.
 const ROUNDS: usize = 16;
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
@@ -52,7 +52,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     Ok(owners.into_assignment(sizes))
 }
 
-/// Members keep what they own of the topics that they subscribe to. Returns how many partitions each has.
+/// Members keep what they own of the topics that they subscribe to. Returns how many partitions
+/// each has.
 fn keep(group: &GroupSpec<'_>, subscribers: &Subscribers, owners: &mut Owners) -> Vec<usize> {
     let cursors = subscribers.by_topic().map(MemberSet::cursor);
     let mut topics: Vec<_> = cursors.zip(owners.by_topic()).collect();
@@ -81,7 +82,8 @@ struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// Topics with more partitions for each subscriber come first, then those with fewer subscribers, then those with lower ids.
+    /// Topics with more partitions for each subscriber come first, then those with fewer
+    /// subscribers, then those with lower ids.
     fn compare(&self, other: &Self) -> Ordering {
         let counts = |topic: &Self| (topic.owners.len() as u64, topic.subscribers.len() as u64);
         let (partitions, subscribers) = counts(self);

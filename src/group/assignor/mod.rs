@@ -1,7 +1,8 @@
 //! Which member of a group reads which partition: the assignors of KIP-848 that run on the broker.
 //!
-//! An assignor is a pure function from the members of a group, what they subscribe to and what they were assigned last to a
-//! new assignment. How members get there step by step is the business of the group.
+//! An assignor is a pure function from the members of a group, what they subscribe to and what they
+//! were assigned last to a new assignment. How members get there step by step is the business of
+//! the group.
 //!
 //! | assignor | balances | keeps what members have |
 //! | --- | --- | --- |
@@ -30,9 +31,10 @@
 //!
 //! # Order
 //!
-//! Kafka walks over hash tables, so that equal groups may get different assignments on different brokers. Here the order of
-//! members and topics in the [`GroupSpec`] decides, and for the same order the assignment is Kafka's. Members by id and topics
-//! by id make it the same on every broker.
+//! Kafka walks over hash tables, so that equal groups may get different assignments on different
+//! brokers. Here the order of members and topics in the [`GroupSpec`] decides, and for the same
+//! order the assignment is Kafka's. Members by id and topics by id make it the same on every
+//! broker.
 
 mod balance;
 mod buckets;
@@ -67,12 +69,14 @@ pub struct MemberSpec<'a> {
     pub instance_id: Option<&'a str>,
     /// What it subscribes to, each topic once.
     pub topics: &'a [u32],
-    /// What the last assignment gave it, by topic: not what it reads at this moment. Partitions that do not exist any more, that
-    /// a member before it owns, or that it has listed already are passed over.
+    /// What the last assignment gave it, by topic: not what it reads at this moment. Partitions
+    /// that do not exist any more, that a member before it owns, or that it has listed already are
+    /// passed over.
     pub owned: &'a [(u32, &'a [i32])],
 }
 
-/// Whether members differ in what they subscribe to. The uniform assignor gives different answers to the two.
+/// Whether members differ in what they subscribe to. The uniform assignor gives different answers
+/// to the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's SubscriptionType")]
 pub enum Subscriptions {
@@ -107,12 +111,12 @@ pub enum AssignorError {
     /// An assignor of the host has failed.
     #[error("{reason}")]
     Failed {
-        /// What it says.
+        /// Its message.
         reason: alloc::string::String,
     },
 }
 
-/// Who gets what.
+/// The partitions of each member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupAssignment {
     /// Topic and partition, by member, topic and partition.
@@ -122,8 +126,8 @@ pub struct GroupAssignment {
 }
 
 impl GroupAssignment {
-    /// An assignment from the part of each member, in their order; each part is a list of topic and partition. What a part lists
-    /// twice counts once.
+    /// An assignment from the part of each member, in their order; each part is a list of topic and
+    /// partition. What a part lists twice counts once.
     pub fn new<P: IntoIterator<Item = (u32, i32)>>(parts: impl IntoIterator<Item = P>) -> Self {
         let mut assignment = Self::default();
         let mut sorted = Vec::new();
@@ -150,8 +154,8 @@ impl GroupAssignment {
     }
 }
 
-/// Decides which member of a group reads which partition. Hosts may have their own beside [`UniformAssignor`] and
-/// [`RangeAssignor`].
+/// Decides which member of a group reads which partition. Hosts may have their own beside
+/// [`UniformAssignor`] and [`RangeAssignor`].
 pub trait Assignor {
     /// The name by which members ask for it.
     fn name(&self) -> &str;
@@ -163,10 +167,11 @@ pub trait Assignor {
     fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError>;
 }
 
-/// The default: everybody gets as much, and keeps what it has. Kafka: `UniformAssignor`.
+/// The default: all members get equally many partitions, and each keeps what it has. Kafka:
+/// `UniformAssignor`.
 ///
-/// O(members + partitions) if all subscribe to the same topics; else O(t log t + s log n + p), with t topics, s subscriptions, n
-/// members and p partitions, at most 16 times.
+/// O(members + partitions) if all subscribe to the same topics; else O(t log t + s log n + p), with
+/// t topics, s subscriptions, n members and p partitions, at most 16 times.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct UniformAssignor;
@@ -186,8 +191,8 @@ impl Assignor for UniformAssignor {
 
 /// Each topic is cut into as many ranges as it has subscribers. Kafka: `RangeAssignor`.
 ///
-/// Topics with as many partitions and the same subscribers are cut alike, so that a member can join their records.
-/// O(n log n + s + p), with n members, s subscriptions and p partitions.
+/// Topics with as many partitions and the same subscribers are cut alike, so that a member can join
+/// their records. O(n log n + s + p), with n members, s subscriptions and p partitions.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct RangeAssignor;

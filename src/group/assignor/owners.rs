@@ -1,4 +1,4 @@
-//! Who owns each partition while an assignment is made.
+//! The owner of each partition while an assignment is made.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -18,7 +18,8 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// All partitions are free. `subscribers` has a count for each topic; a topic without subscribers has no partitions here.
+    /// All partitions are free. `subscribers` has a count for each topic; a topic without
+    /// subscribers has no partitions here.
     pub(super) fn new(topics: &[TopicSpec], subscribers: &[u32]) -> Self {
         let mut end = 0;
         let topics = topics.iter().zip(subscribers).map(|(topic, &subscribers)| {
@@ -53,7 +54,7 @@ impl Owners {
         Some((range.start, self.owners.get_mut(range)?))
     }
 
-    /// Sorts the partitions by member. `sizes` says how many each member owns.
+    /// Sorts the partitions by member. `sizes` has the count of each member.
     pub(super) fn into_assignment(self, sizes: Vec<usize>) -> GroupAssignment {
         let mut parts = Buckets::new(sizes);
         for (topic, range) in (0..).zip(self.topics) {
@@ -65,7 +66,8 @@ impl Owners {
     }
 }
 
-/// Gives a member a partition of the topic with these `owners`. Returns the partition, or `None` if it is taken or does not exist.
+/// Gives a member a partition of the topic with these `owners`. Returns the partition, or `None` if
+/// it is taken or does not exist.
 pub(super) fn claim(owners: &mut [u32], partition: i32, member: u32) -> Option<usize> {
     // A negative number becomes too large for any topic.
     let partition = partition.cast_unsigned() as usize;

@@ -1,7 +1,8 @@
 //! Which members subscribe to each topic.
 //!
-//! A large group has many more subscriptions than partitions. They are read once, into a set of bits for each topic. A set
-//! leaves out its empty words, so that memory is bounded by subscriptions and not by members times topics.
+//! A large group has many more subscriptions than partitions. They are read once, into a set of
+//! bits for each topic. A set leaves out its empty words, so that memory is bounded by
+//! subscriptions and not by members times topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -94,7 +95,8 @@ impl Subscribers {
     }
 }
 
-/// Sets a bit in the word of a topic. Returns whether the topic is new: its word was empty, or it has none.
+/// Sets a bit in the word of a topic. Returns whether the topic is new: its word was empty, or it
+/// has none.
 fn set_bit(words: &mut [u64], topic: u32, bit: usize) -> bool {
     words.get_mut(topic as usize).is_none_or(|bits| mem::replace(bits, *bits | 1 << bit) == 0)
 }

@@ -21,8 +21,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     for ((number, member), size) in (0..).zip(members).zip(&mut sizes) {
         let most = share + usize::from(extra > 0);
         let owned = keep(&mut owners, number, member.owned, most, &mut surplus);
-        // A member that does not need an extra place leaves it to a later one that may use it already, unless only as many
-        // members are left as there are places.
+        // A member that does not need an extra place leaves it to a later one that may use it
+        // already, unless only as many members are left as there are places.
         if extra > 0 && (owned > share || members.len() - number as usize <= extra) {
             *size += 1;
             extra -= 1;
@@ -35,7 +35,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     Ok(owners.into_assignment(sizes))
 }
 
-/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The places of the others go to `surplus`.
+/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The places of
+/// the others go to `surplus`.
 fn keep(
     owners: &mut Owners,
     member: u32,
@@ -57,18 +58,19 @@ fn keep(
     most - room
 }
 
-/// Gives each waiting member as many partitions as it has room for: first the free ones in order, then the surplus of others.
+/// Gives each waiting member as many partitions as it has room for: first the free ones in order,
+/// then the surplus of others.
 fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
     let room: usize = waiting.iter().map(|&(_, room)| room).sum();
-    let mut takers = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
+    let mut least_loaded = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
     // The count ends the search at the last free partition.
     let free = owners.iter_mut().filter(|owner| **owner == NOBODY).take(room - surplus.len());
-    for (owner, taker) in free.zip(&mut takers) {
-        *owner = taker;
+    for (owner, receiver) in free.zip(&mut least_loaded) {
+        *owner = receiver;
     }
-    for (&place, taker) in surplus.iter().zip(takers) {
+    for (&place, receiver) in surplus.iter().zip(least_loaded) {
         if let Some(owner) = owners.get_mut(place) {
-            *owner = taker;
+            *owner = receiver;
         }
     }
 }

@@ -20,6 +20,7 @@ pub struct GroupProtocol<'a> {
 /// `JoinGroup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequest")]
+#[doc(alias = "JoinGroupRequest")]
 pub struct JoinGroup<'a> {
     /// The version of the request. Members need an id of their own before they join from version 4 on, and may be told to skip
     /// the assignment from version 9 on.
@@ -73,6 +74,7 @@ pub struct MemberAssignment<'a> {
 /// `SyncGroup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupRequest")]
+#[doc(alias = "SyncGroupRequest")]
 pub struct SyncGroup<'a> {
     /// The group.
     pub group_id: &'a str,
@@ -93,6 +95,7 @@ pub struct SyncGroup<'a> {
 /// `Heartbeat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of HeartbeatRequest")]
+#[doc(alias = "HeartbeatRequest")]
 pub struct Heartbeat<'a> {
     /// The group.
     pub group_id: &'a str,
@@ -117,6 +120,7 @@ pub struct LeavingMember<'a> {
 /// `LeaveGroup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of LeaveGroupRequest")]
+#[doc(alias = "LeaveGroupRequest")]
 pub struct LeaveGroup<'a> {
     /// The group.
     pub group_id: &'a str,
@@ -140,6 +144,7 @@ pub struct JoinedMember {
 /// version 7 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupResponse")]
+#[doc(alias = "JoinGroupResponse")]
 pub struct JoinAnswer {
     /// Whether the member has joined.
     pub result: Result<(), ClassicGroupError>,
@@ -181,6 +186,7 @@ impl JoinAnswer {
 /// What a `SyncGroup` is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupResponse")]
+#[doc(alias = "SyncGroupResponse")]
 pub struct SyncAnswer {
     /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
@@ -193,6 +199,7 @@ pub struct SyncAnswer {
 /// What became of a member that was to leave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of MemberResponse")]
+#[doc(alias = "LeaveGroupResponse")]
 pub struct LeaveAnswer {
     /// The member's id, as in the request.
     pub member_id: Box<str>,

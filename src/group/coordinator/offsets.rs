@@ -42,6 +42,7 @@ impl GroupCoordinator {
 
     /// `TxnOffsetCommit`: the offsets count when the producer's transaction is [committed](Self::end_transaction). Before this
     /// call, have the transaction's coordinator verify that the transaction includes this partition. O(partitions).
+    #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage_offsets(
         &mut self,
         request: RequestId,
@@ -200,9 +201,9 @@ impl GroupCoordinator {
     fn delete_offsets_of_topics(&mut self, topics: &[ChangedTopic], or_unknown_id: bool) -> bool {
         let topics: Vec<(&str, TopicId)> =
             topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let doomed = self.journal.store.of_deleted(&topics, or_unknown_id);
-        let has_offsets = !doomed.is_empty();
-        self.journal.delete_offsets(doomed);
+        let tombstones = self.journal.store.of_deleted(&topics, or_unknown_id);
+        let has_offsets = !tombstones.is_empty();
+        self.journal.delete_offsets(tombstones);
         has_offsets
     }
 
@@ -361,11 +362,11 @@ impl GroupCoordinator {
         }
         // Whether a group of another kind may go is for its own coordinator to say.
         let may_go = !matches!(group, Some(Kind::Foreign(_)));
-        let doomed = with_view(group, "", None, |view| {
+        let tombstones = with_view(group, "", None, |view| {
             self.journal.store.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
         });
-        let is_gone = doomed.is_last && may_go;
-        self.journal.delete_offsets(doomed);
+        let is_gone = tombstones.is_last && may_go;
+        self.journal.delete_offsets(tombstones);
         if is_gone {
             info!(group = %id, "deleted a group that is empty and has no offsets");
             self.journal.store.forget(id);
@@ -383,8 +384,8 @@ impl GroupCoordinator {
     /// Forgets all offsets of a group that is to be deleted, and writes so.
     pub(super) fn delete_offsets_of(&mut self, group_id: &str) {
         info!(group = group_id, "deleted a group on request");
-        let doomed = self.journal.store.all_of(group_id.into());
-        self.journal.delete_offsets(doomed);
+        let tombstones = self.journal.store.all_of(group_id.into());
+        self.journal.delete_offsets(tombstones);
         self.journal.store.forget(group_id.into());
     }
 

@@ -3,9 +3,9 @@
 use tracing::debug;
 
 use super::error::OffsetsError;
-use super::permit::may_commit;
 use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
 use super::store::OffsetStore;
+use super::validation::may_commit;
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::codec::{Text, check_short_text};
 use crate::error_code::ErrorCode;
@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 /// About how many bytes the record of an offset has, without the names of group and topic.
 const RECORD_BYTES: usize = 80;
 
-/// What a commit is answered whose batch no log takes. Each record repeats names that the request has once, so that this has to be
-/// found out before all are made.
+/// The error of a commit whose batch no log takes. Each record repeats names that the request has
+/// once, so that this has to be found out before all are made.
 const TOO_LARGE: OffsetsError =
     OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
@@ -44,7 +44,8 @@ pub(in crate::group) struct CommitContext {
 }
 
 impl OffsetStore {
-    /// Commits offsets, or stages them in the transaction of a producer. Their records are added to `records`. O(partitions).
+    /// Commits offsets, or stages them in the transaction of a producer. Their records are added to
+    /// `records`. O(partitions).
     ///
     /// # Errors
     /// [`OffsetsError`]. The operation has to be abandoned.
@@ -74,7 +75,8 @@ impl OffsetStore {
         self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)
             .map_err(OffsetsError::Limit)
             .inspect_err(log)?;
-        // Deviation: Kafka's sum has no end to stop at, and an offset that is to be kept for ever expires at once.
+        // Deviation: Kafka's sum has no end to stop at, and an offset that is to be kept for ever
+        // expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
@@ -82,14 +84,15 @@ impl OffsetStore {
         let number = if let Some(number) = found {
             number
         } else {
-            // A commit without records makes a group too, and no list of groups could name this one.
+            // A commit without records makes a group too, and no list of groups could name this
+            // one.
             check_short_text(group_id.as_bytes(), "group id")?;
             self.entry(group_id)
         };
         self.set_known(number, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let (mut place, mut room) = (0, self.names_max_bytes);
-        for run in commit.offsets.chunk_by(is_alike) {
+        for run in commit.offsets.chunk_by(shares_value) {
             let [first, others @ ..] = run else { continue };
             place += run.len();
             if is_longer(first.metadata, self.metadata_max) {
@@ -128,16 +131,16 @@ impl OffsetStore {
 
 /// Whether two offsets of one request differ in nothing but their numbers.
 #[inline]
-fn is_alike(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
+fn shares_value(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
     one.topic_id == other.topic_id
         && is_same(one.topic, other.topic)
         && is_same(one.metadata, other.metadata)
 }
 
-/// What the record of an offset says.
+/// The value of an offset's record.
 ///
-/// Deviation: Kafka goes on with the topic id and leader epoch of an offset that expires, which its record does not have, until the
-/// log is read again.
+/// Deviation: Kafka goes on with the topic id and leader epoch of an offset that expires, which its
+/// record does not have, until the log is read again.
 fn value_of<'a>(
     offset: &OffsetToCommit<'a>,
     commit_time: Timestamp,
@@ -154,7 +157,7 @@ fn value_of<'a>(
     value.as_written()
 }
 
-/// Whether a text has more units of UTF-16, which Kafka counts.
+/// Whether a string has more units of UTF-16, which Kafka counts.
 fn is_longer(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
 }

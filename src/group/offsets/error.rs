@@ -24,18 +24,20 @@ pub enum OffsetsError {
     /// Another member has the instance id.
     #[error("another member has taken the instance id")]
     FencedInstance,
-    /// A member of the classic protocol speaks for another generation than the group's.
+    /// A member of the classic protocol has another generation than the group's.
     #[error("generation {received}, where the group is at {current}")]
     Generation {
-        /// What the request says.
+        /// The value in the request.
         received: i32,
-        /// The group's generation, or the member's epoch in a consumer group; -1 if there is no group.
+        /// The group's generation, or the member's epoch in a consumer group; -1 if there is no
+        /// group.
         current: i32,
     },
-    /// The member's epoch is not that of the request, and the partition was not the member's at that epoch.
+    /// The member's epoch is not that of the request, and the partition was not the member's at
+    /// that epoch.
     #[error("epoch {received}, where the member is at {current}")]
     StaleEpoch {
-        /// What the request says.
+        /// The value in the request.
         received: i32,
         /// The member's epoch.
         current: i32,
@@ -62,16 +64,17 @@ pub enum OffsetsError {
     /// backlog of writes.
     #[error(transparent)]
     Limit(#[from] GroupLimit),
-    /// The partition is being loaded, or is coordinated elsewhere, or its log has not taken what was to be written.
+    /// The partition is being loaded, or is coordinated elsewhere, or its log has not taken what
+    /// was to be written.
     #[error("not written: {code}")]
     NotWritten {
-        /// What the client is told.
+        /// The error code of the response.
         code: ErrorCode,
     },
 }
 
 impl OffsetsError {
-    /// The code that Kafka answers.
+    /// Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownGroup => ErrorCode::GroupIdNotFound,

@@ -5,16 +5,17 @@ use alloc::vec::Vec;
 
 use super::error::OffsetsError;
 use super::pages::Slot;
-use super::permit::may_fetch;
 use super::request::{FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, is_same};
 use super::store::{Key, OffsetStore};
+use super::validation::may_fetch;
 use super::view::GroupView;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
 
 impl OffsetStore {
-    /// The offsets of a group: what is replicated, or, with `require_stable`, what is written and not subject to an open transaction.
-    /// O(partitions) of the request, or of the group. `image` has the topic ids for a fetch of all.
+    /// The offsets of a group: what is replicated, or, with `require_stable`, what is written and
+    /// not subject to an open transaction. O(partitions) of the request, or of the group. `image`
+    /// has the topic ids for a fetch of all.
     ///
     /// # Errors
     /// [`OffsetsError`], if the member that asks is not the group's, or not at its epoch.
@@ -60,14 +61,16 @@ impl OffsetStore {
 
     /// Whether an offset may be of the topic with this id, and not of a deleted one of its name.
     fn is_of_topic(&self, slot: &Slot, topic_id: TopicId) -> bool {
-        let stored = self.details.get(slot.detail).map(|it| it.topic_id).unwrap_or_default();
+        let stored =
+            self.offset_metadata.get(slot.detail).map(|it| it.topic_id).unwrap_or_default();
         stored.is_zero() || topic_id.is_zero() || stored == topic_id
     }
 
     /// All partitions that have an offset.
     ///
-    /// Deviation: Kafka leaves out those for which an open transaction has staged the first one, and the client takes them for new.
-    /// It also lists offsets of a deleted topic under a new topic of the same name.
+    /// Deviation: Kafka leaves out those for which an open transaction has staged the first one,
+    /// and the client takes them for new. It also lists offsets of a deleted topic under a new
+    /// topic of the same name.
     fn fetch_all(
         &self,
         group: u32,
@@ -116,7 +119,7 @@ impl OffsetStore {
     }
 
     fn fetched(&self, slot: &Slot) -> FetchedOffset {
-        let metadata = self.details.get(slot.detail).map(|detail| &*detail.metadata);
+        let metadata = self.offset_metadata.get(slot.detail).map(|detail| &*detail.metadata);
         FetchedOffset::Committed {
             offset: slot.offset,
             leader_epoch: Some(slot.leader_epoch).filter(|&epoch| epoch != -1),

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct InspectOffsets {
-    /// The groups that exist as far as their offsets say, in order.
+    /// The groups that exist according to their offsets, in order.
     pub groups: Vec<Box<str>>,
     /// The committed offsets, by group, topic and partition.
     pub committed: Vec<InspectedOffset>,
@@ -41,7 +41,7 @@ pub struct InspectedOffset {
 impl OffsetStore {
     pub(in crate::group) fn inspect(&self) -> InspectOffsets {
         let shown = |key: Key, slot: &Slot| {
-            let detail = self.details.get(slot.detail);
+            let detail = self.offset_metadata.get(slot.detail);
             let expires = detail.and_then(|detail| detail.expires);
             let value = OffsetCommitValue {
                 offset: slot.offset,
@@ -76,7 +76,7 @@ impl OffsetStore {
             .collect();
         committed.sort_unstable();
         let mut staged: Vec<(i64, InspectedOffset)> =
-            self.staged.iter().map(|(&(id, key), slot)| (id, shown(key, slot))).collect();
+            self.pending.iter().map(|(&(id, key), slot)| (id, shown(key, slot))).collect();
         staged.sort_unstable();
         InspectOffsets { groups, committed, staged }
     }

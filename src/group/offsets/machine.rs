@@ -7,7 +7,7 @@ use super::commit::CommitContext;
 use super::config::OffsetsConfig;
 use super::error::OffsetsError;
 use super::inspect::InspectOffsets;
-use super::removal::Doomed;
+use super::removal::PendingTombstones;
 use super::request::{
     CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, Producer, TransactionEnd,
 };
@@ -31,16 +31,18 @@ use crate::topic::TopicId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum OffsetsEffect {
-    /// Write this batch to the partition, then call [`appended`](Offsets::appended). No other write is asked for before that.
+    /// Write this batch to the partition, then call [`appended`](Offsets::appended). No other write
+    /// is asked for before that.
     Append(GroupWrite),
-    /// Answer a request.
+    /// Send the response to a request.
     Answer {
         /// The request.
         request: RequestId,
-        /// Its answer.
+        /// Its response.
         answer: OffsetsAnswer,
     },
-    /// The member of a classic group that has made this request is alive: its session begins anew. Its answer may still fail.
+    /// The member of a classic group that has made this request is alive: its session begins anew.
+    /// Its response may still fail.
     RenewSession {
         /// The request.
         request: RequestId,
@@ -52,9 +54,9 @@ pub enum OffsetsEffect {
     },
 }
 
-/// Who waits for a decision to be replicated.
+/// A response that waits until its writes are committed.
 #[derive(Clone, Debug)]
-struct Then {
+struct DeferredResponse {
     request: RequestId,
     answer: OffsetsAnswer,
 }
@@ -73,6 +75,7 @@ impl HeapSize for DeletedGroup {
 ///
 /// See the [module's docs](super) for how it is driven.
 #[derive(Clone, Debug)]
+#[doc(alias = "OffsetMetadataManager")]
 pub struct Offsets {
     config: OffsetsConfig,
     status: Status,
@@ -80,13 +83,13 @@ pub struct Offsets {
     replayed_end: Option<i64>,
     /// The memory in use after the load.
     loaded_bytes: usize,
-    journal: Journal<DeletedGroup, Then, OffsetStore>,
+    journal: Journal<DeletedGroup, DeferredResponse, OffsetStore>,
     effects: VecDeque<OffsetsEffect>,
 }
 
 impl Offsets {
-    /// The offsets of a partition that this broker leads. Requests are answered `COORDINATOR_LOAD_IN_PROGRESS` until it is
-    /// [loaded](Self::loaded).
+    /// The offsets of a partition that this broker leads. Requests get
+    /// `COORDINATOR_LOAD_IN_PROGRESS` until it is [loaded](Self::loaded).
     pub fn new(config: OffsetsConfig) -> Self {
         Self {
             journal: Journal::new(OffsetStore::new(&config), config.batch_max_bytes),
@@ -98,15 +101,17 @@ impl Offsets {
         }
     }
 
-    /// Takes the next record of the partition, from its start to its end, with the producer id of its batch if that is transactional.
-    /// Of other records only the end of a group matters. O(bytes).
+    /// Takes the next record of the partition, from its start to its end, with the producer id of
+    /// its batch if that is transactional. Of other records only the end of a group matters.
+    /// O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         if self.is_replaying() {
             self.journal.store.replay(record, producer_id);
         }
     }
 
-    /// Takes the control record that ends the transaction of a producer, in its place among the others.
+    /// Takes the control record that ends the transaction of a producer, in its place among the
+    /// others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
         if self.is_replaying() {
             self.journal.store.end_transaction(producer_id, is_committed);
@@ -148,8 +153,9 @@ impl Offsets {
         OffsetsStats { bytes: stats.bytes + heap::spare(&self.effects) as u64, ..stats }
     }
 
-    /// Another broker leads the partition, or this one under another epoch. Requests that wait are answered `NOT_COORDINATOR`, and so is
-    /// whatever still comes. Carry the effects out and drop the machine.
+    /// Another broker leads the partition, or this one under another epoch. Requests that wait get
+    /// `NOT_COORDINATOR`, and so is whatever still comes. Carry the effects out and drop the
+    /// machine.
     pub fn close(&mut self) {
         self.status = Status::Closed;
         self.journal.close();
@@ -162,8 +168,8 @@ impl Offsets {
 
     /// `OffsetCommit`. `group` is the host's group of this id, if there is one. O(partitions).
     ///
-    /// A client that is no member may commit for a group that does not exist. The group exists from then on, without the host's doing:
-    /// it goes with its last offset.
+    /// A client that is no member may commit for a group that does not exist. The group exists from
+    /// then on, without the host's doing: it goes with its last offset.
     pub fn commit(
         &mut self,
         request: RequestId,
@@ -175,8 +181,10 @@ impl Offsets {
         self.write(request, commit, None, group, now, time);
     }
 
-    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is [committed](Self::end_transaction). Before this
-    /// call, have the transaction's coordinator verify that the transaction includes this partition. O(partitions).
+    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is
+    /// [committed](Self::end_transaction). Before this call, have the transaction's coordinator
+    /// verify that the transaction includes this partition. O(partitions).
+    #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage(
         &mut self,
         request: RequestId,
@@ -217,14 +225,14 @@ impl Offsets {
                 }
                 let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
                 let answer = OffsetsAnswer::Commit(Ok(committed.refused));
-                self.decided(kind, Then { request, answer }, now, time);
+                self.finish_operation(kind, DeferredResponse { request, answer }, now, time);
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Commit(Err(error))),
         }
     }
 
-    /// `WriteTxnMarkers`, for this partition: what the producer has staged counts from now on, or never. O(s log n), with s staged
-    /// offsets.
+    /// `WriteTxnMarkers`, for this partition: what the producer has staged counts from now on, or
+    /// never. O(s log n), with s staged offsets.
     pub fn end_transaction(
         &mut self,
         request: RequestId,
@@ -237,13 +245,13 @@ impl Offsets {
             return self.refuse(request, answer.failed(error));
         }
         self.journal.store.end_transaction(end.producer.id, end.is_committed);
-        self.decided(end.marker(), Then { request, answer }, now, time);
+        self.finish_operation(end.marker(), DeferredResponse { request, answer }, now, time);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
     ///
-    /// Without `require_stable` it is answered at once with what is replicated, and `group` has to be as of then. Else the answer waits for
-    /// all that was written before.
+    /// Without `require_stable` it returns at once what is replicated, and `group` has to be as of
+    /// then. Else the response waits for all that was written before.
     pub fn fetch(
         &mut self,
         request: RequestId,
@@ -282,7 +290,12 @@ impl Offsets {
     ) {
         let answer = OffsetsAnswer::Fetch(fetched);
         if fetch.require_stable && matches!(answer, OffsetsAnswer::Fetch(Ok(_))) {
-            self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
+            self.finish_operation(
+                GroupWriteKind::Plain,
+                DeferredResponse { request, answer },
+                now,
+                time,
+            );
         } else {
             self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
@@ -304,7 +317,12 @@ impl Offsets {
         match deleted {
             Ok(refused) => {
                 let answer = OffsetsAnswer::Delete(Ok(refused));
-                self.decided(GroupWriteKind::Plain, Then { request, answer }, now, time);
+                self.finish_operation(
+                    GroupWriteKind::Plain,
+                    DeferredResponse { request, answer },
+                    now,
+                    time,
+                );
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Delete(Err(error))),
         }
@@ -312,8 +330,9 @@ impl Offsets {
 
     /// `DeleteGroups`, for one group. Returns whether the group is gone. O(offsets).
     ///
-    /// `own_keys` are the keys of the records that the host has in this partition for a group of its own: their tombstones are written
-    /// behind those of the offsets. If the log refuses them, the group [is back](OffsetsEffect::RestoreGroup).
+    /// `own_keys` are the keys of the records that the host has in this partition for a group of
+    /// its own: their tombstones are written behind those of the offsets. If the log refuses them,
+    /// the group [is back](OffsetsEffect::RestoreGroup).
     pub fn delete_group(
         &mut self,
         request: RequestId,
@@ -324,11 +343,11 @@ impl Offsets {
     ) -> bool {
         let view = group.map(|(view, _)| view);
         match self.serve().and_then(|()| self.journal.store.delete_group(group_id, view)) {
-            Ok(doomed) => {
+            Ok(tombstones) => {
                 let answer = OffsetsAnswer::DeleteGroup(Ok(()));
-                let then = Then { request, answer };
-                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed);
-                self.decided(GroupWriteKind::Plain, then, now, time);
+                let deferred = DeferredResponse { request, answer };
+                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
+                self.finish_operation(GroupWriteKind::Plain, deferred, now, time);
                 true
             }
             Err(error) => {
@@ -338,27 +357,31 @@ impl Offsets {
         }
     }
 
-    /// The groups for which offsets were committed or staged, replicated or not, in no particular order. `ListGroups` names those that
-    /// the host does not have as empty classic groups without a protocol type. O(groups).
+    /// The groups for which offsets were committed or staged, replicated or not, in no particular
+    /// order. `ListGroups` names those that the host does not have as empty classic groups without
+    /// a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
         self.journal.store.known()
     }
 
-    /// Tells that a group of the host has become empty, or was empty when the host has loaded it. If it has no offsets, the next sweep
-    /// removes it. O(log groups).
+    /// Reports that a group of the host has become empty, or was empty when the host has loaded it.
+    /// If it has no offsets, the next sweep removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
         self.journal.store.emptied(group_id.into(), group);
     }
 
-    /// The groups that a sweep has to look at: call [`expire`](Self::expire) for each. Kafka sweeps every 10 minutes, and first that long
-    /// after a load. O(1) if there is none.
+    /// The groups that a sweep has to look at: call [`expire`](Self::expire) for each. Kafka sweeps
+    /// every 10 minutes, and first that long after a load. O(1) if there is none.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
         self.journal.store.due_groups(time)
     }
 
-    /// Forgets the offsets of a group that are due, and then the group, if it is not used any more. Returns whether it is gone. O(offsets).
+    /// Forgets the offsets of a group that are due, and then the group, if it is not used any more.
+    /// Returns whether it is gone. O(offsets).
     ///
-    /// `own_keys` are the keys of the records of a host's own group, as for [`delete_group`](Self::delete_group).
+    /// `own_keys` are the keys of the records of a host's own group, as for
+    /// [`delete_group`](Self::delete_group).
+    #[doc(alias = "cleanupExpiredOffsets")]
     pub fn expire(
         &mut self,
         group_id: &str,
@@ -376,12 +399,12 @@ impl Offsets {
             return false;
         }
         let view = group.map_or(&GroupView::SIMPLE, |(view, _)| view);
-        let doomed = self.journal.store.expired(group_id.into(), view, time);
-        let is_gone = doomed.is_last;
+        let tombstones = self.journal.store.expired(group_id.into(), view, time);
+        let is_gone = tombstones.is_last;
         if is_gone {
-            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), doomed);
+            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
         } else {
-            self.journal.delete_offsets(doomed);
+            self.journal.delete_offsets(tombstones);
             self.journal.store.swept(group_id.into(), view);
         }
         self.journal.finish(GroupWriteKind::Plain, time);
@@ -391,14 +414,19 @@ impl Offsets {
     /// Forgets the offsets of topics that were deleted, by name and id. O(their offsets).
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.serve().is_ok() {
-            let doomed = self.journal.store.of_deleted(topics, true);
-            self.journal.delete_offsets(doomed);
+            let tombstones = self.journal.store.of_deleted(topics, true);
+            self.journal.delete_offsets(tombstones);
             self.journal.finish(GroupWriteKind::Plain, time);
         }
     }
 
-    fn remove_group(&mut self, group_id: &str, own_keys: Option<&[&[u8]]>, doomed: Doomed) {
-        self.journal.delete_offsets(doomed);
+    fn remove_group(
+        &mut self,
+        group_id: &str,
+        own_keys: Option<&[&[u8]]>,
+        tombstones: PendingTombstones,
+    ) {
+        self.journal.delete_offsets(tombstones);
         self.journal.store.forget(group_id.into());
         let records = self.journal.records();
         if let Some(own_keys) = own_keys {
@@ -414,13 +442,14 @@ impl Offsets {
         }
     }
 
-    /// The next thing to do; they must take effect in this order. O(1).
+    /// The next effect. Execute them in order. O(1).
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
         self.effects.pop_front().or_else(|| self.journal.poll_write().map(OffsetsEffect::Append))
     }
 
-    /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is or will
-    /// be in the log. If neither is known, [close](Self::close) the machine and load the partition again.
+    /// What became of a write: the offset of its first record, or the code with which the log
+    /// refused it, so that nothing of it is or will be in the log. If neither is known,
+    /// [close](Self::close) the machine and load the partition again.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         if let Some(refusal) = self.journal.appended(write, result) {
             let restored = refusal.undo.into_iter();
@@ -433,7 +462,8 @@ impl Offsets {
     /// replication calls this after each [result](Self::appended).
     ///
     /// Only a high watermark of the leader epoch of this machine counts. After a truncation a
-    /// follower's high watermark passes offsets that hold other records: [close](Self::close) first.
+    /// follower's high watermark passes offsets that hold other records: [close](Self::close)
+    /// first.
     pub fn committed(&mut self, offset: i64) {
         self.journal.committed(offset);
         if self.replayed_end.is_some_and(|end| end <= offset) {
@@ -448,8 +478,8 @@ impl Offsets {
         self.journal.next_due().map(Due::at)
     }
 
-    /// Answers the request that has waited too long for its records to be replicated. They may still be. Call it until
-    /// [`next_deadline`](Self::next_deadline) lies ahead.
+    /// Fails the request that has waited too long for its records to be replicated. They may still
+    /// be. Call it until [`next_deadline`](Self::next_deadline) lies ahead.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.journal.time_out();
@@ -458,11 +488,17 @@ impl Offsets {
     }
 
     /// Ends an operation. Its request gets the response when all that was written is committed.
-    fn decided(&mut self, kind: GroupWriteKind, then: Then, now: Monotonic, time: Timestamp) {
+    fn finish_operation(
+        &mut self,
+        kind: GroupWriteKind,
+        deferred: DeferredResponse,
+        now: Monotonic,
+        time: Timestamp,
+    ) {
         // There are no other deadlines to be ordered with.
         let due = Due::new(now.saturating_add(self.config.commit_timeout_ms.into()), 0);
         let operation = self.journal.finish(kind, time);
-        self.journal.defer(operation, due, then);
+        self.journal.defer(operation, due, deferred);
         self.complete_deferred();
     }
 
@@ -473,11 +509,12 @@ impl Offsets {
 
     /// Responds to the requests whose writes have failed or are committed.
     fn complete_deferred(&mut self) {
-        while let Some((Then { request, answer }, failure)) = self.journal.poll_failed() {
+        while let Some((DeferredResponse { request, answer }, failure)) = self.journal.poll_failed()
+        {
             let answer = answer.failed(failure.into());
             self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
-        while let Some(Then { request, answer }) = self.journal.poll_committed() {
+        while let Some(DeferredResponse { request, answer }) = self.journal.poll_committed() {
             self.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }

@@ -1,24 +1,26 @@
 //! Committed offsets: where groups go on reading.
 //!
-//! A consumer commits the offset of the next record that it will read, and whoever reads the partition for the group after it goes on
-//! from there. The coordinator keeps these offsets in memory and in its partition of `__consumer_offsets`. It decides who may commit,
-//! what a fetch returns, how offsets that belong to a transaction become visible, and when an offset is forgotten.
+//! A consumer commits the offset of the next record that it will read, and the next member that
+//! reads the partition goes on from there. The coordinator keeps these offsets in memory and in its
+//! partition of `__consumer_offsets`. It validates commits, and decides what a fetch returns, how
+//! offsets that belong to a transaction become visible, and when an offset is forgotten.
 //!
-//! [`GroupCoordinator`](crate::group::GroupCoordinator) has all of it. [`Offsets`] is the same for a host that has groups of its own:
-//! the host passes a [`GroupView`] of the group with each request. `None` says that the host has no such group, so a client may commit
-//! without being a member.
+//! [`GroupCoordinator`](crate::group::GroupCoordinator) has all of it. [`Offsets`] is the same for
+//! a host that has groups of its own: the host passes a [`GroupView`] of the group with each
+//! request. `None` means that the host has no such group, so a client may commit without being a
+//! member.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
 //! | committed | the group goes on here |
-//! | staged | committed in a transaction that is still open; the partition is *open* until its marker comes |
+//! | staged | Kafka's *pending transactional offset*: committed in a transaction that is still open; the partition is *open* until its marker comes |
 //! | marker | the control record that ends a producer's transaction in this partition |
 //! | simple group | a group that exists only because offsets were committed in its name. The host does not keep it |
 //! | retention | how long an offset is kept that its group does not use any more |
-//! | sweep | the periodic look for offsets that are due |
-//! | replicated | what a fetch returns, unless it requires stable offsets |
+//! | sweep | Kafka's *offset expiration*: the periodic deletion of expired offsets |
+//! | replicated | below the high watermark: what a fetch returns, unless it requires stable offsets |
 //!
 //! # Commit and fetch
 //!
@@ -97,16 +99,18 @@
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
 //! | an administrator deletes offsets or a group | [`delete`](Offsets::delete), [`delete_group`](Offsets::delete_group). If that returns `true`, drop the host's group |
 //! | an administrator lists groups | [`groups`](Offsets::groups), for those that have nothing but offsets |
-//! | the log has answered a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
+//! | the log has appended or refused a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
 //! | topics are deleted | [`delete_topics`](Offsets::delete_topics) |
 //! | [`next_deadline`](Offsets::next_deadline) has come | [`handle_timeout`](Offsets::handle_timeout) |
 //! | another broker is elected | [`close`](Offsets::close), then the last effects |
 //!
-//! Two effects concern the host's own groups. [`RenewSession`](OffsetsEffect::RenewSession) counts a commit as a heartbeat.
-//! [`RestoreGroup`](OffsetsEffect::RestoreGroup) undoes a deletion that the log has refused, so the host must be able to bring a
-//! dropped group back until the log has taken the write.
+//! Two effects concern the host's own groups. [`RenewSession`](OffsetsEffect::RenewSession) counts
+//! a commit as a heartbeat. [`RestoreGroup`](OffsetsEffect::RestoreGroup) undoes a deletion that
+//! the log has refused, so the host must be able to bring a dropped group back until the log has
+//! taken the write.
 //!
-//! A host that keeps offsets as rows of its own takes the decisions alone: [`may_commit`], [`is_due`] and [`wins`].
+//! A host that keeps offsets as rows of its own takes the decisions alone: [`may_commit`],
+//! [`is_due`] and [`wins`].
 //!
 //! # Invariants
 //!
@@ -122,30 +126,33 @@
 //! - GO-8: a committed transaction never replaces an offset whose record is a later one.
 //! - GO-9: committed offsets are ordered as their records are, and no two are of one record.
 //! - GO-10: a tombstone leaves neither a committed nor a staged offset.
-//! - GO-11: a sweep forgets offsets only that are due, not consumed and not open; a second one at the same time forgets none.
+//! - GO-11: a sweep forgets offsets only that are due, not consumed and not open; a second one at
+//!   the same time forgets none.
 //! - GO-12: no sweep removes a group that has an offset, an open partition or a member.
-//! - GO-13: a plain fetch returns what was once replicated as a whole; what a stable fetch returns is never taken back.
+//! - GO-13: a plain fetch returns what was once replicated as a whole; what a stable fetch returns
+//!   is never rolled back.
 //! - GO-14: a stable fetch returns no offset of an open partition.
-//! - GO-15: each partition of a request has one answer, in its place.
+//! - GO-15: each partition of a request has one response, in its place.
 //! - GO-16: a partition that is refused for its metadata does not touch the others.
 //! - GO-17: each group that has offsets exists.
-//! - GO-18: no answer depends on the order of groups, topics or producers in memory.
-//! - GO-19: a record is read as it was written, but for fields that its version lacks; no bytes panic.
+//! - GO-18: no response depends on the order of groups, topics or producers in memory.
+//! - GO-19: a record is read as it was written, but for fields that its version lacks; no bytes
+//!   panic.
 //! - GO-20: what is done for one group costs nothing that grows with other groups.
 
 mod commit;
 mod config;
-mod details;
 mod error;
 mod fetch;
 mod inspect;
 mod machine;
+mod metadata;
 mod pages;
-mod permit;
 mod removal;
 mod request;
 mod store;
 mod usage;
+mod validation;
 mod view;
 
 pub(super) use commit::CommitContext;
@@ -154,7 +161,6 @@ pub use error::OffsetsError;
 #[doc(hidden)]
 pub use inspect::{InspectOffsets, InspectedOffset};
 pub use machine::{Offsets, OffsetsEffect};
-pub use permit::{Permit, may_commit};
 pub use removal::is_due;
 pub use request::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
@@ -163,6 +169,7 @@ pub use request::{
 pub use store::wins;
 pub(super) use store::{DueCursor, OffsetStore};
 pub use usage::OffsetsStats;
+pub use validation::{Permit, may_commit};
 pub use view::{
     ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView, Topics,
 };

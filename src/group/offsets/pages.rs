@@ -1,7 +1,7 @@
 //! The offsets of one group, in the least memory.
 //!
-//! Most groups consume one topic: its offsets stand in one list, at the place of their partition. More topics, and very many
-//! partitions, make more lists.
+//! Most groups consume one topic: its offsets stand in one list, at the place of their partition.
+//! More topics, and very many partitions, make more lists.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

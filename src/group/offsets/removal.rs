@@ -1,4 +1,4 @@
-//! Forgetting offsets: on request, when their time is over, and with their topic.
+//! Deleting offsets: on request, when they expire, and with their topic.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -17,15 +17,15 @@ use crate::group_record::{GroupRecord, Text, TextTooLong};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
 
-/// Offsets that are to be forgotten.
+/// Offsets whose tombstones are to be written.
 #[derive(Clone, Debug, Default)]
-pub(in crate::group) struct Doomed {
+pub(in crate::group) struct PendingTombstones {
     pub(super) keys: Vec<Key>,
     /// Whether the group has none left then, and may go too.
     pub(in crate::group) is_last: bool,
 }
 
-impl Doomed {
+impl PendingTombstones {
     pub(in crate::group) const fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -36,11 +36,11 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     ///
     /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many
     /// offsets.
-    pub(in crate::group) fn delete_offsets(&mut self, doomed: Doomed) {
+    pub(in crate::group) fn delete_offsets(&mut self, tombstones: PendingTombstones) {
         self.split_point();
-        for key in doomed.keys.into_iter().rev() {
+        for key in tombstones.keys.into_iter().rev() {
             let (store, records) = self.store_and_records();
-            let written = store.bury(key, records);
+            let written = store.write_tombstone(key, records);
             debug_assert!(written.is_ok(), "stored names have been in a record");
             self.split_point();
         }
@@ -48,7 +48,8 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
 }
 
 impl OffsetStore {
-    /// `OffsetDelete`: forgets the offsets of topics that the group does not consume. O(partitions).
+    /// `OffsetDelete`: forgets the offsets of topics that the group does not consume.
+    /// O(partitions).
     ///
     /// # Errors
     /// [`OffsetsError`]. Nothing changed.
@@ -79,14 +80,14 @@ impl OffsetStore {
             } else if let Some(group) = number
                 && let Some(topic) = self.find_topic(topic.into())
             {
-                self.bury(Key { group, topic, partition }, records)?;
+                self.write_tombstone(Key { group, topic, partition }, records)?;
             }
         }
         Ok(refused)
     }
 
     /// Writes the tombstone of a partition that has an offset, be it staged, and forgets it.
-    fn bury(&mut self, key: Key, records: &mut Records) -> Result<(), TextTooLong> {
+    fn write_tombstone(&mut self, key: Key, records: &mut Records) -> Result<(), TextTooLong> {
         if self.live(key).is_some() || self.is_open(key) {
             records.put_record(&GroupRecord::OffsetCommit { key: self.named(key), value: None })?;
             self.remove(key);
@@ -102,7 +103,7 @@ impl OffsetStore {
         &self,
         group_id: &str,
         group: Option<&GroupView<'_>>,
-    ) -> Result<Doomed, OffsetsError> {
+    ) -> Result<PendingTombstones, OffsetsError> {
         match group {
             None if !self.knows(group_id.into()) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group))
@@ -120,9 +121,9 @@ impl OffsetStore {
     }
 
     /// All offsets of a group. O(offsets).
-    pub(in crate::group) fn all_of(&self, group_id: Text<'_>) -> Doomed {
+    pub(in crate::group) fn all_of(&self, group_id: Text<'_>) -> PendingTombstones {
         let keys = self.find(group_id).map(|number| self.keys_of(number));
-        Doomed { keys: keys.unwrap_or_default(), is_last: true }
+        PendingTombstones { keys: keys.unwrap_or_default(), is_last: true }
     }
 
     /// All partitions of a group, each once. The last one stands first.
@@ -142,32 +143,33 @@ impl OffsetStore {
         self.due(now).map(|number| self.named(Key { group: number, ..Key::FIRST }).group_id)
     }
 
-    /// The offsets of a group that are due: too old, not of a topic that the group consumes, and in no open transaction. O(offsets).
+    /// The offsets of a group that are due: too old, not of a topic that the group consumes, and in
+    /// no open transaction. O(offsets).
     pub(in crate::group) fn expired(
         &self,
         group_id: Text<'_>,
         view: &GroupView<'_>,
         now: Timestamp,
-    ) -> Doomed {
+    ) -> PendingTombstones {
         let Some(number) = self.find(group_id) else {
-            return Doomed { keys: Vec::new(), is_last: view.is_unused() };
+            return PendingTombstones { keys: Vec::new(), is_last: view.is_unused() };
         };
         let is_open = self.open_of(number).next().is_some();
         let Some(group) = self.groups.get(number).filter(|group| group.offsets > 0) else {
-            return Doomed { keys: Vec::new(), is_last: !is_open && view.is_unused() };
+            return PendingTombstones { keys: Vec::new(), is_last: !is_open && view.is_unused() };
         };
         let base = view.expiry_base();
         if base == ExpiryBase::Never {
-            return Doomed::default();
+            return PendingTombstones::default();
         }
         let mut is_last = !is_open;
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
         for (topic, slot) in group.pages.iter().filter(|(_, slot)| !slot.is_gone()) {
             let key = Key { group: number, topic, partition: slot.partition };
-            let expires = self.details.get(slot.detail).and_then(|detail| detail.expires);
+            let expires = self.offset_metadata.get(slot.detail).and_then(|detail| detail.expires);
             let committed = Timestamp::from_millis(slot.commit_time);
-            let is_doomed = is_due(committed, expires, base, now, self.retention_ms)
+            let is_expired = is_due(committed, expires, base, now, self.retention_ms)
                 && !self.is_open(key)
                 && !match subscribed {
                     Some((last, is_subscribed)) if last == topic => is_subscribed,
@@ -176,7 +178,7 @@ impl OffsetStore {
                         subscribed.insert((topic, view.subscribes_to(&name))).1
                     }
                 };
-            if is_doomed {
+            if is_expired {
                 keys.push(key);
             } else {
                 is_last = false;
@@ -186,13 +188,13 @@ impl OffsetStore {
             info!(group = %group_id, offsets = keys.len(), "offsets have expired");
         }
         keys.reverse();
-        Doomed { keys, is_last: is_last && view.is_unused() }
+        PendingTombstones { keys, is_last: is_last && view.is_unused() }
     }
 
     /// A sweep is through with a group, which stays.
     pub(in crate::group) fn swept(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
         if let Some(number) = self.find(group_id) {
-            self.looked_at(number);
+            self.reschedule_expiration(number);
         }
         self.emptied(group_id, view);
     }
@@ -217,25 +219,26 @@ impl OffsetStore {
     pub(in crate::group) fn forget(&mut self, group_id: Text<'_>) {
         if let Some(number) = self.find(group_id) {
             self.set_known(number, false);
-            self.looked_at(number);
+            self.reschedule_expiration(number);
         }
     }
 
     /// The offsets of topics that were deleted, in all groups. O(those offsets × log).
     /// `or_unknown_id` includes offsets without a topic id, by the name alone.
     ///
-    /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a transaction has staged an offset of the
-    /// old one. It writes a tombstone for the committed offset and one for each staged one, where one is enough.
+    /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a
+    /// transaction has staged an offset of the old one. It writes a tombstone for the committed
+    /// offset and one for each staged one, where one is enough.
     pub(in crate::group) fn of_deleted(
         &self,
         topics: &[(&str, TopicId)],
         or_unknown_id: bool,
-    ) -> Doomed {
+    ) -> PendingTombstones {
         let topics: BTreeSet<(u32, TopicId)> = { topics.iter() }
             .filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)))
             .collect();
         if topics.is_empty() {
-            return Doomed::default();
+            return PendingTombstones::default();
         }
         let names: BTreeSet<u32> = topics.iter().map(|&(topic, _)| topic).collect();
         let mut keys: Vec<Key> = names.into_iter().flat_map(|it| self.keys_of_topic(it)).collect();
@@ -244,9 +247,12 @@ impl OffsetStore {
         keys.dedup();
         keys.retain(|key| {
             let staged = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
-                .filter_map(|&(key, producer_id)| self.staged.get(&(producer_id, key)));
+                .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
             let mut ids = self.live(*key).into_iter().chain(staged).map(|slot| {
-                self.details.get(slot.detail).map(|detail| detail.topic_id).unwrap_or_default()
+                self.offset_metadata
+                    .get(slot.detail)
+                    .map(|detail| detail.topic_id)
+                    .unwrap_or_default()
             });
             ids.all(|id| or_unknown_id && id.is_zero() || topics.contains(&(key.topic, id)))
         });
@@ -258,12 +264,13 @@ impl OffsetStore {
             );
         }
         keys.reverse();
-        Doomed { keys, is_last: false }
+        PendingTombstones { keys, is_last: false }
     }
 }
 
-/// Whether an offset has been kept for long enough: until its own time, or else for the retention, from when its group says that it
-/// counts.
+/// Whether an offset has been kept for long enough: until its own time, or else for the retention,
+/// from the base that its group gives counts.
+#[doc(alias = "isOffsetExpired")]
 pub fn is_due(
     committed: Timestamp,
     expires: Option<Timestamp>,

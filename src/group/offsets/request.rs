@@ -1,4 +1,4 @@
-//! What clients ask for, and what they are answered.
+//! Requests for offsets, and their responses.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use crate::error_code::ErrorCode;
 use crate::group::write::GroupWriteKind;
 use crate::topic::TopicId;
 
-/// Who commits, in the words of the request.
+/// The member that commits, as the request identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the requests")]
 pub struct Caller<'a> {
@@ -25,13 +25,14 @@ pub struct Caller<'a> {
 /// `OffsetCommit`, or `TxnOffsetCommit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the requests")]
+#[doc(alias("OffsetCommitRequest", "TxnOffsetCommitRequest"))]
 pub struct CommitOffsets<'a> {
     /// The group's id.
     pub group_id: &'a str,
-    /// Who commits.
+    /// The member that commits.
     pub caller: Caller<'a>,
-    /// How long the offsets are to be kept, in milliseconds, in place of the group's retention. Only versions 2 to 4 of
-    /// `OffsetCommit` have it; -1 stands for none.
+    /// How long the offsets are to be kept, in milliseconds, in place of the group's retention.
+    /// Only versions 2 to 4 of `OffsetCommit` have it; -1 stands for none.
     pub retention_ms: Option<i64>,
     /// The offsets, in the order of the request.
     pub offsets: &'a [OffsetToCommit<'a>],
@@ -39,7 +40,7 @@ pub struct CommitOffsets<'a> {
 
 /// Whose transaction an offset is staged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "what names a producer")]
+#[allow(clippy::exhaustive_structs, reason = "kind names a producer")]
 pub struct Producer {
     /// The producer's id.
     pub id: i64,
@@ -50,6 +51,7 @@ pub struct Producer {
 /// The end of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of a marker")]
+#[doc(alias = "EndTransactionMarker")]
 pub struct TransactionEnd {
     /// Whose transaction it is.
     pub producer: Producer,
@@ -60,7 +62,7 @@ pub struct TransactionEnd {
 }
 
 impl TransactionEnd {
-    /// The write that says so.
+    /// The write of its marker.
     pub(in crate::group) const fn marker(&self) -> GroupWriteKind {
         GroupWriteKind::Marker {
             producer_id: self.producer.id,
@@ -99,6 +101,7 @@ pub struct OffsetToCommit<'a> {
 /// `OffsetFetch` for one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
+#[doc(alias = "OffsetFetchRequest")]
 pub struct FetchOffsets<'a> {
     /// The group's id.
     pub group_id: &'a str,
@@ -106,8 +109,8 @@ pub struct FetchOffsets<'a> {
     pub member_id: Option<&'a str>,
     /// The member's epoch; negative for a client that is no member.
     pub epoch: i32,
-    /// Whether partitions with offsets in open transactions are to be refused, and the answer is to hold whatever happens to the
-    /// coordinator. Without it the client gets what is replicated.
+    /// Whether partitions with offsets in open transactions are to be refused, and the response is
+    /// to hold whatever happens to the coordinator. Without it the client gets what is replicated.
     pub require_stable: bool,
     /// The partitions, in the order of the request; `None` for all that have an offset.
     pub partitions: Option<&'a [OffsetToFetch<'a>]>,
@@ -119,20 +122,21 @@ pub struct FetchOffsets<'a> {
 pub struct OffsetToFetch<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// The id that the topic has now, whether the request names it or not: an offset of a deleted topic of the same name is not
-    /// answered. Zero if it is not known.
+    /// The id that the topic has now, whether the request names it or not: an offset of a deleted
+    /// topic of the same name is not answered. Zero if it is not known.
     pub topic_id: TopicId,
     /// The partition's number.
     pub partition: i32,
 }
 
-/// What is answered for one partition of an `OffsetFetch`.
+/// The result for one partition of an `OffsetFetch`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "all that Kafka answers")]
 pub enum FetchedOffset {
     /// None is committed: offset -1, without an error.
     None,
-    /// A transaction has staged one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client asks again.
+    /// A transaction has staged one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client asks
+    /// again.
     Unstable,
     /// The group goes on here.
     Committed {
@@ -168,7 +172,8 @@ impl RefusedPartitions {
         Self { code, places: Vec::new() }
     }
 
-    /// The code for the partition at this place of the request: `NONE` if it was not refused. O(log n) of those refused.
+    /// The code for the partition at this place of the request: `NONE` if it was not refused. O(log
+    /// n) of those refused.
     pub fn code(&self, place: usize) -> ErrorCode {
         if self.places.binary_search(&place).is_ok() { self.code } else { ErrorCode::None }
     }
@@ -179,13 +184,15 @@ impl RefusedPartitions {
     }
 }
 
-/// What a client is answered.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 // Released with this representation.
 #[repr(u64)]
+#[doc(alias("OffsetCommitResponse", "OffsetFetchResponse", "OffsetDeleteResponse"))]
 pub enum OffsetsAnswer {
-    /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions are refused whose metadata are too long. An error counts for each partition.
+    /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions are refused whose metadata are too long.
+    /// An error counts for each partition.
     Commit(Result<RefusedPartitions, OffsetsError>),
     /// To `OffsetFetch`, for one group.
     Fetch(Result<FetchedOffsets, OffsetsError>),
@@ -198,7 +205,7 @@ pub enum OffsetsAnswer {
 }
 
 impl OffsetsAnswer {
-    /// The answer of the same kind that says that nothing was written.
+    /// The error response of the same API.
     pub(in crate::group) fn failed(self, error: OffsetsError) -> Self {
         match self {
             Self::Commit(_) => Self::Commit(Err(error)),
@@ -212,7 +219,8 @@ impl OffsetsAnswer {
             Self::Delete(_) => Self::Delete(Err(error)),
             Self::DeleteGroup(_) => Self::DeleteGroup(Err(error)),
             Self::EndTransaction(_) => Self::EndTransaction(Err(match error.code() {
-                // The transaction coordinator tries again on this code, and does not know the others.
+                // The transaction coordinator tries again on this code, and does not know the
+                // others.
                 ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
@@ -222,7 +230,7 @@ impl OffsetsAnswer {
     }
 }
 
-/// Whether two texts of a request are equal. Names of topics mostly are the same text.
+/// Whether two strings of a request are equal. Names of topics mostly are the same text.
 #[inline]
 pub(super) fn is_same(text: &str, other: &str) -> bool {
     core::ptr::eq(text, other) || text == other

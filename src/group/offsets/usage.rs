@@ -1,6 +1,6 @@
 //! How many offsets there are, how much memory they take, and what a commit would add.
 
-use super::details::Details;
+use super::metadata::MetadataTable;
 use super::pages::{PAGE_BYTES, Slot};
 use super::request::{CommitOffsets, OffsetToCommit, is_same};
 use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
@@ -27,7 +27,7 @@ pub struct OffsetsStats {
 impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     /// O(1).
     pub(in crate::group) fn stats(&self) -> OffsetsStats {
-        let (usage, pending_offsets) = (self.store.usage(), self.store.staged.len());
+        let (usage, pending_offsets) = (self.store.usage(), self.store.pending.len());
         let pending_bytes = self.pending_bytes();
         let spare_bytes = self.spare_bytes() + self.store.spare_bytes();
         OffsetsStats {
@@ -56,7 +56,7 @@ impl OffsetStore {
             added += new_group;
             quota.check(added)
         };
-        // Far from the limits all offsets may count as new, which saves their look-ups.
+        // Far from the limits all offsets may count as new, which saves their lookups.
         check(None).or_else(|_| check(group))
     }
 
@@ -78,13 +78,13 @@ impl OffsetStore {
             let before = added.offsets;
             for offset in run {
                 let partition = offset.partition;
-                let own = Details::own_bytes(offset.metadata.len(), expires);
+                let own = MetadataTable::own_bytes(offset.metadata.len(), expires);
                 added.bytes += own;
                 match keys.and_then(|(group, topic)| self.live(Key { group, topic, partition })) {
                     None => added.offsets += 1,
                     Some(_) if is_transactional => {}
                     // A partition may come twice, so none frees more than it adds.
-                    Some(slot) => freed += self.details.own_bytes_of(slot.detail).min(own),
+                    Some(slot) => freed += self.offset_metadata.own_bytes_of(slot.detail).min(own),
                 }
             }
             if added.offsets > before {

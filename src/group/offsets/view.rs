@@ -44,7 +44,8 @@ pub struct ClassicView<'a> {
     pub state: ClassicState,
     /// The last change of its state, if that is known.
     pub state_time: Option<Timestamp>,
-    /// The type of its protocol, `consumer` for consumers. A group that nobody has joined has none.
+    /// The type of its protocol, `consumer` for consumers. A group that no member has joined has
+    /// none.
     pub protocol_type: Option<&'a str>,
     /// Its generation.
     pub generation: i32,
@@ -60,14 +61,16 @@ pub struct ClassicView<'a> {
 
 /// A consumer group.
 ///
-/// Streams groups are seen the same way: what a member is assigned is the partitions of its tasks, and the group subscribes to the
-/// source topics of its topology.
+/// Streams groups are seen the same way: what a member is assigned is the partitions of its tasks,
+/// and the group subscribes to the source topics of its topology.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct ConsumerView<'a> {
-    /// Since when it has no members; `None` if it has some. Kafka does not keep the time: after a load take that of the load.
+    /// Since when it has no members; `None` if it has some. Kafka does not keep the time: after a
+    /// load take that of the load.
     pub empty_since: Option<Timestamp>,
-    /// The topics that its members subscribe to. Not known while one of their regular expressions waits for its topics.
+    /// The topics that its members subscribe to. Not known while one of their regular expressions
+    /// waits for its topics.
     pub topics: Topics<'a>,
     /// The member that the request names.
     pub member: Option<MemberView<'a>>,
@@ -79,10 +82,10 @@ pub struct ConsumerView<'a> {
 pub struct MemberView<'a> {
     /// Its epoch.
     pub epoch: i32,
-    /// Whether it speaks the classic protocol.
+    /// Whether it uses the classic protocol.
     pub is_classic: bool,
-    /// The epoch at which it got a partition, of those that it has or is to give up. Looked at if the member's epoch has risen since it
-    /// made its request (KIP-1251).
+    /// The epoch at which it got a partition, of those that it has or is to revoke. Looked at if
+    /// the member's epoch has risen since it made its request (KIP-1251).
     pub assignment_epoch: &'a dyn Fn(&OffsetToCommit<'_>) -> Option<i32>,
 }
 
@@ -117,6 +120,7 @@ impl fmt::Debug for Topics<'_> {
 /// From when on the retention of an offset counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[doc(alias = "OffsetExpirationCondition")]
 pub enum ExpiryBase {
     /// Nothing of the group expires.
     Never,
@@ -143,7 +147,8 @@ impl GroupView<'_> {
 
     /// Whether the group may go when it has no offsets.
     ///
-    /// Deviation: Kafka removes a group although a client was given a member id; the client's join is refused, and it starts again.
+    /// Deviation: Kafka removes a group although a client was given a member id; the client's join
+    /// is refused, and it starts again.
     pub(super) const fn is_unused(&self) -> bool {
         match self {
             Self::Classic(group) => {
@@ -156,8 +161,8 @@ impl GroupView<'_> {
 
     /// Whether the group consumes a topic, as far as is known.
     ///
-    /// Deviation: Kafka takes a consumer group for one that does not consume what a regular expression is still to match, and
-    /// forgets offsets that the group goes on from.
+    /// Deviation: Kafka takes a consumer group for one that does not consume what a regular
+    /// expression is still to match, and forgets offsets that the group goes on from.
     pub(super) fn subscribes_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(ClassicView { topics: Topics::Unknown, protocol_type, .. }) => {
@@ -172,8 +177,9 @@ impl GroupView<'_> {
 
     /// From when on the retention of the group's offsets counts.
     ///
-    /// Deviation: in Kafka the offsets of a consumer group expire by the age of their commits as soon as the last member is gone;
-    /// classic groups have the whole retention from then on (KIP-211), and so have both here.
+    /// Deviation: in Kafka the offsets of a consumer group expire by the age of their commits as
+    /// soon as the last member is gone; classic groups have the whole retention from then on
+    /// (KIP-211), and so have both here.
     pub fn expiry_base(&self) -> ExpiryBase {
         match self {
             Self::Classic(group) => match (group.protocol_type, group.state, group.topics) {

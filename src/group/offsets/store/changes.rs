@@ -1,16 +1,17 @@
 //! Changes of offsets that are not replicated.
 //!
-//! Each change leaves an entry that takes it back, until the log has replicated it. A place points to the last entry of its partition,
-//! and that to the one before, so that what is replicated can be read at any time.
+//! Each change leaves an undo entry, until the log has replicated it. A place points to the last
+//! entry of its partition, and that to the one before, so that what is replicated can be read at
+//! any time.
 
 use super::{Key, OffsetStore, SOON};
 use crate::group::heap;
 use crate::group::journal::UndoLog;
 use crate::group::offsets::pages::Slot;
 
-/// What a change has changed.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ChangeKind {
     Committed,
     Removed,
     /// The offset that this producer has staged.
@@ -19,18 +20,18 @@ pub(super) enum What {
     Known(bool),
 }
 
-/// What takes a change back.
+/// The undo entry of a change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     before: Slot,
     group: u32,
     topic: u32,
-    what: What,
+    kind: ChangeKind,
 }
 
 impl Change {
-    pub(super) const fn new(key: Key, what: What, before: Slot) -> Self {
-        Self { group: key.group, topic: key.topic, what, before }
+    pub(super) const fn new(key: Key, kind: ChangeKind, before: Slot) -> Self {
+        Self { group: key.group, topic: key.topic, kind, before }
     }
 
     const fn key(&self) -> Key {
@@ -47,8 +48,8 @@ impl UndoLog for OffsetStore {
     fn commit_to(&mut self, position: u32) {
         for _ in 0..self.entries_before(position) {
             let Some(change) = self.changes.pop_front() else { return };
-            self.details.release(change.before.detail);
-            self.let_go_change(change.key(), change.what, self.first);
+            self.offset_metadata.release(change.before.detail);
+            self.release_change(change.key(), change.kind, self.first);
             self.first = self.first.wrapping_add(1);
         }
         heap::trim(&mut self.changes);
@@ -60,22 +61,22 @@ impl UndoLog for OffsetStore {
             && let Some(change) = self.changes.pop_back()
         {
             let (key, before) = (change.key(), change.before);
-            match change.what {
-                What::Committed | What::Removed => self.put_back(key, before),
-                What::Staged(producer_id) => {
-                    let after = self.put_staged(producer_id, key, before);
-                    self.details.release(after.detail);
-                    self.let_go(key);
+            match change.kind {
+                ChangeKind::Committed | ChangeKind::Removed => self.put_back(key, before),
+                ChangeKind::Staged(producer_id) => {
+                    let after = self.put_pending(producer_id, key, before);
+                    self.offset_metadata.release(after.detail);
+                    self.release(key);
                 }
-                What::Known(was_known) => {
+                ChangeKind::Known(was_known) => {
                     if let Some(group) = self.groups.get_mut(key.group) {
                         group.is_known = was_known;
-                        group.held -= 1;
+                        group.references -= 1;
                         if was_known && group.offsets == 0 {
-                            self.look_at(key.group, SOON);
+                            self.schedule_expiration(key.group, SOON);
                         }
                     }
-                    self.settle(key.group);
+                    self.remove_if_unused(key.group);
                 }
             }
         }
@@ -100,33 +101,33 @@ impl OffsetStore {
         let Some(place) = group.pages.place(key.topic, key.partition, || 1) else { return };
         self.bytes += place.added_bytes;
         let after = core::mem::replace(place.slot, before);
-        self.details.release(after.detail);
+        self.offset_metadata.release(after.detail);
         if after.is_gone() != before.is_gone() {
             self.count(key.group, before.is_gone());
         }
-        self.look_at(key.group, self.due_at(&before));
+        self.schedule_expiration(key.group, self.due_at(&before));
         if !has_place {
             self.remove_slot(key);
         }
     }
 
-    /// Lets go of the places and names that the change with this number has held.
-    fn let_go_change(&mut self, key: Key, what: What, position: u32) {
-        match what {
-            What::Committed => {}
-            What::Removed => self.clear_place(key, position),
-            What::Staged(_) => self.let_go(key),
-            What::Known(_) => {
+    /// Releases the slots and names that the change at this position refers to.
+    fn release_change(&mut self, key: Key, kind: ChangeKind, position: u32) {
+        match kind {
+            ChangeKind::Committed => {}
+            ChangeKind::Removed => self.clear_slot(key, position),
+            ChangeKind::Staged(_) => self.release(key),
+            ChangeKind::Known(_) => {
                 if let Some(group) = self.groups.get_mut(key.group) {
-                    group.held -= 1;
+                    group.references -= 1;
                 }
-                self.settle(key.group);
+                self.remove_if_unused(key.group);
             }
         }
     }
 
     /// Gives up the place of an offset that is gone for good.
-    fn clear_place(&mut self, key: Key, position: u32) {
+    fn clear_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let place = group.pages.get(key.topic, key.partition);
         if place.is_some_and(|slot| slot.is_gone() && slot.change == position) {
@@ -139,8 +140,8 @@ impl OffsetStore {
         let removed = group.pages.remove(key.topic, key.partition);
         self.bytes -= removed.bytes;
         if removed.is_page_gone {
-            self.let_go_topic(key);
-            self.settle(key.group);
+            self.release_topic(key);
+            self.remove_if_unused(key.group);
         }
     }
 
@@ -148,7 +149,8 @@ impl OffsetStore {
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.first) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
-        let is_it = change.key() == key && matches!(change.what, What::Committed | What::Removed);
+        let is_it = change.key() == key
+            && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);
         is_it.then_some(index)
     }
 
@@ -166,7 +168,7 @@ impl OffsetStore {
         (!slot.is_gone()).then_some(slot)
     }
 
-    /// Everything that has changed is in the log, and is not taken back any more.
+    /// Everything that has changed is in the log, and is not rolled back any more.
     pub(in crate::group) fn keep_all(&mut self) {
         self.commit_to(self.position());
     }

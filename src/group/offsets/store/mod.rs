@@ -1,4 +1,5 @@
-//! The offsets of one partition of `__consumer_offsets`: committed, and staged by open transactions.
+//! The offsets of one partition of `__consumer_offsets`: committed, and staged by open
+//! transactions.
 //!
 //! Records and markers change the store when they are decided, and when they are read from the log.
 
@@ -8,10 +9,10 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
-use changes::{Change, What};
+use changes::{Change, ChangeKind};
 
 use super::config::OffsetsConfig;
-use super::details::Details;
+use super::metadata::MetadataTable;
 use super::pages::{Pages, Slot, live_in};
 use crate::group::heap::{self, HeapSize};
 use crate::group::journal::UndoLog;
@@ -40,8 +41,8 @@ pub(super) struct Group {
     due: i64,
     /// How many committed offsets it has.
     pub(super) offsets: u32,
-    /// How many staged offsets, and changes that may be taken back, name it by its number.
-    held: u32,
+    /// How many staged offsets, and changes that may be rolled back, name it by its number.
+    references: u32,
     /// A group of this name exists, even if it has no offsets.
     is_known: bool,
     /// The next sweep has to look at it, although it has no offsets.
@@ -64,7 +65,7 @@ impl Named<[u8]> for Group {
 struct Topic {
     name: Box<[u8]>,
     /// How many pages, staged offsets and changes name it by its number.
-    held: u64,
+    references: u64,
     /// The groups that have pages or pending offsets of it.
     groups: BTreeSet<u32>,
 }
@@ -109,14 +110,14 @@ pub(in crate::group) struct OffsetStore {
     pub(super) names_max_bytes: usize,
     pub(super) groups: Registry<Group, [u8]>,
     topics: Registry<Topic, [u8]>,
-    pub(super) details: Details,
-    pub(super) staged: BTreeMap<(i64, Key), Slot>,
+    pub(super) offset_metadata: MetadataTable,
+    pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The same by partition.
     pub(super) open: BTreeSet<(Key, i64)>,
     /// Groups by the time at which a sweep has to look at them, and the earliest of these times.
     due: BTreeSet<(i64, u32)>,
     first_due: i64,
-    /// What may be taken back, and the number of the first. Numbers start again at 0 some time.
+    /// What may be rolled back, and the number of the first. Numbers start again at 0 some time.
     changes: VecDeque<Change>,
     first: u32,
     /// How many records were applied.
@@ -136,8 +137,8 @@ impl OffsetStore {
             names_max_bytes: config.batch_max_bytes.max(OffsetsConfig::default().batch_max_bytes),
             groups: Registry::new(seed),
             topics: Registry::new(seed),
-            details: Details::new(seed),
-            staged: BTreeMap::new(),
+            offset_metadata: MetadataTable::new(seed),
+            pending: BTreeMap::new(),
             open: BTreeSet::new(),
             due: BTreeSet::new(),
             first_due: NEVER,
@@ -154,12 +155,12 @@ impl OffsetStore {
         // The roots of the three trees.
         const ROOTS: usize = 3 * heap::tree::<((i64, Key), Slot)>(0);
         let tables = self.groups.used_bytes() + self.topics.used_bytes();
-        let pending = self.staged.len() * PENDING_OFFSET_BYTES;
+        let pending = self.pending.len() * PENDING_OFFSET_BYTES;
         Usage {
             groups: self.groups.len(),
             members: 0,
-            offsets: self.offsets + self.staged.len(),
-            bytes: self.bytes + tables + self.details.heap_size() + pending + ROOTS,
+            offsets: self.offsets + self.pending.len(),
+            bytes: self.bytes + tables + self.offset_metadata.heap_size() + pending + ROOTS,
         }
     }
 
@@ -173,10 +174,11 @@ impl OffsetStore {
         heap::spare(&self.changes)
             + self.groups.spare_bytes()
             + self.topics.spare_bytes()
-            + self.details.spare_bytes()
+            + self.offset_metadata.spare_bytes()
     }
 
-    /// Applies a record of a log that is being read, if it is that of an offset or of the end of a group.
+    /// Applies a record of a log that is being read, if it is that of an offset or of the end of a
+    /// group.
     pub(in crate::group) fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         match record {
             GroupRecord::OffsetCommit { key, value }
@@ -214,18 +216,19 @@ impl OffsetStore {
         }
     }
 
-    /// Applies the end of a producer's transaction: what it has staged counts from now on, or never. O(s log n).
+    /// Applies the end of a producer's transaction: what it has staged counts from now on, or
+    /// never. O(s log n).
     pub(in crate::group) fn end_transaction(&mut self, producer_id: i64, is_committed: bool) {
         while let Some((&(_, key), &slot)) = self
-            .staged
+            .pending
             .range((producer_id, Key::FIRST)..)
             .next()
             .filter(|((id, _), _)| *id == producer_id)
         {
-            self.stage(producer_id, key, Slot::gone(key.partition));
+            self.set_pending(producer_id, key, Slot::gone(key.partition));
             let present = self.live(key).map(|present| present.sequence);
             if is_committed && wins(slot.sequence, present) {
-                self.details.share(slot.detail, 1);
+                self.offset_metadata.share(slot.detail, 1);
                 self.set(key, slot);
             }
         }
@@ -244,7 +247,7 @@ impl OffsetStore {
         self.groups.find(name.as_bytes())
     }
 
-    /// Whether there is a group with this number, as far as its offsets say.
+    /// Whether there is a group with this number, according to its offsets.
     pub(super) fn exists(&self, number: u32) -> bool {
         self.groups.get(number).is_some_and(Group::exists)
     }
@@ -259,7 +262,7 @@ impl OffsetStore {
                 pages: Pages::new(),
                 due: NEVER,
                 offsets: 0,
-                held: 0,
+                references: 0,
                 is_known: false,
                 is_watched: false,
             }
@@ -270,7 +273,7 @@ impl OffsetStore {
         let name = name.as_bytes();
         self.topics.find_or_insert(name, || {
             self.bytes += topic_bytes(name);
-            Topic { name: name.into(), held: 0, groups: BTreeSet::new() }
+            Topic { name: name.into(), references: 0, groups: BTreeSet::new() }
         })
     }
 
@@ -298,7 +301,7 @@ impl OffsetStore {
         self.topics.find(name.as_bytes())
     }
 
-    /// Whether there is a group of this name, as far as its offsets say.
+    /// Whether there is a group of this name, according to its offsets.
     pub(in crate::group) fn knows(&self, group_id: Text<'_>) -> bool {
         self.find(group_id).is_some_and(|number| self.exists(number))
     }
@@ -306,7 +309,7 @@ impl OffsetStore {
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
     pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
         let group = self.find(group_id).and_then(|number| self.groups.get(number));
-        group.is_some_and(|group| group.offsets > 0 || group.held > 0)
+        group.is_some_and(|group| group.offsets > 0 || group.references > 0)
     }
 
     /// The groups that are known, in no particular order.
@@ -321,9 +324,13 @@ impl OffsetStore {
             return;
         };
         group.is_known = is_known;
-        group.held += 1;
+        group.references += 1;
         let key = Key { group: number, ..Key::FIRST };
-        self.changes.push_back(Change::new(key, What::Known(!is_known), Slot::gone(key.partition)));
+        self.changes.push_back(Change::new(
+            key,
+            ChangeKind::Known(!is_known),
+            Slot::gone(key.partition),
+        ));
     }
 
     /// The names of a partition of a group.
@@ -338,7 +345,7 @@ impl OffsetStore {
 
     /// Commits or stages offsets, at least one, that differ from `value` in their numbers alone.
     ///
-    /// When their group has to be [looked at](Self::expires) is for the caller to say.
+    /// The caller [schedules](Self::expires) their expiration.
     #[inline]
     pub(super) fn write(
         &mut self,
@@ -349,9 +356,12 @@ impl OffsetStore {
         producer_id: Option<i64>,
     ) {
         let topic = self.topic(topic);
-        let detail =
-            self.details.number(value.topic_id, value.metadata.as_bytes(), value.expire_time);
-        self.details.share(detail, offsets.len());
+        let detail = self.offset_metadata.number(
+            value.topic_id,
+            value.metadata.as_bytes(),
+            value.expire_time,
+        );
+        self.offset_metadata.share(detail, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
         self.sequence += offsets.len() as u64;
         let mut slots = offsets.map(move |OffsetNumbers { partition, offset, leader_epoch }| {
@@ -361,7 +371,7 @@ impl OffsetStore {
         });
         let key = |slot: &Slot| Key { group, topic, partition: slot.partition };
         if let Some(producer_id) = producer_id {
-            return slots.for_each(|slot| self.stage(producer_id, key(&slot), slot));
+            return slots.for_each(|slot| self.set_pending(producer_id, key(&slot), slot));
         }
         while let Some(slot) = self.overwrite(group, topic, &mut slots) {
             // Most requests list the partitions of a topic in order.
@@ -377,7 +387,8 @@ impl OffsetStore {
         }
     }
 
-    /// Commits offsets for as long as they replace others in one page, as nearly all do. Returns the first one that does not.
+    /// Commits offsets for as long as they replace others in one page, as nearly all do. Returns
+    /// the first one that does not.
     #[inline]
     fn overwrite(
         &mut self,
@@ -389,7 +400,7 @@ impl OffsetStore {
         let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
         while let Some(place) = live_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.push_back(Change::new(key, What::Committed, *place));
+            self.changes.push_back(Change::new(key, ChangeKind::Committed, *place));
             *place = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
@@ -404,7 +415,7 @@ impl OffsetStore {
         commit_time: Timestamp,
         expire_time: Option<Timestamp>,
     ) {
-        self.look_at(group, self.expires_at(commit_time, expire_time));
+        self.schedule_expiration(group, self.expires_at(commit_time, expire_time));
     }
 
     /// Forgets the offset of a partition, and what transactions have staged for it.
@@ -412,7 +423,7 @@ impl OffsetStore {
         while let Some(&(_, producer_id)) =
             self.open.range((key, i64::MIN)..=(key, i64::MAX)).next()
         {
-            self.stage(producer_id, key, Slot::gone(key.partition));
+            self.set_pending(producer_id, key, Slot::gone(key.partition));
         }
         if self.live(key).is_some() {
             self.set(key, Slot::gone(key.partition));
@@ -422,7 +433,7 @@ impl OffsetStore {
     /// Puts a committed offset, or none, in place of the present one.
     fn set(&mut self, key: Key, slot: Slot) {
         self.place(key, slot, || 1);
-        self.look_at(key.group, self.due_at(&slot));
+        self.schedule_expiration(key.group, self.due_at(&slot));
     }
 
     /// The same without regard to when it expires. `more` is as for [`Pages::place`].
@@ -430,14 +441,14 @@ impl OffsetStore {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let Some(place) = group.pages.place(key.topic, key.partition, more) else { return };
-        let what = if slot.is_gone() { What::Removed } else { What::Committed };
+        let kind = if slot.is_gone() { ChangeKind::Removed } else { ChangeKind::Committed };
         let had_offset = !place.slot.is_gone();
-        self.changes.push_back(Change::new(key, what, core::mem::replace(place.slot, slot)));
+        self.changes.push_back(Change::new(key, kind, core::mem::replace(place.slot, slot)));
         self.bytes += place.added_bytes;
         if place.is_new_page
             && let Some(topic) = self.topics.get_mut(key.topic)
         {
-            topic.held += 1;
+            topic.references += 1;
             topic.groups.insert(key.group);
         }
         if had_offset == slot.is_gone() {
@@ -445,14 +456,15 @@ impl OffsetStore {
         }
     }
 
-    /// Counts an offset of a group that has come or gone. A group that has none left is looked at by the next sweep.
+    /// Counts an offset of a group that has come or gone. A group that has none left is looked at
+    /// by the next sweep.
     #[cold]
     fn count(&mut self, number: u32, is_gone: bool) {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
         if group.offsets == 0 {
-            self.look_at(number, SOON);
+            self.schedule_expiration(number, SOON);
         }
     }
 
@@ -461,7 +473,7 @@ impl OffsetStore {
         if slot.is_gone() {
             return NEVER;
         }
-        let expires = self.details.get(slot.detail).and_then(|detail| detail.expires);
+        let expires = self.offset_metadata.get(slot.detail).and_then(|detail| detail.expires);
         self.expires_at(Timestamp::from_millis(slot.commit_time), expires)
     }
 
@@ -469,9 +481,9 @@ impl OffsetStore {
         expires.unwrap_or_else(|| committed.saturating_add(self.retention_ms)).as_millis()
     }
 
-    /// Has the sweep of this time look at a group, if no earlier one does.
+    /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
     #[inline]
-    fn look_at(&mut self, number: u32, at: i64) {
+    fn schedule_expiration(&mut self, number: u32, at: i64) {
         if self.groups.get(number).is_some_and(|group| at < group.due) {
             self.set_due(number, at);
         }
@@ -491,24 +503,27 @@ impl OffsetStore {
         self.first_due = self.due.first().map_or(NEVER, |&(at, _)| at);
     }
 
-    /// Has sweeps look at a group that has become empty: when the retention ends that counts from then on, or soon if it has no
-    /// offsets.
+    /// Has sweeps look at a group that has become empty: when the retention ends that counts from
+    /// then on, or soon if it has no offsets.
     pub(in crate::group) fn watch(&mut self, group_id: Text<'_>, since: Option<Timestamp>) {
         let number = self.entry(group_id);
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_watched = true;
         let is_unused = group.offsets == 0;
         match since {
-            _ if is_unused => self.look_at(number, SOON),
+            _ if is_unused => self.schedule_expiration(number, SOON),
             Some(since) => {
-                self.look_at(number, since.as_millis().saturating_add(self.retention_ms));
+                self.schedule_expiration(
+                    number,
+                    since.as_millis().saturating_add(self.retention_ms),
+                );
             }
             None => {}
         }
     }
 
-    /// A sweep has looked at a group. It does so again when the first of its offsets may be due.
-    pub(super) fn looked_at(&mut self, number: u32) {
+    /// After an expiration, schedules the next one for the group's earliest offset.
+    pub(super) fn reschedule_expiration(&mut self, number: u32) {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_watched = false;
         let Some(group) = self.groups.get(number) else { return };
@@ -516,7 +531,7 @@ impl OffsetStore {
         let earliest =
             if group.offsets == 0 && group.is_known { SOON } else { earliest.unwrap_or(NEVER) };
         self.set_due(number, earliest);
-        self.settle(number);
+        self.remove_if_unused(number);
     }
 
     /// Whether a sweep has nothing to look at. O(1).
@@ -542,20 +557,20 @@ impl OffsetStore {
         Some((DueCursor((at, key)), Text::from(&*group.name), group.offsets as usize))
     }
 
-    /// Stages an offset, or none, in place of what the producer has staged.
-    fn stage(&mut self, producer_id: i64, key: Key, slot: Slot) {
+    /// Replaces or removes a producer's pending transactional offset.
+    fn set_pending(&mut self, producer_id: i64, key: Key, slot: Slot) {
         // The change holds the names, also if nothing is staged any more.
         self.hold(key);
-        let before = self.put_staged(producer_id, key, slot);
-        self.changes.push_back(Change::new(key, What::Staged(producer_id), before));
+        let before = self.put_pending(producer_id, key, slot);
+        self.changes.push_back(Change::new(key, ChangeKind::Staged(producer_id), before));
     }
 
-    fn put_staged(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
+    fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
         let place = (producer_id, key);
         let before = if slot.is_gone() {
-            self.staged.remove(&place)
+            self.pending.remove(&place)
         } else {
-            self.staged.insert(place, slot)
+            self.pending.insert(place, slot)
         };
         match (before.is_some(), slot.is_gone()) {
             (false, false) => {
@@ -565,9 +580,9 @@ impl OffsetStore {
             (true, true) => {
                 self.open.remove(&(key, producer_id));
                 if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
-                    self.look_at(key.group, SOON);
+                    self.schedule_expiration(key.group, SOON);
                 }
-                self.let_go(key);
+                self.release(key);
             }
             _ => {}
         }
@@ -576,24 +591,24 @@ impl OffsetStore {
 
     fn hold(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key.group) {
-            group.held += 1;
+            group.references += 1;
         }
         if let Some(topic) = self.topics.get_mut(key.topic) {
-            topic.held += 1;
+            topic.references += 1;
             topic.groups.insert(key.group);
         }
     }
 
-    fn let_go(&mut self, key: Key) {
+    fn release(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key.group) {
-            group.held -= 1;
+            group.references -= 1;
         }
-        self.let_go_topic(key);
-        self.settle(key.group);
+        self.release_topic(key);
+        self.remove_if_unused(key.group);
     }
 
-    /// The name of a topic goes with the last thing that holds it.
-    fn let_go_topic(&mut self, Key { group, topic, .. }: Key) {
+    /// The name of a topic goes with the last reference to it.
+    fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let pages = self.groups.get(group).map(|group| &group.pages);
         let is_used = pages.is_some_and(|pages| pages.of_topic(topic).next().is_some())
             || self.open_of_topic(group, topic).next().is_some();
@@ -601,17 +616,17 @@ impl OffsetStore {
         if !is_used {
             entry.groups.remove(&group);
         }
-        entry.held -= 1;
-        if entry.held == 0 {
+        entry.references -= 1;
+        if entry.references == 0 {
             self.bytes -= topic_bytes(&entry.name);
             self.topics.remove(topic);
         }
     }
 
-    /// Forgets a group of which nothing is left.
-    fn settle(&mut self, number: u32) {
+    /// Removes a group without offsets and references.
+    fn remove_if_unused(&mut self, number: u32) {
         let is_unused = |group: &Group| {
-            group.pages.is_empty() && group.held == 0 && !group.is_known && !group.is_watched
+            group.pages.is_empty() && group.references == 0 && !group.is_known && !group.is_watched
         };
         if self.groups.get(number).is_some_and(is_unused) {
             self.set_due(number, NEVER);
@@ -645,8 +660,8 @@ impl OffsetStore {
     }
 }
 
-/// Whether an offset that a transaction has staged replaces the committed one when the transaction is committed: if its record is the
-/// later one. When the transaction ends makes no difference.
+/// Whether an offset that a transaction has staged replaces the committed one when the transaction
+/// is committed: if its record is the later one. When the transaction ends makes no difference.
 pub const fn wins(staged: u64, present: Option<u64>) -> bool {
     match present {
         Some(present) => staged > present,

@@ -1,4 +1,5 @@
-//! What few offsets have for themselves: metadata, an expiry time; and the ids of topics, which many share.
+//! What few offsets have for themselves: metadata, an expiry time; and the ids of topics, which
+//! many share.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,7 +12,7 @@ use crate::topic::TopicId;
 
 /// What is kept of an offset beside numbers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Detail {
+pub(super) struct OffsetMetadata {
     pub(super) topic_id: TopicId,
     pub(super) metadata: Box<[u8]>,
     pub(super) expires: Option<Timestamp>,
@@ -19,20 +20,20 @@ pub(super) struct Detail {
     users: usize,
 }
 
-impl Detail {
+impl OffsetMetadata {
     fn is_plain(&self) -> bool {
         self.metadata.is_empty() && self.expires.is_none()
     }
 
     fn own_bytes(&self) -> usize {
-        Details::own_bytes(self.metadata.len(), self.expires.is_some())
+        MetadataTable::own_bytes(self.metadata.len(), self.expires.is_some())
     }
 }
 
 /// All details, by number. Those with a topic id alone are shared by all offsets of the topic.
 #[derive(Clone, Debug)]
-pub(super) struct Details {
-    slots: Vec<Detail>,
+pub(super) struct MetadataTable {
+    slots: Vec<OffsetMetadata>,
     free: Vec<u32>,
     shared: HashTable<u32>,
     hasher: FixedState,
@@ -42,13 +43,13 @@ pub(super) struct Details {
     own_bytes: usize,
 }
 
-impl HeapSize for Details {
+impl HeapSize for MetadataTable {
     fn heap_size(&self) -> usize {
-        self.own_bytes + self.shared.len() * size_of::<Detail>()
+        self.own_bytes + self.shared.len() * size_of::<OffsetMetadata>()
     }
 }
 
-impl Details {
+impl MetadataTable {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             slots: Vec::new(),
@@ -63,21 +64,25 @@ impl Details {
     /// What an offset takes for its metadata and expiry time. The offsets of one request may share
     /// that, but each counts, because each can be overwritten alone.
     pub(super) const fn own_bytes(metadata: usize, expires: bool) -> usize {
-        if metadata == 0 && !expires { 0 } else { size_of::<Detail>() + heap::allocation(metadata) }
+        if metadata == 0 && !expires {
+            0
+        } else {
+            size_of::<OffsetMetadata>() + heap::allocation(metadata)
+        }
     }
 
     /// The memory of its tables beyond the details in use.
     pub(super) fn spare_bytes(&self) -> usize {
-        heap::array::<Detail>(self.slots.capacity() - self.slots.len() + self.free.len())
+        heap::array::<OffsetMetadata>(self.slots.capacity() - self.slots.len() + self.free.len())
             + heap::array::<u32>(self.free.capacity())
             + heap::allocation(self.shared.allocation_size())
     }
 
     pub(super) fn own_bytes_of(&self, number: u32) -> usize {
-        self.get(number).map_or(0, Detail::own_bytes)
+        self.get(number).map_or(0, OffsetMetadata::own_bytes)
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&Detail> {
+    pub(super) fn get(&self, number: u32) -> Option<&OffsetMetadata> {
         self.slots.get(number as usize)
     }
 
@@ -90,7 +95,12 @@ impl Details {
         expires: Option<Timestamp>,
     ) -> u32 {
         if !metadata.is_empty() || expires.is_some() {
-            return self.insert(Detail { topic_id, metadata: metadata.into(), expires, users: 0 });
+            return self.insert(OffsetMetadata {
+                topic_id,
+                metadata: metadata.into(),
+                expires,
+                users: 0,
+            });
         }
         match self.last {
             Some((last, number)) if last == topic_id => number,
@@ -102,7 +112,9 @@ impl Details {
     fn number_of_topic(&mut self, topic_id: TopicId) -> u32 {
         let is_it = |&number: &u32| self.get(number).is_some_and(|it| it.topic_id == topic_id);
         let found = self.shared.find(topic_id.seeded_hash(&self.hasher), is_it).copied();
-        let number = found.unwrap_or_else(|| self.insert(Detail { topic_id, ..Detail::default() }));
+        let number = found.unwrap_or_else(|| {
+            self.insert(OffsetMetadata { topic_id, ..OffsetMetadata::default() })
+        });
         self.last = Some((topic_id, number));
         number
     }
@@ -140,10 +152,10 @@ impl Details {
     }
 
     #[inline(never)]
-    fn insert(&mut self, detail: Detail) -> u32 {
+    fn insert(&mut self, detail: OffsetMetadata) -> u32 {
         let (is_plain, topic_id) = (detail.is_plain(), detail.topic_id);
         let number = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Detail::default());
+            self.slots.push(OffsetMetadata::default());
             // Each takes more bytes than 2^32 of them would leave.
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });

@@ -1,4 +1,4 @@
-//! Who may commit offsets, and who may read them.
+//! Validation of offset commits and fetches against the group's members.
 
 use super::error::OffsetsError;
 use super::request::{Caller, OffsetToCommit};
@@ -32,13 +32,16 @@ impl Permit<'_> {
     }
 }
 
-/// Whether a client may commit offsets of a group, at once (`OffsetCommit`) or in a transaction (`TxnOffsetCommit`). O(1).
+/// Whether a client may commit offsets of a group, at once (`OffsetCommit`) or in a transaction
+/// (`TxnOffsetCommit`). O(1).
 ///
-/// A group that does not exist takes them from clients that are no members, and exists from then on.
+/// A group that does not exist takes them from clients that are no members, and exists from then
+/// on.
 ///
 /// # Errors
 /// [`OffsetsError`], for the whole request.
 #[inline]
+#[doc(alias = "validateOffsetCommit")]
 pub fn may_commit<'a>(
     group: Option<&GroupView<'a>>,
     caller: &Caller<'_>,
@@ -123,7 +126,8 @@ fn check_consumer<'a>(
     }
 }
 
-/// Whether a client may read the offsets of a group; `false` if the group has none, whatever is kept.
+/// Whether a client may read the offsets of a group; `false` if the group has none, whatever is
+/// kept.
 pub(super) fn may_fetch(
     group: Option<&GroupView<'_>>,
     member_id: Option<&str>,
