@@ -66,7 +66,7 @@ impl<'a> Balancer<'a> {
             };
             match least_loaded.next(&self.line, &self.sizes) {
                 Some(receiver) if most_loaded.level > least_loaded.goal => {
-                    self.sizes.transfer(owner, receiver)
+                    self.sizes.transfer(owner, receiver);
                 }
                 _ => break,
             }

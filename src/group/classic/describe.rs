@@ -12,7 +12,7 @@ use crate::group::timers::Timer;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
-/// A classic group as `DescribeGroups` answers it.
+/// A classic group as `DescribeGroups` returns it.
 #[derive(Clone, Copy, Debug)]
 pub struct ClassicGroupView<'a>(&'a ClassicGroup);
 
@@ -28,7 +28,7 @@ pub struct ClassicMemberView<'a> {
     pub client_id: &'a str,
     /// Where it connects from.
     pub client_host: &'a str,
-    /// What it says about itself for the group's protocol; empty while the group rebalances.
+    /// Its metadata for the group's protocol; empty while the group rebalances.
     pub metadata: &'a [u8],
     /// Its assignment; empty while the group rebalances.
     ///
@@ -42,7 +42,7 @@ impl<'a> ClassicGroupView<'a> {
         self.0.state
     }
 
-    /// What kind of group it is: `consumer`, `connect`, ...; empty if nobody has joined yet.
+    /// What kind of group it is: `consumer`, `connect`, ...; empty if no member has joined yet.
     pub fn protocol_type(self) -> &'a str {
         self.0.protocol_type.as_deref().unwrap_or_default()
     }
@@ -66,8 +66,9 @@ impl<'a> ClassicGroupView<'a> {
         })
     }
 
-    /// Whether the members may consume a topic, so that committed offsets of it must stay. It is known since their last generation
-    /// began; a group of consumers that does not tell may consume every topic. O(log topics).
+    /// Whether the members may consume a topic, so that committed offsets of it must stay. It is
+    /// known since their last generation began; a group of consumers with unreadable subscriptions
+    /// may consume every topic. O(log topics).
     pub fn is_subscribed(self, topic: &str) -> bool {
         self.0.is_subscribed(topic)
     }
@@ -78,11 +79,13 @@ impl<'a> ClassicGroupView<'a> {
 }
 
 impl GroupCoordinator {
-    /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is replicated. O(1).
+    /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is
+    /// replicated. O(1).
     ///
     /// # Errors
-    /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and [`NotClassic`](ClassicGroupError::NotClassic), which are answered with the
-    /// state `Dead`, and below version 6 without an error; or that the coordinator does not serve.
+    /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and
+    /// [`NotClassic`](ClassicGroupError::NotClassic), whose response has the state `Dead`, and
+    /// below version 6 without an error; or that the coordinator does not serve.
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
         self.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
         match self.replicated_group(group_id) {
@@ -131,7 +134,7 @@ pub struct InspectedClassicMember<'a> {
     pub is_new: bool,
     pub awaits_join: bool,
     pub awaits_sync: bool,
-    /// The request that waits, unless it was answered with a failure.
+    /// The request that waits, unless it has got a failure.
     pub parked: Option<RequestId>,
     pub owes_sync: bool,
     pub protocols: Vec<&'a str>,

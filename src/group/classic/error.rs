@@ -18,13 +18,13 @@ pub enum ClassicGroupError {
     /// The group that is to be described is of another type.
     #[error("not a classic group")]
     NotClassic,
-    /// A text has more bytes than a record can hold.
+    /// A string has more bytes than a record can hold.
     #[error("a text of {bytes} bytes")]
     TextTooLong {
         /// How many.
         bytes: usize,
     },
-    /// The member's session time-out is out of bounds.
+    /// The member's session timeout is out of bounds.
     #[error("a session time-out of {timeout_ms} ms, not in {min_ms}..={max_ms}")]
     SessionTimeout {
         /// What the member wants, in milliseconds.
@@ -34,7 +34,8 @@ pub enum ClassicGroupError {
         /// The most that it may have.
         max_ms: i32,
     },
-    /// The protocol type is not the group's, or the member supports no protocol that all others support.
+    /// The protocol type is not the group's, or the member supports no protocol that all others
+    /// support.
     #[error("the protocols do not fit those of the group")]
     Protocols,
     /// The group is one of share or streams consumers.
@@ -46,10 +47,10 @@ pub enum ClassicGroupError {
     /// Another member has the instance id by now.
     #[error("another member has taken over the instance id")]
     FencedInstance,
-    /// The member speaks of another generation than the group's.
+    /// The member has another generation than the group's.
     #[error("generation {received}, but the group is at {current}")]
     Generation {
-        /// What the request says.
+        /// The value in the request.
         received: i32,
         /// The group's generation.
         current: i32,
@@ -57,7 +58,7 @@ pub enum ClassicGroupError {
     /// The group gathers its members for the next generation. The client joins again.
     #[error("the group is rebalancing")]
     Rebalancing,
-    /// The client joins again with the id in the answer.
+    /// The client joins again with the id in the response.
     #[error("a member joins with an id that it was given")]
     MemberIdRequired,
     /// The group is full.
@@ -70,7 +71,7 @@ pub enum ClassicGroupError {
     /// `COORDINATOR_NOT_AVAILABLE` for a backlog of writes.
     #[error(transparent)]
     Limit(#[from] GroupLimit),
-    /// A member was given its id as a dynamic member, and comes back as a static one.
+    /// A member was given its id as a dynamic member, and joins as a static one.
     #[error("an instance id with the id of a dynamic member that has not joined")]
     NotStatic,
     /// A later request of the same member has taken the place of this one.
@@ -79,13 +80,13 @@ pub enum ClassicGroupError {
     /// This coordinator does not serve the group at the moment, or could not write.
     #[error("the coordinator is not available: {code}")]
     Coordinator {
-        /// What the client is told.
+        /// The error code of the response.
         code: ErrorCode,
     },
 }
 
 impl ClassicGroupError {
-    /// The code that Kafka answers.
+    /// Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NoGroupId => ErrorCode::InvalidGroupId,

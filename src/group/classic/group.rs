@@ -32,7 +32,7 @@ pub enum ClassicGroupState {
 }
 
 impl ClassicGroupState {
-    /// Its name, as `DescribeGroups` and `ListGroups` answer it.
+    /// Its name, as `DescribeGroups` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -70,16 +70,17 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) is_assigning: bool,
     pub(in crate::group) generation: i32,
     pub(in crate::group) members: Members,
-    /// The last change of state; `None` if a record of an early version did not say.
+    /// The last change of state; `None` if a record of an early version did not have it.
     pub(in crate::group) changed: Option<Timestamp>,
     pub(in crate::group) protocol_type: Option<Arc<str>>,
     pub(in crate::group) protocol: Option<Arc<str>>,
     /// The seat of the member that assigns. Invariant: there is one as long as there are members.
     pub(in crate::group) leader: Option<u32>,
-    /// What the members of the present generation subscribe to, in order; `None` if that is not known.
+    /// What the members of the present generation subscribe to, in order; `None` if that is not
+    /// known.
     pub(super) topics: Option<Vec<TopicName>>,
-    /// In `PreparingRebalance` the end of the join phase, in the other states the time by which every member has to have
-    /// synced.
+    /// In `PreparingRebalance` the end of the join phase, in the other states the time by which
+    /// every member has to have synced.
     pub(in crate::group) phase: Option<Timer>,
     /// Only while the first members of an empty group are gathered.
     pub(super) initial: Option<InitialDelay>,
@@ -133,7 +134,8 @@ impl ClassicGroup {
         matches!(self.state, ClassicGroupState::Empty)
     }
 
-    /// Whether it is known what each member may read. O(1), but O(members) after the load of a downgrade.
+    /// Whether it is known what each member may read. O(1), but O(members) after the load of a
+    /// downgrade.
     pub(in crate::group) fn knows_readers(&self) -> bool {
         !self.downgrade.is_some_and(|it| it.is_loaded)
             || self.members.iter().all(|(_, _, member)| member.told.is_none())
@@ -150,7 +152,7 @@ impl ClassicGroup {
     }
 }
 
-/// Whom a timer of a classic group concerns.
+/// The key of a timer of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum ClassicTimer {
     /// The seat whose session ends.
@@ -176,7 +178,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Each timer that the group has, for a group that comes back.
+    /// Each timer that the group has, for a group that a rollback restores.
     pub(in crate::group) fn each_timer(
         &mut self,
         group: u32,
@@ -221,7 +223,7 @@ impl GroupCoordinator {
         let Self { config, groups, lost, journal, effects, timers, vacated, .. } = self;
         let is_it = |group: &&mut Group| group.born == key.born;
         let here = groups.get_mut(key.number).filter(is_it);
-        // Changes are taken back newest first, so `lost` is in descending order of birth.
+        // Changes are rolled back newest first, so `lost` is in descending order of birth.
         let group = here.or_else(|| {
             let place = lost.binary_search_by(|group| key.born.cmp(&group.born)).ok()?;
             lost.get_mut(place)
@@ -239,7 +241,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Which kind of group a classic member speaks to. O(1).
+    /// Which kind of group a classic member's request is for. O(1).
     pub(super) fn addressed(&self, group_id: &str) -> Addressed {
         let found = self.groups.find(group_id);
         let Some((number, group)) = found.and_then(|it| Some((it, self.groups.get(it)?))) else {
@@ -253,7 +255,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Which group a classic member speaks to, by its number.
+/// Which group a classic member's request is for, by its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Addressed {
     Classic(u32),
@@ -293,8 +295,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Lets a session end after so long, unless something is heard before. O(1), if that is not earlier than it was, else
-    /// O(log timers).
+    /// Lets a session end after so long, unless it is renewed. O(1), if that is not earlier than it
+    /// was, else O(log timers).
     pub(super) fn set_session(&mut self, seat: u32, ms: i32) {
         let key = TimerKey::Classic(ClassicTimer::Session { group: self.key.number, seat });
         let at = self.now.saturating_add(ms.into());
@@ -303,7 +305,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Gives a member the whole of its session time-out again.
+    /// Gives a member the whole of its session timeout again.
     #[inline]
     pub(in crate::group) fn renew_session(&mut self, seat: u32) {
         let key = TimerKey::Classic(ClassicTimer::Session { group: self.key.number, seat });
@@ -339,14 +341,14 @@ pub enum Joiner {
     Stranger,
     /// It is a member.
     Member,
-    /// It is a member whose `JoinGroup` waits for its answer.
+    /// It is a member whose `JoinGroup` waits for its response.
     Waiting,
 }
 
 /// Whether a classic group has room for a client that wants to join: Kafka's `group.max.size`.
 ///
-/// `members` is the number of members; `waiting` of them have a `JoinGroup` that waits. While members are gathered only those count:
-/// of a group that is too large the first ones to come stay.
+/// `members` is the number of members; `waiting` of them have a `JoinGroup` that waits. While
+/// members are gathered only those count: of a group that is too large the first ones to come stay.
 pub fn accepts(
     state: ClassicGroupState,
     joiner: Joiner,

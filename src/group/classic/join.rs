@@ -1,4 +1,4 @@
-//! `JoinGroup`: how clients become members, come back, and are refused.
+//! `JoinGroup`: how clients become members, rejoin, and are refused.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -25,13 +25,13 @@ use crate::request_id::RequestId;
 /// The first version in which a client is given its id before it joins.
 const MEMBER_ID_REQUIRED: i16 = 4;
 
-/// The first version in which a leader can be told not to assign.
+/// The first version in which a leader can be asked to skip the assignment.
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 
-/// How long a new member waits for its group, in milliseconds, whatever its session time-out.
+/// How long a new member waits for its group, in milliseconds, whatever its session timeout.
 const NEW_MEMBER_MS: i32 = 300_000;
 
-/// A static member that came back under a new id, and what it was before.
+/// A static member that has rejoined under a new id, and what it was before.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Return {
     pub(super) request: RequestId,
@@ -48,8 +48,8 @@ pub(in crate::group) struct Return {
 }
 
 impl GroupCoordinator {
-    /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. It is answered when all members have
-    /// joined, or the time for it is over.
+    /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
+    /// response comes when all members have joined, or the time for it is over.
     ///
     /// O(protocols of the request); for the last one to join, O(protocols of all members).
     /// So is the rejoin of a static member in a stable group, which writes the whole group.
@@ -96,7 +96,8 @@ impl GroupCoordinator {
         self.classic_decided(then, env);
     }
 
-    /// Makes a classic group for its first member. One of another type without members gives way, but for a share group.
+    /// Makes a classic group for its first member. One of another type without members gives way,
+    /// but for a share group.
     fn join_first(
         &mut self,
         found: Option<u32>,
@@ -164,7 +165,8 @@ const fn check_first_protocols(join: &JoinGroup<'_>) -> Result<(), ClassicGroupE
     if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
 
-/// A new id: the client's name for itself, and a random UUID, so that nobody can speak for another member.
+/// A new id: the client's name for itself, and a random UUID, so that no client can guess the id of
+/// another.
 fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
     let id = draw_uuid(random);
     let name = join.instance_id.unwrap_or(join.client_id);
@@ -174,7 +176,7 @@ fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
 }
 
 impl Turn<'_> {
-    /// Answers the request, or returns what it waits for.
+    /// Responds to the request, or returns what it waits for.
     fn join(
         &mut self,
         request: RequestId,
@@ -215,7 +217,7 @@ impl Turn<'_> {
         Ok(self.join_again(seat, request, join))
     }
 
-    /// Refuses a client for whom the group is too full, and forgets it.
+    /// Refuses a client for which the group is too full, and forgets it.
     #[cold]
     fn make_room(
         &mut self,
@@ -223,8 +225,8 @@ impl Turn<'_> {
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let members = &self.group.members;
-        // Deviation: a static member is known by its instance id. Kafka takes one that has lost its id for a stranger, and a full
-        // group refuses it for good.
+        // Deviation: a static member is known by its instance id. Kafka takes one that has lost its
+        // id for a stranger, and a full group refuses it for good.
         let seat = join.instance_id.and_then(|id| members.find_instance(id)).or(named);
         let joiner = match seat.and_then(|seat| members.member(seat)) {
             None => Joiner::Stranger,
@@ -238,7 +240,8 @@ impl Turn<'_> {
         if let Some(seat) = seat {
             self.evict(seat, "the group is full");
         }
-        // Deviation: in Kafka those who wait for the refused member do so until their time is over.
+        // Deviation: in Kafka the members that wait for the refused member do so until their time
+        // is over.
         self.try_complete();
         Err(ClassicGroupError::Full { max })
     }
@@ -328,19 +331,21 @@ impl Turn<'_> {
         Some(self.waits(seat, request))
     }
 
-    /// Takes what a member says now, and parks its request.
+    /// Takes a member's new metadata, and parks its request.
     fn update(&mut self, seat: u32, request: RequestId, join: &JoinGroup<'_>) {
         let former = self.group.members.update(seat, join, Parked::new(request));
-        // Deviation: Kafka never answers the former request.
+        // Deviation: Kafka never responds to the former request.
         if let Some(former) = former {
             let id = self.group.members.seat(seat).map(|seat| seat.id.clone());
             self.answer_join(former, JoinAnswer::refused(ClassicGroupError::Superseded, id));
         }
     }
 
-    /// Gives a static member another id, and with it the last place. Its former id is fenced, and so is all that waits under it.
+    /// Gives a static member another id, and with it the last place. Its former id is fenced, and
+    /// so is all that waits under it.
     ///
-    /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id, and then rebalances.
+    /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id,
+    /// and then rebalances.
     fn rename(&mut self, seat: u32, id: &Arc<str>) -> Option<u32> {
         let held = self.group.members.seat(seat)?;
         let (former_id, session_ms) = (held.id.clone(), held.session_timeout_ms);
@@ -360,7 +365,7 @@ impl Turn<'_> {
         Some(renamed)
     }
 
-    /// A static member comes back without its id: it has started anew.
+    /// A static member rejoins without its id: it was restarted.
     fn come_back(
         &mut self,
         seat: u32,
@@ -433,7 +438,7 @@ impl Turn<'_> {
             }
             // The record of the next generation brings the id into the log.
             (None, Err(_)) if self.group.state == ClassicGroupState::Stable => {
-                self.rebalance("the rejoin of a static member was not written")
+                self.rebalance("the rejoin of a static member was not written");
             }
             (None, _) => {}
         }
@@ -448,7 +453,7 @@ impl Turn<'_> {
             }
             self.group.joined(it.seat, is_leader)
         } else {
-            // A leader that cannot be told to skip the assignment must not know that it leads.
+            // A leader that cannot be asked to skip the assignment must not know that it leads.
             JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.seat, false) }
         };
         answer.skip_assignment = it.can_skip_assignment && is_leader;

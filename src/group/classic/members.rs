@@ -1,4 +1,4 @@
-//! Who belongs to a classic group: members, and ids that were given out and have not come back.
+//! The members of a classic group, and its pending member ids.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -21,11 +21,11 @@ use crate::slab::{Named, Registry};
 /// Where no seat is.
 const NONE: u32 = u32::MAX;
 
-/// A request that waits for its answer.
+/// A request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Parked {
     pub(in crate::group) request: RequestId,
-    /// It was answered with a failure of the log, and the member still counts as waiting.
+    /// It has got a failure of the log, and the member still counts as waiting.
     pub(in crate::group) is_answered: bool,
 }
 
@@ -45,15 +45,17 @@ pub(in crate::group) struct Member {
     pub(in crate::group) protocols: Vec<Protocol>,
     /// What it has to do in this generation, or had to do in the last one.
     pub(in crate::group) assignment: Bytes,
-    /// What its last `SyncGroup` was answered, which it goes on doing; `None` if it has joined again since then.
+    /// The assignment in its last `SyncGroup` response, which it still uses; `None` if it has
+    /// joined again since then.
     pub(in crate::group) told: Option<Bytes>,
     /// What the leader has assigned, while that is on its way to the log.
     pub(in crate::group) next_assignment: Bytes,
-    /// Its `JoinGroup`. Invariant: only while members are gathered, or a static member's return is on its way to the log.
+    /// Its `JoinGroup`. Invariant: only while members are gathered, or a static member's rejoin is
+    /// on its way to the log.
     join: Option<Parked>,
     /// Its `SyncGroup`. Invariant: only in `CompletingRebalance`.
     sync: Option<Parked>,
-    /// Its first `JoinGroup` is not answered.
+    /// Its first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
     /// It has not sent the `SyncGroup` of this generation.
     owes_sync: bool,
@@ -84,7 +86,7 @@ impl Member {
         }
     }
 
-    /// What it says about itself for a protocol.
+    /// Its metadata for a protocol.
     #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         // Names of protocols are shared within a group.
@@ -116,12 +118,12 @@ impl Member {
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Seat {
     pub(in crate::group) id: Arc<str>,
-    /// When it is given up, if nothing is heard.
+    /// When its session times out.
     pub(in crate::group) session: Option<Timer>,
     pub(in crate::group) session_timeout_ms: i32,
     before: u32,
     after: u32,
-    /// `None`: the client was told the id and has not joined with it. Such an id is *pending*.
+    /// `None`: the client has received the id and has not joined with it. Such an id is *pending*.
     pub(in crate::group) member: Option<Box<Member>>,
 }
 
@@ -171,7 +173,7 @@ impl Order {
 
 /// The members of a group in the order in which they joined, and its pending ids.
 ///
-/// All counts are kept: whether everybody has joined is known in O(1).
+/// All counts are kept: whether all members have joined is known in O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
     seats: Registry<Seat>,
@@ -225,7 +227,7 @@ impl Members {
         self.pending.length
     }
 
-    /// How many members wait for the answer to `JoinGroup`.
+    /// How many members wait for the response to `JoinGroup`.
     pub(in crate::group) const fn joining(&self) -> usize {
         self.joining
     }
@@ -235,7 +237,7 @@ impl Members {
         self.owing_sync == 0
     }
 
-    /// Whether nobody is waited for: each member has joined, and no id is pending.
+    /// Whether the join phase is complete: each member has joined, and no id is pending.
     pub(in crate::group) const fn have_all_joined(&self) -> bool {
         self.joining == self.order.length && self.pending.length == 0
     }
@@ -306,7 +308,7 @@ impl Members {
         instances
     }
 
-    /// Who speaks, if the group knows the member. O(1).
+    /// The member that a request is from, if the group knows the member. O(1).
     #[inline]
     pub(in crate::group) fn check(
         &self,
@@ -340,7 +342,8 @@ impl Members {
         self.seats.get(self.find_instance(instance_id)?).map(|seat| &*seat.id)
     }
 
-    /// Whether a member with these protocols can take part: one of them is listed by all members. O(protocols).
+    /// Whether a member with these protocols can take part: one of them is listed by all members.
+    /// O(protocols).
     pub(in crate::group) fn share_one_of(&self, protocols: &[GroupProtocol<'_>]) -> bool {
         protocols.iter().any(|protocol| self.is_shared(protocol.name))
     }
@@ -449,8 +452,8 @@ impl Members {
         self.bytes -= self.seats.remove(number).map_or(0, |seat| heap::allocation(seat.id.len()));
     }
 
-    /// Gives a member another id, with which it stands last. Its former id is unknown from now on; the timer of that has to be
-    /// cancelled before.
+    /// Gives a member another id, with which it stands last. Its former id is unknown from now on;
+    /// the timer of that has to be cancelled before.
     pub(in crate::group) fn rename(&mut self, number: u32, id: &Arc<str>) -> Option<u32> {
         let session_timeout_ms = self.seats.get(number)?.session_timeout_ms;
         let member = self.unseat(number)?;
@@ -460,7 +463,8 @@ impl Members {
         Some(number)
     }
 
-    /// Takes what a member says in a later request, which is parked. Returns the one that was parked. O(protocols).
+    /// Takes the metadata of a member's later request, which is parked. Returns the one that was
+    /// parked. O(protocols).
     pub(in crate::group) fn update(
         &mut self,
         number: u32,
@@ -483,7 +487,8 @@ impl Members {
         former
     }
 
-    /// Gives a member protocols that it has had before, unless the others have none of them in common any more. O(protocols).
+    /// Gives a member protocols that it has had before, unless the others have none of them in
+    /// common any more. O(protocols).
     ///
     /// Deviation: Kafka does not check that, and then no protocol can be selected.
     pub(in crate::group) fn restore_protocols(&mut self, number: u32, former: Vec<Protocol>) {
@@ -500,7 +505,7 @@ impl Members {
         }
     }
 
-    /// Sets the time-outs of the session and of rebalances. Returns the former ones.
+    /// Sets the timeouts of the session and of rebalances. Returns the former ones.
     pub(in crate::group) fn set_timeouts(
         &mut self,
         number: u32,
@@ -540,7 +545,8 @@ impl Members {
         former
     }
 
-    /// A member is in the next generation, and has to sync. Returns its `JoinGroup`, if that is parked, and its id.
+    /// A member is in the next generation, and has to sync. Returns its `JoinGroup`, if that is
+    /// parked, and its id.
     pub(in crate::group) fn begin_generation(&mut self, number: u32) -> Option<(Parked, Arc<str>)> {
         let seat = self.seats.get_mut(number)?;
         let member = seat.member.as_deref_mut()?;
@@ -550,7 +556,8 @@ impl Members {
         Some((member.join.take()?, seat.id.clone()))
     }
 
-    /// What the leader has assigned to a member counts from now on. Returns its `SyncGroup`, if that is parked.
+    /// What the leader has assigned to a member counts from now on. Returns its `SyncGroup`, if
+    /// that is parked.
     pub(in crate::group) fn begin_work(&mut self, number: u32) -> Option<Parked> {
         let member = self.member_mut(number)?;
         member.assignment = core::mem::take(&mut member.next_assignment);
@@ -578,13 +585,14 @@ impl Members {
     }
 }
 
-/// Whether a request speaks for a member of a classic group.
+/// Whether a request is from a member of a classic group.
 ///
-/// `owner` is the id of the member that has the request's instance id, if any member has it. `is_member` says whether a member has
-/// the request's member id. Ids that were given out and have not come back are no members.
+/// `owner` is the id of the member that has the request's instance id, if any member has it.
+/// `is_member` is whether a member has the request's member id. Pending member ids are no members.
 ///
 /// # Errors
-/// [`ClassicGroupError::FencedInstance`] if another member has the instance id, else [`ClassicGroupError::UnknownMember`].
+/// [`ClassicGroupError::FencedInstance`] if another member has the instance id, else
+/// [`ClassicGroupError::UnknownMember`].
 pub fn validate_member(
     member_id: &str,
     instance_id: Option<&str>,

@@ -12,7 +12,7 @@ use super::request::GroupProtocol;
 use crate::coordinator::java_hash;
 use crate::group::heap;
 
-/// A protocol that a member supports, with what it says about itself.
+/// A protocol that a member supports, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Protocol {
     pub(in crate::group) name: Arc<str>,
@@ -59,8 +59,8 @@ struct Count {
 
 /// How many members list each protocol.
 ///
-/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no protocol is shared by exactly
-/// all members: one faulty client stops the group.
+/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no
+/// protocol is shared by exactly all members: one faulty client stops the group.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ProtocolCounts {
     counts: HashMap<Arc<str>, Count, FixedState>,
@@ -145,10 +145,11 @@ impl ProtocolCounts {
     }
 }
 
-/// The protocol that a generation uses. `members` has the names that each member lists, the preferred one first.
+/// The protocol that a generation uses. `members` has the names that each member lists, the
+/// preferred one first.
 ///
-/// Each member votes for the first of its names that all members list. Most votes win; the order of a tie is that of Kafka. `None`
-/// if no name is shared by all. O(names × log names).
+/// Each member votes for the first of its names that all members list. Most votes win; the order of
+/// a tie is that of Kafka. `None` if no name is shared by all. O(names × log names).
 ///
 /// ```
 /// use kafka_coordination::group::select_protocol;
@@ -177,7 +178,8 @@ where
 /// How many names an election searches one by one.
 const FEW: usize = 8;
 
-/// Lets each member vote for the first of its names that is a candidate. O(names + members × log different votes).
+/// Lets each member vote for the first of its names that is a candidate. O(names + members × log
+/// different votes).
 pub(in crate::group) fn elect<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,

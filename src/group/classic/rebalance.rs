@@ -1,4 +1,4 @@
-//! A rebalance, from the first reason for one to the answers that begin a new generation.
+//! A rebalance, from the first reason for one to the responses that begin a new generation.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -36,7 +36,8 @@ impl ClassicGroup {
         all
     }
 
-    /// What a member of the present generation is told. `with_members` is for the leader alone.
+    /// The `JoinGroup` response for a member of the present generation. `with_members` is for the
+    /// leader alone.
     pub(in crate::group) fn joined(&self, seat: u32, with_members: bool) -> JoinAnswer {
         let member_id = self.members.seat(seat).map(|seat| seat.id.clone());
         self.joined_as(member_id, self.leader_id(), with_members)
@@ -99,7 +100,8 @@ impl Turn<'_> {
         self.remove(seat, ClassicGroupError::UnknownMember);
     }
 
-    /// Begins to gather the members of the next generation. O(1), if all members had synced, else O(members).
+    /// Begins to gather the members of the next generation. O(1), if all members had synced, else
+    /// O(members).
     pub(in crate::group) fn prepare(&mut self) {
         if self.group.state == ClassicGroupState::CompletingRebalance {
             self.drop_assignments(ClassicGroupError::Rebalancing);
@@ -132,7 +134,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Forgets what is assigned, and answers all that wait for it.
+    /// Drops the assignments, and fails the requests that wait for them.
     pub(super) fn drop_assignments(&mut self, error: ClassicGroupError) {
         self.group.is_assigning = false;
         self.each_member(|turn, seat| {
@@ -147,7 +149,8 @@ impl Turn<'_> {
         });
     }
 
-    /// Ends the join phase if nobody is waited for. The wait for more members in a group that was empty lasts its time.
+    /// Ends the join phase if all members have joined. The wait for more members in a group that
+    /// was empty lasts its time.
     pub(super) fn try_complete(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
             && !self.group.is_initial()
@@ -174,7 +177,8 @@ impl Turn<'_> {
         self.set_phase(delay_ms);
     }
 
-    /// Ends the join phase: who has not come is out, and the others begin the next generation. O(protocols of all members).
+    /// Ends the join phase: dynamic members that have not rejoined are removed, and the others
+    /// begin the next generation. O(protocols of all members).
     fn complete(&mut self) {
         if self.awaits_downgrade() {
             return self.set_phase(self.group.members.rebalance_timeout_ms().max(1));
@@ -192,7 +196,7 @@ impl Turn<'_> {
         }
         self.group.initial = None;
         if !self.group.members.is_empty() && self.group.members.joining() == 0 {
-            // Only static members that are silent. They may still come, until their sessions end.
+            // Only static members that have not rejoined. They still may, until their sessions end.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase(timeout_ms.max(1));
         }
@@ -247,14 +251,14 @@ impl Turn<'_> {
         self.group.leader = first.or(self.group.leader);
     }
 
-    /// Takes a member out, or a pending id. What it waits for is answered with `error`. O(protocols).
+    /// Takes a member out, or a pending id. Its waiting requests fail with `error`. O(protocols).
     fn remove(&mut self, seat: u32, error: ClassicGroupError) {
         self.cancel_session(seat);
         let Some(member) = self.group.members.remove(seat) else { return };
         if let Some(parked) = member.join() {
             self.answer_join(parked, JoinAnswer::refused(error, None));
         }
-        // Deviation: Kafka never answers it.
+        // Deviation: Kafka never responds to it.
         if let Some(parked) = member.sync() {
             self.answer_sync(parked, error);
         }

@@ -1,4 +1,5 @@
-//! The log of classic groups: a group is written as a whole when a generation has its assignments, and when nobody is left.
+//! The log of classic groups: a group is written as a whole when a generation has its assignments,
+//! and when no member is left.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -70,7 +71,7 @@ impl Turn<'_> {
 }
 
 impl GroupCoordinator {
-    /// Takes up a classic group as its record says it is, or that it is gone.
+    /// Replays the record of a classic group, or its tombstone.
     pub(in crate::group) fn replay_classic(
         &mut self,
         group_id: &str,
@@ -95,7 +96,7 @@ impl GroupCoordinator {
         self.note(None, env);
     }
 
-    /// Another broker coordinates these groups: whoever waits in them hears so.
+    /// Another broker coordinates these groups: all waiting requests get `NOT_COORDINATOR`.
     pub(in crate::group) fn close_classic_groups(&mut self, env: &mut GroupEnv<'_>) {
         let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
         self.each_classic_group(env, |turn| {
@@ -120,13 +121,13 @@ impl GroupCoordinator {
     }
 }
 
-/// The group that a record describes. What Kafka never writes, a damaged log may hold: of two members with one id, or one instance
-/// id, the last stays.
+/// The group that a record describes. What Kafka never writes, a damaged log may hold: of two
+/// members with one id, or one instance id, the last stays.
 fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
     let text = |text: Text<'_>| -> Arc<str> { text.to_str_lossy().into() };
     let protocol = record.protocol.map(text);
     let mut members = Members::new(seed);
-    // Without a protocol nobody could join them any more.
+    // Without a protocol no client could join them any more.
     for member in record.members.iter().filter(|_| protocol.is_some()) {
         let id = text(member.member_id);
         let instance_id = member.instance_id.map(text);

@@ -1,4 +1,4 @@
-//! What members of classic groups ask, and what they are answered.
+//! The requests of classic members, and their responses.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::error::ClassicGroupError;
 
-/// A protocol that a member lists, with what it says about itself: for consumers, their subscription.
+/// A protocol that a member lists, with its metadata: for consumers, their subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequestProtocol")]
 pub struct GroupProtocol<'a> {
@@ -22,8 +22,8 @@ pub struct GroupProtocol<'a> {
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequest")]
 #[doc(alias = "JoinGroupRequest")]
 pub struct JoinGroup<'a> {
-    /// The version of the request. Members need an id of their own before they join from version 4 on, and may be told to skip
-    /// the assignment from version 9 on.
+    /// The version of the request. Members need an id of their own before they join from version 4
+    /// on, and may be asked to skip the assignment from version 9 on.
     pub version: i16,
     /// The group.
     pub group_id: &'a str,
@@ -35,10 +35,10 @@ pub struct JoinGroup<'a> {
     pub client_id: &'a str,
     /// The client's address as Java prints it: `/10.0.0.1`.
     pub client_host: &'a str,
-    /// How long the member may be silent, in milliseconds.
+    /// The member's session timeout, in milliseconds.
     pub session_timeout_ms: i32,
-    /// How long the member may take to join again when the group rebalances, in milliseconds. Version 0 has none: repeat the
-    /// session time-out.
+    /// How long the member may take to join again when the group rebalances, in milliseconds.
+    /// Version 0 has none: repeat the session timeout.
     pub rebalance_timeout_ms: i32,
     /// What kind of group it is: `consumer`, `connect`, ...
     pub protocol_type: &'a str,
@@ -49,8 +49,8 @@ pub struct JoinGroup<'a> {
 impl JoinGroup<'_> {
     /// How long the member may take to join again.
     ///
-    /// Deviation: a client that says nothing, or less, gets its session time-out. In Kafka a group of such members never gets
-    /// past its first rebalance.
+    /// Deviation: a client whose rebalance timeout is missing or not positive gets its session
+    /// timeout. In Kafka a group of such members never gets past its first rebalance.
     pub(in crate::group) const fn rebalance_timeout(&self) -> i32 {
         rebalance_timeout(self.rebalance_timeout_ms, self.session_timeout_ms)
     }
@@ -124,7 +124,8 @@ pub struct LeavingMember<'a> {
 pub struct LeaveGroup<'a> {
     /// The group.
     pub group_id: &'a str,
-    /// Who leaves. Below version 3 it is one member, whose result is that of the whole request.
+    /// The members that leave. Below version 3 it is one member, whose result is that of the whole
+    /// request.
     pub members: &'a [LeavingMember<'a>],
 }
 
@@ -136,19 +137,19 @@ pub struct JoinedMember {
     pub member_id: Arc<str>,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// What the member says about itself for the selected protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// What a `JoinGroup` is answered. An absent text is empty on the wire, but for protocol type and name, which are null from
-/// version 7 on.
+/// The response to `JoinGroup`. An absent string is empty on the wire, but for protocol type and
+/// name, which are null from version 7 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupResponse")]
 #[doc(alias = "JoinGroupResponse")]
 pub struct JoinAnswer {
     /// Whether the member has joined.
     pub result: Result<(), ClassicGroupError>,
-    /// The generation; -1 if there is none to tell.
+    /// The generation; -1 if there is none.
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
@@ -165,7 +166,7 @@ pub struct JoinAnswer {
 }
 
 impl JoinAnswer {
-    /// The answer to a request that is refused.
+    /// The response to a request that is refused.
     pub(in crate::group) const fn refused(
         error: ClassicGroupError,
         member_id: Option<Arc<str>>,
@@ -183,7 +184,7 @@ impl JoinAnswer {
     }
 }
 
-/// What a `SyncGroup` is answered.
+/// The response to `SyncGroup`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupResponse")]
 #[doc(alias = "SyncGroupResponse")]

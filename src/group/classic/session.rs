@@ -1,4 +1,4 @@
-//! Signs of life and their absence: `Heartbeat`, `LeaveGroup`, and every time-out.
+//! Sessions: `Heartbeat`, `LeaveGroup`, and every timeout.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,8 @@ use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv};
 use crate::request_id::RequestId;
 
 impl GroupCoordinator {
-    /// What every request of a classic member needs: the id of a group, and a coordinator that serves it.
+    /// What every request of a classic member needs: the id of a group, and a coordinator that
+    /// serves it.
     pub(super) fn check_group_id(&self, group_id: &str) -> Result<(), ClassicGroupError> {
         if group_id.is_empty() {
             return Err(ClassicGroupError::NoGroupId);
@@ -19,10 +20,10 @@ impl GroupCoordinator {
         self.serve().map_err(|code| ClassicGroupError::Coordinator { code })
     }
 
-    /// `Heartbeat`: a member is alive, and wants to know whether it has to join again. It is answered when all that was written
-    /// before is replicated.
+    /// `Heartbeat`: a member is alive, and wants to know whether it has to join again. The response
+    /// comes when all that was written before is replicated.
     ///
-    /// O(1): two look-ups, and one deadline written.
+    /// O(1): two lookups, and one deadline written.
     pub fn heartbeat(
         &mut self,
         request: RequestId,
@@ -52,8 +53,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// `LeaveGroup`: members leave, or are removed by an administrator. It is answered when all that was written before is
-    /// replicated.
+    /// `LeaveGroup`: members leave, or are removed by an administrator. The response comes when all
+    /// that was written before is replicated.
     ///
     /// O(protocols) a member.
     pub fn leave(&mut self, request: RequestId, leave: &LeaveGroup<'_>, env: &mut GroupEnv<'_>) {
@@ -143,21 +144,22 @@ impl Turn<'_> {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.try_complete(),
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.rebalance(reason)
+                self.rebalance(reason);
             }
         }
     }
 
-    /// Nothing was heard from a member, or of a pending id, for the length of its session.
+    /// The session of a member, or of a pending member id, has timed out.
     fn session_ends(&mut self, seat: u32) {
         self.cancel_session(seat);
         match self.group.members.member(seat) {
             None => {
                 self.evict(seat, "its session has timed out");
-                // Deviation: in Kafka this ends the wait for more members in a group that was empty.
+                // Deviation: in Kafka this ends the wait for more members in a group that was
+                // empty.
                 self.try_complete();
             }
-            // Its client waits for us. It gets a new session with the answer.
+            // Its client waits for us. It gets a new session with the response.
             Some(member)
                 if !member.is_new && (member.join().is_some() || member.sync().is_some()) => {}
             Some(_) => {

@@ -12,8 +12,8 @@ use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEffect, Grou
 use crate::request_id::RequestId;
 
 impl GroupCoordinator {
-    /// `SyncGroup`: a member asks what it has to do, and the leader says it for all. It is answered when the assignments are
-    /// replicated.
+    /// `SyncGroup`: a member asks for its assignment, and the leader sends those of all. The
+    /// response comes when the assignments are replicated.
     ///
     /// O(1); for the leader, O(members).
     pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
@@ -38,7 +38,7 @@ impl GroupCoordinator {
 }
 
 impl Turn<'_> {
-    /// Answers the request, or returns what it waits for.
+    /// Responds to the request, or returns what it waits for.
     fn sync(
         &mut self,
         request: RequestId,
@@ -57,18 +57,20 @@ impl Turn<'_> {
             }
             ClassicGroupState::CompletingRebalance => {
                 let former = self.group.members.set_sync(seat, Some(Parked::new(request)));
-                // Deviation: Kafka never answers the former request.
+                // Deviation: Kafka never responds to the former request.
                 if let Some(former) = former {
                     self.answer_sync(former, ClassicGroupError::Superseded);
                 }
                 self.has_synced(seat);
-                // Deviation: Kafka writes what a leader says while its first word is on the way, and hands out the first.
+                // Deviation: Kafka writes a leader's second assignment while its first is in
+                // flight, and hands out the first.
                 if self.group.is_leader(seat) {
                     if !self.group.is_assigning {
                         return Ok(Some(self.assign(sync)));
                     }
                     if former.is_none() {
-                        // An upgrade has dismissed it, and was refused. The result of its first record may have come meanwhile.
+                        // An upgrade has dismissed it, and was refused. The result of its first
+                        // record may have come meanwhile.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -117,7 +119,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Answers a member what it has to do, which it knows from now on.
+    /// Sends a member its assignment, which it uses from now on.
     fn tell(&mut self, seat: u32, parked: Parked) {
         let Some(member) = self.group.members.member_mut(seat).filter(|_| !parked.is_answered)
         else {
@@ -152,8 +154,8 @@ impl Turn<'_> {
         ClassicThen::Assigned { group: self.key, generation: self.group.generation }
     }
 
-    /// The assignments of a generation are replicated, or are not. A later rebalance has answered all who waited for them. Returns
-    /// whether the members go to work.
+    /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
+    /// requests that waited for them. Returns whether the members go to work.
     pub(super) fn assigned(&mut self, generation: i32, result: Result<(), ErrorCode>) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;

@@ -16,7 +16,7 @@ use crate::request_id::RequestId;
 pub(in crate::group) enum ClassicThen {
     /// A request waits for its group. Only a failure concerns it, or the commit of a downgrade.
     Parked { group: GroupKey, seat: u32, request: RequestId },
-    /// A static member has come back.
+    /// A static member has rejoined.
     Returned(GroupKey, Box<Return>),
     /// The leader of a generation has assigned.
     Assigned { group: GroupKey, generation: i32 },
@@ -33,8 +33,8 @@ impl ClassicThen {
 }
 
 impl GroupCoordinator {
-    /// Goes on with a decision of a classic group. A group that has another type by now, or is another one of the same name, has
-    /// answered its requests.
+    /// Goes on with a decision of a classic group. A group that has another type by now, or is
+    /// another one of the same name, has responded to its requests.
     pub(in crate::group) fn follow_classic(
         &mut self,
         then: ClassicThen,
@@ -60,8 +60,8 @@ impl GroupCoordinator {
 }
 
 impl Turn<'_> {
-    /// The log has not replicated in time what was written before a request, or has refused it. The request is answered, and still
-    /// counts as waiting: its member has joined, or has synced.
+    /// The log has not replicated in time what was written before a request, or has refused it. The
+    /// request gets an error, and still counts as waiting: its member has joined, or has synced.
     fn fail_parked(&mut self, seat: u32, request: RequestId, code: ErrorCode) {
         let Some(member) = self.group.members.member(seat) else { return };
         let error = ClassicGroupError::Coordinator { code };

@@ -1,4 +1,4 @@
-//! What the members of a classic group consume, as far as the group can tell: their committed offsets are kept.
+//! The subscribed topics of a classic group, if they are known: their committed offsets are kept.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -10,7 +10,8 @@ use crate::group::protocol::{Assignment, Subscription, TopicPartitions, subscrib
 use crate::group_record::{List, Text};
 use crate::topic::TopicName;
 
-/// The protocol type of consumers. Of other groups nothing is known but that they are not subscribed to topics.
+/// The protocol type of consumers. Of other groups nothing is known but that they are not
+/// subscribed to topics.
 const CONSUMER: &str = "consumer";
 
 impl ClassicGroup {
@@ -48,9 +49,9 @@ impl ClassicGroup {
     /// Whether a static member that has rejoined needs a rebalance. `former` are the protocols that
     /// it had before. O(bytes of the group).
     ///
-    /// Deviation: Kafka keeps the assignment if the member subscribes to other topics (KAFKA-12759),
-    /// and if it was restarted between the two rounds of a cooperative rebalance. Either leaves
-    /// partitions without a consumer.
+    /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
+    /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
+    /// Either leaves partitions without a consumer.
     pub(super) fn outdates_assignment(&self, seat: u32, former: &[Protocol]) -> bool {
         let outdates = || {
             let (member, protocol) = (self.members.member(seat)?, self.protocol.as_deref()?);
@@ -81,7 +82,7 @@ impl ClassicGroup {
         topic.as_str().is_some_and(|topic| self.is_subscribed(topic))
     }
 
-    /// The topics of all members, each once and in order. `None` if they cannot be told.
+    /// The topics of all members, each once and in order. `None` if they cannot be read.
     fn subscribed(&self) -> Option<Vec<Text<'_>>> {
         let mut topics = Vec::new();
         if !self.has_protocol_type(CONSUMER) {
@@ -92,7 +93,7 @@ impl ClassicGroup {
         let mut last: &[u8] = &[];
         for (_, _, member) in self.members.iter() {
             let subscription = member.metadata(protocol).map_or(&[][..], Bytes::as_ref);
-            // Most members say the same.
+            // Most members have the same subscription.
             if subscription != last || subscription.is_empty() {
                 topics.extend(&subscribed_topics(subscription).ok()?);
                 last = subscription;

@@ -40,7 +40,7 @@ pub struct CommitOffsets<'a> {
 
 /// Whose transaction an offset is staged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "kind names a producer")]
+#[allow(clippy::exhaustive_structs, reason = "what names a producer")]
 pub struct Producer {
     /// The producer's id.
     pub id: i64,
