@@ -1,4 +1,4 @@
-//! Decoding of requests and responses that nobody vouches for.
+//! Decoding of requests and responses from an untrusted peer.
 
 use super::fields::settle;
 use super::{WireError, guard};
@@ -18,8 +18,8 @@ pub const MAX_AMPLIFICATION: usize = 64;
 
 /// The start of every request, whatever its API and version.
 ///
-/// For what must be answered without decoding: an `ApiVersions` request of an unknown version gets
-/// an answer of version 0 with error 35 (KIP-511).
+/// For requests that get a response without being decoded: an `ApiVersions` request of an unknown version gets
+/// a response of version 0 with error 35 (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Preamble {
@@ -56,16 +56,17 @@ impl Preamble {
 
 /// Decodes a request, header and body, given from its header on (behind the frame's length prefix).
 ///
-/// It takes what Apache Kafka 4.4.0 takes, and reads the same from it, at each version that Kafka serves:
+/// For each API that [`request_versions`](super::request_versions) has, it accepts what Apache Kafka
+/// 4.4.0 accepts, and reads the same from it, at each version that Kafka serves:
 ///
 /// - Bytes behind the last field are left unread.
-/// - Text that is not UTF-8 has U+FFFD in place of each sequence that is malformed.
+/// - A string that is not UTF-8 has U+FFFD in place of each sequence that is malformed.
 /// - Any negative length stands for null.
 /// - Tagged fields may come in any order.
 ///
 /// The request is given as the types of `kafka-protocol`. What they have no place for is in [`fields`](super::fields).
 ///
-/// `kafka-protocol` alone allocates what a count claims: 21 bytes can make it ask for 200 GB. So all lengths and counts are
+/// `kafka-protocol` alone allocates what a count claims: 21 bytes can make it request 200 GB. So all lengths and counts are
 /// checked before it decodes, and at most [`MAX_AMPLIFICATION`] bytes are allocated for a byte of the request; unknown tagged
 /// fields that would take more are left out. Strings, byte strings and records share `request`, unless something in the body
 /// had to be written anew.
@@ -78,7 +79,7 @@ impl Preamble {
 /// - [`WireError::Malformed`]: the lengths fit, but a value is not what it should be.
 /// - Every other variant: a length or count that does not fit the bytes there, or more than Kafka reads.
 ///
-/// Deviation: Kafka reads a text at a version without compact lengths that takes more than 32,767 bytes once U+FFFD stands in
+/// Deviation: Kafka reads a string at a version without compact lengths that takes more than 32,767 bytes once U+FFFD stands in
 /// it, and fails when it writes it. It is refused here.
 ///
 /// # Examples
@@ -145,7 +146,7 @@ pub(super) fn decode_response_as<R: Decodable>(
     decode_checked(response, key, version, |body, version| R::decode(body, version))
 }
 
-/// A peer that does not know the version of an `ApiVersions` request answers at version 0 (KIP-511). So what does not decode at
+/// A peer that does not know the version of an `ApiVersions` request responds at version 0 (KIP-511). So what does not decode at
 /// its own version is tried at that one.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::Encodable;
 /// # Errors
 ///
 /// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see [`request_versions`](super::request_versions).
-/// - [`WireError::Malformed`]: the version does not have what the body says, or something is too long to be sent.
+/// - [`WireError::Malformed`]: the version lacks a field that the body sets, or something is too long to be sent.
 ///
 /// What is in `out` is then to be thrown away.
 pub fn encode_request(
@@ -37,7 +37,7 @@ pub fn encode_request(
 /// Appends a response to `out`, header and body, without the frame's length prefix: that to the request which starts with
 /// `request`, at its version.
 ///
-/// An `ApiVersions` request of an unknown version is answered at version 0 (KIP-511).
+/// An `ApiVersions` request of an unknown version gets a response of version 0 (KIP-511).
 ///
 /// # Errors
 ///
@@ -62,8 +62,8 @@ pub(super) fn encode_response_with<E: Display>(
     let Preamble { api_key, api_version, correlation_id } = request;
     let versions = guard::request_versions(api_key);
     let is_unknown = versions.is_some_and(|versions| !versions.contains(&api_version));
-    let is_answered = api_key == ApiKey::ApiVersions as i16 && is_unknown;
-    let version = if is_answered { 0 } else { api_version };
+    let falls_back = api_key == ApiKey::ApiVersions as i16 && is_unknown;
+    let version = if falls_back { 0 } else { api_version };
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
     let header_version = api(api_key)?.response_header_version(version);
     header.encode(out, header_version).map_err(malformed(api_key, version))?;

@@ -88,14 +88,14 @@ pub enum WireError {
         /// The most elements that are read.
         limit: usize,
     },
-    /// A text is longer than Kafka reads, or would be with U+FFFD in place of what is not UTF-8.
-    #[error("{field} at byte {offset} is a text of {length} bytes, at most 32767 are read")]
+    /// A string is longer than Kafka reads, or would be with U+FFFD in place of what is not UTF-8.
+    #[error("{field} at byte {offset} is a string of {length} bytes, at most 32767 are read")]
     TextTooLong {
         /// The field.
         field: &'static str,
-        /// Where the text is.
+        /// Where the string is.
         offset: usize,
-        /// The text's length in bytes.
+        /// The string's length in bytes.
         length: usize,
     },
     /// A section of tagged fields has more of them than Kafka reads.
@@ -113,7 +113,7 @@ pub enum WireError {
     TagOrder { field: &'static str, offset: usize, tag: u32, previous: u32 },
     /// No longer returned.
     #[doc(hidden)]
-    #[deprecated(note = "the size that a tagged field claims says nothing")]
+    #[deprecated(note = "the size that a tagged field claims is ignored")]
     #[error("{field} at byte {offset} claims {size} bytes and has {used}")]
     TagSize { field: &'static str, offset: usize, size: usize, used: usize },
     /// No longer returned.
@@ -121,12 +121,12 @@ pub enum WireError {
     #[deprecated(note = "bytes behind the end of a message are left unread")]
     #[error("{count} bytes follow the end of the message at byte {offset}")]
     TrailingBytes { offset: usize, count: usize },
-    /// The answer is not that to the request.
-    #[error("the answer to request {received}, not to {expected}")]
+    /// The response belongs to another request.
+    #[error("the response to request {received}, not to {expected}")]
     Correlation {
         /// The number that the request had.
         expected: i32,
-        /// The number that the answer has.
+        /// The correlation id of the response.
         received: i32,
     },
     /// The records of a fetch are no batches that the quorum's log may hold.
@@ -148,7 +148,7 @@ pub enum WireError {
 }
 
 impl WireError {
-    /// What a client can be told, if the answer to its request has a place for an error.
+    /// The error code for the client, if the response to its request has a field for one.
     ///
     /// Kafka's brokers close the connection instead, but for an `ApiVersions` request of an unknown
     /// version.

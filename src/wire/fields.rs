@@ -2,7 +2,7 @@
 //!
 //! | field | of | from version |
 //! | --- | --- | --- |
-//! | [`topic_id`](TopicIdField::topic_id) | a topic of `TxnOffsetCommit`, asked and answered | 6 |
+//! | [`topic_id`](TopicIdField::topic_id) | a topic of `TxnOffsetCommit`, in the request and the response | 6 |
 //! | [`transaction_version`](TransactionVersionField::transaction_version) | a marker of `WriteTxnMarkers` | 2 |
 //! | [`cluster_id`, `node_id`](IntendedNodeFields) | `ApiVersions` | 5 |
 //! | [`error_message`](ErrorMessageField::error_message) | a result of `DeleteGroups` | 3 |
@@ -81,14 +81,14 @@ impl Kept {
         value
     }
 
-    /// The field, a text; `None` for null.
-    fn text(&self, tagged: &Tagged) -> Option<StrBytes> {
+    /// The field, a string; `None` for null.
+    fn string(&self, tagged: &Tagged) -> Option<StrBytes> {
         StrBytes::from_utf8(tagged.get(&self.key())?.clone()).ok()
     }
 
-    fn set_text(&self, tagged: &mut Tagged, text: Option<StrBytes>) {
-        match text {
-            Some(text) => tagged.insert(self.key(), text.into_bytes()),
+    fn set_string(&self, tagged: &mut Tagged, string: Option<StrBytes>) {
+        match string {
+            Some(string) => tagged.insert(self.key(), string.into_bytes()),
             None => tagged.remove(&self.key()),
         };
     }
@@ -159,7 +159,7 @@ pub trait IntendedNodeFields: Sized {
 
 impl IntendedNodeFields for ApiVersionsRequest {
     fn cluster_id(&self) -> Option<StrBytes> {
-        CLUSTER_ID.text(&self.unknown_tagged_fields)
+        CLUSTER_ID.string(&self.unknown_tagged_fields)
     }
 
     fn node_id(&self) -> i32 {
@@ -167,7 +167,7 @@ impl IntendedNodeFields for ApiVersionsRequest {
     }
 
     fn with_intended_node(mut self, cluster_id: Option<StrBytes>, node_id: i32) -> Self {
-        CLUSTER_ID.set_text(&mut self.unknown_tagged_fields, cluster_id);
+        CLUSTER_ID.set_string(&mut self.unknown_tagged_fields, cluster_id);
         NODE_ID.set(&mut self.unknown_tagged_fields, &node_id.to_be_bytes());
         self
     }
@@ -185,16 +185,16 @@ pub trait ErrorMessageField: Sized {
 
 impl ErrorMessageField for DeletableGroupResult {
     fn error_message(&self) -> Option<StrBytes> {
-        ERROR_MESSAGE.text(&self.unknown_tagged_fields)
+        ERROR_MESSAGE.string(&self.unknown_tagged_fields)
     }
 
     fn with_error_message(mut self, message: Option<StrBytes>) -> Self {
-        ERROR_MESSAGE.set_text(&mut self.unknown_tagged_fields, message);
+        ERROR_MESSAGE.set_string(&mut self.unknown_tagged_fields, message);
         self
     }
 }
 
-/// When `AddRaftVoter` wants its answer, from version 1 on (KIP-1186).
+/// When `AddRaftVoter` wants its response, from version 1 on (KIP-1186).
 pub trait AckWhenCommittedField: Sized {
     /// Whether it waits until the new voters are committed, as it does below version 1.
     fn ack_when_committed(&self) -> bool;

@@ -1,7 +1,11 @@
 //! Conversions to and from the messages of the [`kafka_protocol`] crate (feature `wire`).
 //!
-//! [`decode_request`] takes every request that Apache Kafka 4.4.0 takes, without letting the client choose how much memory that
-//! takes, and [`encode_response`] answers it at its version. [`decode_response`] and [`encode_request`] are the other side.
+//! [`decode_request`] decodes the requests of the APIs that [`request_versions`] has: about half of
+//! Kafka's, among them those of producers, consumers, groups, transactions, topics and the quorum.
+//! It has none for SASL, quotas, share groups or streams groups. For these APIs it accepts what
+//! Apache Kafka 4.4.0 accepts, without letting the client choose how much memory that takes.
+//! [`encode_response`] encodes the response at the request's version. [`decode_response`] and
+//! [`encode_request`] are the client's side.
 //! [`fields`] has what the types of `kafka-protocol` lack.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and outputs of [`crate::fetch`],

@@ -5,7 +5,7 @@
 //! | request | [`decode_request`](super::decode_request), then [`with_request`] | [`RequestBuilder`], then [`encode_request`](super::encode_request) |
 //! | response | [`ResponseBuilder`], then [`encode_response`](super::encode_response) | [`decode_fetch_response`](super::decode_fetch_response), then [`response_head`] and [`answered_topics`] |
 //!
-//! A broker answers a request that it cannot serve at all with [`error_response`].
+//! A broker responds to a request that it cannot serve at all with [`error_response`].
 //!
 //! # A fetch, from bytes to bytes
 //!
@@ -73,7 +73,7 @@
 //!     Ok(bytes.freeze())
 //! }
 //!
-//! // A consumer asks for a session and partition 0.
+//! // A consumer requests a session and partition 0.
 //! let params = FetchParams::new(0, 1 << 20);
 //! let header = RequestHeader::default()
 //!     .with_request_api_key(1) // Fetch

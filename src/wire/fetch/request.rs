@@ -34,7 +34,7 @@ pub fn replica_id(message: &Message, version: i16) -> i32 {
 /// Calls `then` with a view on a message of version 4 to 18, as decoded at that version.
 ///
 /// Fields that the version lacks have the values that decoding gives them: below 7 no session is
-/// asked for ([`FetchMetadata::LEGACY`]), below 5 the fetcher's log start offset is -1. Negative
+/// requested ([`FetchMetadata::LEGACY`]), below 5 the fetcher's log start offset is -1. Negative
 /// epochs become `None`. Isolation level 1, and no other, is read committed.
 ///
 /// Names are borrowed. O(partitions in the request); allocates nothing for a request without
@@ -123,7 +123,7 @@ impl RequestBuilder {
         }
     }
 
-    /// Starts the request of version 4 to 18 that a plan asks for, with its session and its topics.
+    /// Starts the request of version 4 to 18 that a plan describes, with its session and its topics.
     ///
     /// See [`FetchPlan::version`] for the version, and [`new`](Self::new) for `message`.
     /// O(partitions in the request).

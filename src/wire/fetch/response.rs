@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::versions::{NODE_ENDPOINTS, PREFERRED_REPLICA, SESSIONS, TAGS, TOPIC_IDS};
 
-/// Puts a fetch response together, partition by partition, in the order of the answer.
+/// Puts a fetch response together, partition by partition, in the order of the response.
 ///
 /// Adjacent partitions of one topic share its element; the order stays, so a topic may have several
 /// elements. A topic is known by its id from version 13 on and by its name below. What the version
@@ -41,9 +41,9 @@ impl ResponseBuilder {
         Self { version, message }
     }
 
-    /// Starts the response with what the cache answers to a request of version 4 to 18.
-    pub fn of(version: i16, answer: &FetchAnswer) -> Self {
-        let FetchAnswer { error, session_id, throttle_time_ms, .. } = *answer;
+    /// Starts the response with the cache's result for a request of version 4 to 18.
+    pub fn of(version: i16, result: &FetchAnswer) -> Self {
+        let FetchAnswer { error, session_id, throttle_time_ms, .. } = *result;
         Self::new(version, error, session_id, throttle_time_ms)
     }
 

@@ -17,9 +17,9 @@ use crate::group::{
     LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-/// The first version of `JoinGroup` with a time-out for rebalances of its own.
+/// The first version of `JoinGroup` with a timeout for rebalances of its own.
 const REBALANCE_TIMEOUT: i16 = 1;
-/// The first version of `JoinGroup` whose response has null, and no empty text, where there is no protocol.
+/// The first version of `JoinGroup` whose response has null, and no empty string, where there is no protocol.
 const NULL_PROTOCOL: i16 = 7;
 /// The first version of `SyncGroup` that names the group's protocol type and protocol.
 const NAMED_PROTOCOL: i16 = 5;
@@ -36,9 +36,9 @@ pub struct GroupClient<'a> {
     pub host: &'a str,
 }
 
-/// Calls `call` with what a `JoinGroup` request of this version asks for.
+/// Calls `call` with what a `JoinGroup` request of this version contains.
 ///
-/// What the member says about itself is copied, so that the group does not keep the whole request in memory.
+/// The member's metadata is copied, so that the group does not keep the whole request in memory.
 pub fn with_join_group<T>(
     request: &JoinGroupRequest,
     version: i16,
@@ -70,22 +70,22 @@ pub fn with_join_group<T>(
 }
 
 /// The response to a `JoinGroup` request of this version. O(members).
-pub fn join_group_response(answer: JoinAnswer, version: i16) -> JoinGroupResponse {
-    let members = answer.members.into_iter().map(|it| {
+pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupResponse {
+    let members = outcome.members.into_iter().map(|it| {
         JoinGroupResponseMember::default()
             .with_member_id(text(&it.member_id))
             .with_group_instance_id(it.instance_id.as_deref().map(text))
             .with_metadata(it.metadata)
     });
-    let protocol = answer.protocol.as_deref().filter(|name| !name.is_empty()).map(text);
+    let protocol = outcome.protocol.as_deref().filter(|name| !name.is_empty()).map(text);
     JoinGroupResponse::default()
-        .with_error_code(code(&answer.result))
-        .with_generation_id(answer.generation)
-        .with_protocol_type(answer.protocol_type.as_deref().map(text))
+        .with_error_code(code(&outcome.result))
+        .with_generation_id(outcome.generation)
+        .with_protocol_type(outcome.protocol_type.as_deref().map(text))
         .with_protocol_name(protocol.or_else(|| no_protocol(version)))
-        .with_leader(text(answer.leader.as_deref().unwrap_or_default()))
-        .with_skip_assignment(answer.skip_assignment)
-        .with_member_id(text(answer.member_id.as_deref().unwrap_or_default()))
+        .with_leader(text(outcome.leader.as_deref().unwrap_or_default()))
+        .with_skip_assignment(outcome.skip_assignment)
+        .with_member_id(text(outcome.member_id.as_deref().unwrap_or_default()))
         .with_members(members.collect())
 }
 
@@ -99,7 +99,7 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
     (version < NULL_PROTOCOL).then(StrBytes::default)
 }
 
-/// Calls `call` with what a `SyncGroup` request of this version asks for.
+/// Calls `call` with what a `SyncGroup` request of this version contains.
 ///
 /// Assignments are copied, so that no member keeps those of all others in memory.
 ///
@@ -134,15 +134,15 @@ pub fn with_sync_group<T>(
 pub fn sync_group_response(result: Result<SyncAnswer, ClassicGroupError>) -> SyncGroupResponse {
     let response = SyncGroupResponse::default().with_error_code(code(&result));
     match result {
-        Ok(answer) => response
-            .with_protocol_type(answer.protocol_type.as_deref().map(text))
-            .with_protocol_name(answer.protocol.as_deref().map(text))
-            .with_assignment(answer.assignment),
+        Ok(outcome) => response
+            .with_protocol_type(outcome.protocol_type.as_deref().map(text))
+            .with_protocol_name(outcome.protocol.as_deref().map(text))
+            .with_assignment(outcome.assignment),
         Err(_) => response,
     }
 }
 
-/// What a `Heartbeat` request says.
+/// The contents of a `Heartbeat` request.
 pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat<'_> {
     Heartbeat {
         group_id: &request.group_id,
@@ -157,7 +157,7 @@ pub fn heartbeat_response(result: Result<(), ClassicGroupError>) -> HeartbeatRes
     HeartbeatResponse::default().with_error_code(code(&result))
 }
 
-/// Calls `call` with what a `LeaveGroup` request of this version asks for: one member leaves up to version 2, and any number later.
+/// Calls `call` with what a `LeaveGroup` request of this version contains: one member leaves up to version 2, and any number later.
 pub fn with_leave_group<T>(
     request: &LeaveGroupRequest,
     version: i16,

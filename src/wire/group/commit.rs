@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::asked::{AskedTopics, find_in};
+use super::requested_topics::{RequestedTopics, find_in};
 use crate::error_code::ErrorCode;
 use crate::group::WriteFailure;
 use crate::group::offsets::{
@@ -59,7 +59,7 @@ macro_rules! topics {
     };
 }
 
-/// An `OffsetCommit` request until it is answered.
+/// An `OffsetCommit` request until its response is sent.
 ///
 /// ```
 /// use kafka_coordination::group::{GroupCoordinator, GroupEnv};
@@ -67,7 +67,7 @@ macro_rules! topics {
 /// use kafka_coordination::RequestId;
 /// use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 ///
-/// /// Passes a request on, or answers it if none of its partitions exists.
+/// /// Passes a request on, or responds at once if none of its partitions exists.
 /// fn commit(
 ///     request: OffsetCommitRequest,
 ///     version: i16,
@@ -77,7 +77,7 @@ macro_rules! topics {
 ///     // Every client may read every topic.
 ///     let pending = PendingCommit::new(request, version, env.image, |_| true)?;
 ///     pending.ask(|commit| groups.commit_offsets(RequestId(1), commit, env));
-///     // When the coordinator has answered: `pending.response(result)`.
+///     // When the coordinator has responded: `pending.response(result)`.
 ///     Ok(pending)
 /// }
 /// ```
@@ -86,14 +86,14 @@ pub struct PendingCommit {
     /// Without its topics.
     request: OffsetCommitRequest,
     version: i16,
-    topics: AskedTopics<Committed>,
+    topics: RequestedTopics<Committed>,
 }
 
 impl PendingCommit {
-    /// Looks up the topics of a request of this version. `may_read` says whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request of this version. `may_read` returns whether the client may read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if nothing is left to ask the coordinator for.
+    /// The response, if no partition is left for the coordinator.
     pub fn new(
         request: OffsetCommitRequest,
         version: i16,
@@ -109,7 +109,7 @@ impl PendingCommit {
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, OffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id);
-        let topics = AskedTopics::new(topics, version >= COMMIT_BY_ID, find);
+        let topics = RequestedTopics::new(topics, version >= COMMIT_BY_ID, find);
         if topics.is_refused() {
             return Err(committed(topics, |_| ErrorCode::None));
         }
@@ -130,7 +130,8 @@ impl PendingCommit {
         &self.request.group_id
     }
 
-    /// Calls `call` with what the coordinator is asked for: the partitions that exist. O(partitions).
+    /// Calls `call` with the coordinator's request: the partitions that exist. O(partitions).
+    #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
         call(&CommitOffsets {
@@ -153,8 +154,8 @@ impl PendingCommit {
     }
 }
 
-fn offsets(topics: &AskedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
-    let offsets = topics.asked().map(|(topic, partition, it)| OffsetToCommit {
+fn offsets(topics: &RequestedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
+    let offsets = topics.accepted().map(|(topic, partition, it)| OffsetToCommit {
         topic: &topic.name,
         topic_id: topic.id,
         partition,
@@ -174,7 +175,7 @@ fn code(result: &Result<RefusedPartitions, ErrorCode>, place: usize) -> ErrorCod
 }
 
 fn committed(
-    topics: AskedTopics<Committed>,
+    topics: RequestedTopics<Committed>,
     code: impl Fn(usize) -> ErrorCode,
 ) -> OffsetCommitResponse {
     let topics = topics.results(code).into_iter().map(|topic| {
@@ -191,7 +192,7 @@ fn committed(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// A `TxnOffsetCommit` request until it is answered.
+/// A `TxnOffsetCommit` request until its response is sent.
 ///
 /// Before the coordinator is [asked](Self::ask), the host has the coordinator of the [transaction](Self::transactional_id) add
 /// the group's partition of `__consumer_offsets` to the transaction, or up to version 4 verify that it is there. If that fails, the host passes
@@ -202,14 +203,14 @@ pub struct PendingTxnCommit {
     /// Without its topics.
     request: TxnOffsetCommitRequest,
     version: i16,
-    topics: AskedTopics<Committed>,
+    topics: RequestedTopics<Committed>,
 }
 
 impl PendingTxnCommit {
-    /// Looks up the topics of a request of this version. `may_read` says whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request of this version. `may_read` returns whether the client may read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if nothing is left to ask the coordinator for, or the group id is empty.
+    /// The response, if no partition is left for the coordinator, or the group id is empty.
     pub fn new(
         request: TxnOffsetCommitRequest,
         version: i16,
@@ -225,7 +226,7 @@ impl PendingTxnCommit {
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, TxnOffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id());
-        let topics = AskedTopics::new(topics, version >= STAGE_BY_ID, find);
+        let topics = RequestedTopics::new(topics, version >= STAGE_BY_ID, find);
         if topics.is_refused() || request.group_id.is_empty() {
             return Err(staged(topics, version, |_| ErrorCode::InvalidGroupId));
         }
@@ -256,7 +257,8 @@ impl PendingTxnCommit {
         Producer { id: *self.request.producer_id, epoch: self.request.producer_epoch }
     }
 
-    /// Calls `call` with what the coordinator is asked for: the partitions that exist. O(partitions).
+    /// Calls `call` with the coordinator's request: the partitions that exist. O(partitions).
+    #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(Producer, &CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
         let commit = CommitOffsets {
@@ -285,7 +287,7 @@ impl PendingTxnCommit {
 }
 
 fn staged(
-    topics: AskedTopics<Committed>,
+    topics: RequestedTopics<Committed>,
     version: i16,
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
@@ -308,15 +310,15 @@ fn staged(
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// An `OffsetDelete` request until it is answered.
+/// An `OffsetDelete` request until its response is sent.
 #[derive(Clone, Debug)]
 pub struct PendingDelete {
     group_id: GroupId,
-    topics: AskedTopics<()>,
+    topics: RequestedTopics<()>,
 }
 
 impl PendingDelete {
-    /// Looks up the topics of a request. `may_read` says whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request. `may_read` returns whether the client may read a topic. O(partitions).
     ///
     /// # Errors
     /// The response, if the request names no group.
@@ -332,7 +334,7 @@ impl PendingDelete {
             let partitions = topic.partitions.iter().map(|it| (it.partition_index, ()));
             (topic.name, TopicId::ZERO.into(), partitions.collect())
         });
-        let topics = AskedTopics::new(topics, false, find_in(image, false, may_read));
+        let topics = RequestedTopics::new(topics, false, find_in(image, false, may_read));
         Ok(Self { group_id: request.group_id, topics })
     }
 
@@ -346,10 +348,11 @@ impl PendingDelete {
         &self.group_id
     }
 
-    /// Calls `call` with the group and the partitions that exist, of which there may be none: the coordinator says whether the group
+    /// Calls `call` with the group and the partitions that exist, of which there may be none: the coordinator reports whether the group
     /// does. O(partitions).
+    #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&str, &[(&str, i32)]) -> T) -> T {
-        let partitions = self.topics.asked();
+        let partitions = self.topics.accepted();
         let partitions: Vec<(&str, i32)> =
             partitions.map(|(topic, partition, ())| (topic.name.as_str(), partition)).collect();
         call(&self.group_id, &partitions)

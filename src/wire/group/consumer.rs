@@ -24,10 +24,10 @@ use crate::topic::{TopicId, TopicIdPartition};
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Calls `call` with what a `ConsumerGroupHeartbeat` request of this version says.
+/// Calls `call` with what a `ConsumerGroupHeartbeat` request of this version contains.
 ///
-/// `compiles` says whether the host's engine takes a regular expression. It is not called for the empty one, which takes back an
-/// earlier expression. A host that does not answer [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else
+/// `compiles` returns whether the host's engine accepts a regular expression. It is not called for the empty one, which clears an
+/// earlier expression. A host that does not handle [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else
 /// the member joins and is never assigned the topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
@@ -67,15 +67,15 @@ pub fn consumer_heartbeat_response(
     result: Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
 ) -> ConsumerGroupHeartbeatResponse {
     let response = ConsumerGroupHeartbeatResponse::default();
-    let answer = match result {
-        Ok(answer) => answer,
+    let outcome = match result {
+        Ok(outcome) => outcome,
         Err(error) => {
             return response
                 .with_error_code(error.code().code())
                 .with_error_message(message(error));
         }
     };
-    let assignment = answer.assignment.map(|partitions| {
+    let assignment = outcome.assignment.map(|partitions| {
         let is_same = |one: &OwnedPartition, next: &OwnedPartition| {
             one.partition.topic_id == next.partition.topic_id
         };
@@ -88,13 +88,13 @@ pub fn consumer_heartbeat_response(
         Assignment::default().with_topic_partitions(topics.collect())
     });
     response
-        .with_member_id(Some(text(answer.new_member_id.as_deref().unwrap_or(member_id))))
-        .with_member_epoch(answer.member_epoch)
-        .with_heartbeat_interval_ms(answer.heartbeat_interval_ms)
+        .with_member_id(Some(text(outcome.new_member_id.as_deref().unwrap_or(member_id))))
+        .with_member_epoch(outcome.member_epoch)
+        .with_heartbeat_interval_ms(outcome.heartbeat_interval_ms)
         .with_assignment(assignment)
 }
 
-/// What a person is told. Errors of the coordinator itself have their code alone, as in Kafka.
+/// The error message. Errors of the coordinator itself have their code alone, as in Kafka.
 fn message(error: ConsumerGroupError) -> Option<StrBytes> {
     match error {
         ConsumerGroupError::Failed | ConsumerGroupError::Unavailable { .. } => None,
@@ -106,7 +106,7 @@ fn message(error: ConsumerGroupError) -> Option<StrBytes> {
 /// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) returns for the same `image`. O(members and
 /// partitions).
 ///
-/// If the request asks for authorized operations, and there is no error, the host adds them, as for
+/// If the request includes authorized operations, and there is no error, the host adds them, as for
 /// [`described_group`](super::described_group).
 pub fn described_consumer_group(
     group_id: &str,

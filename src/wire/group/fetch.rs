@@ -26,7 +26,7 @@ const MANY_GROUPS: i16 = 8;
 /// The first version that names topics by their ids alone.
 const BY_ID: i16 = 10;
 
-/// One group of an `OffsetFetch` request until it is answered.
+/// One group of an `OffsetFetch` request until its response is sent.
 ///
 /// ```
 /// use kafka_coordination::group::offsets::{FetchOffsets, FetchedOffsets, OffsetsError};
@@ -34,8 +34,8 @@ const BY_ID: i16 = 10;
 /// use kafka_coordination::wire::group::{PendingFetch, offset_fetch_response};
 /// use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 ///
-/// /// Asks for one group after the other. `fetch` passes a request to the group's coordinator and
-/// /// waits for its answer.
+/// /// Fetches one group after the other. `fetch` passes a request to the group's coordinator and
+/// /// waits for its response.
 /// fn fetch_offsets(
 ///     request: OffsetFetchRequest,
 ///     version: i16,
@@ -63,10 +63,10 @@ pub struct PendingFetch {
 impl PendingFetch {
     /// The groups of a request of this version. O(n log n) in the number of partitions.
     ///
-    /// `may_describe` says whether the client may see a topic that the request names. A request for all partitions names none, so a
+    /// `may_describe` returns whether the client may see a topic that the request names. A request for all partitions names none, so a
     /// host with access control passes it to [`response_for`](Self::response_for) as well.
     ///
-    /// Deviation: a group or partition that is named twice is answered once. A small request could get a response of any size.
+    /// Deviation: a group or partition that is named twice is in the response once. A small request could get a response of any size.
     ///
     /// Deviation: a topic that is requested by name stands for the topic that has this name now. Kafka
     /// also returns an offset that was committed for a deleted topic of the same name.
@@ -100,7 +100,8 @@ impl PendingFetch {
         &self.group.group_id
     }
 
-    /// Calls `call` with what the group's coordinator is asked for. O(partitions).
+    /// Calls `call` with the request for the group's coordinator. O(partitions).
+    #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&FetchOffsets<'_>) -> T) -> T {
         let partitions: Option<Vec<_>> = self.group.topics.as_ref().map(|topics| {
             let partitions = topics.iter().flat_map(|topic| {
@@ -132,7 +133,7 @@ impl PendingFetch {
 
     /// The group's part of the response. O(partitions).
     ///
-    /// If the request asks for all partitions, this leaves out the topics for which `may_describe` returns `false`, and from version
+    /// If the request is for all partitions, this leaves out the topics for which `may_describe` returns `false`, and from version
     /// 10 on those that `image` does not have.
     ///
     /// To refuse this group alone, pass [`OffsetsError::NotWritten`] with the code.

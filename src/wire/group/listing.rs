@@ -1,4 +1,4 @@
-//! `DescribeGroups`, `ListGroups` and `DeleteGroups`: what administrators ask.
+//! `DescribeGroups`, `ListGroups` and `DeleteGroups`: the requests of admin clients.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -31,7 +31,7 @@ pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
 /// The part of a `DescribeGroups` response of this version about one group, from what
 /// [`describe`](crate::group::GroupCoordinator::describe) returns. O(members).
 ///
-/// If the request asks for authorized operations, and there is no error, the host adds them. Without
+/// If the request includes authorized operations, and there is no error, the host adds them. Without
 /// access control these are all operations on a group, 3400 as a bit field.
 pub fn described_group(
     group_id: &str,
@@ -121,7 +121,7 @@ pub fn listed_group(group: ListedGroup<'_>) -> Listed {
         .with_group_type(StrBytes::from_static_str(group.group_type))
 }
 
-/// The part of a `DeleteGroups` response about the groups of one coordinator, from its [answer](crate::group::GroupAnswer::Delete).
+/// The part of a `DeleteGroups` response about the groups of one coordinator, from its [response](crate::group::GroupAnswer::Delete).
 pub fn deleted_groups(
     results: Vec<(Box<str>, Result<(), DeleteGroupError>)>,
 ) -> impl Iterator<Item = DeletableGroupResult> {

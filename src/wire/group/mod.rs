@@ -23,11 +23,11 @@
 //! Requests about offsets name topics, and the coordinator knows none. So the `Pending` types look them up: they fill in names and
 //! ids, keep back the partitions that do not exist, and put their errors into the response.
 //!
-//! The host answers `FindCoordinator` itself, with the leader of the group's [partition](crate::partition_of).
+//! The host serves `FindCoordinator` itself, with the leader of the group's [partition](crate::partition_of).
 //!
 //! # Requests with several groups
 //!
-//! The groups of one request may have different coordinators. The host asks each coordinator for its groups, and refuses the other
+//! The groups of one request may have different coordinators. The host passes each coordinator its groups, and refuses the other
 //! groups one by one. [`error_response`] would refuse them all.
 //!
 //! | API | result that refuses one group with `code` |
@@ -83,7 +83,7 @@
 //! };
 //! let mut groups = GroupCoordinator::new(GroupConfig::default());
 //! groups.loaded(env);
-//! // Requests that wait for an answer, under the ids that the coordinator knows them by.
+//! // Requests that wait for a response, under the ids that the coordinator knows them by.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
 //! // OffsetCommit (8) version 2 of the group "billing": it goes on at offset 42 of orders-0.
@@ -111,7 +111,7 @@
 //!             groups.committed(1, env);
 //!         }
 //!         GroupEffect::Answer { request, answer } => {
-//!             let (preamble, pending) = waiting.remove(&request).ok_or("answered once")?;
+//!             let (preamble, pending) = waiting.remove(&request).ok_or("one response")?;
 //!             if let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = answer {
 //!                 let body = ResponseKind::OffsetCommit(pending.response(result));
 //!                 encode_response(preamble, &body, &mut response)?;
@@ -125,13 +125,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod asked;
 mod classic;
 mod commit;
 mod consumer;
 mod fetch;
 mod listing;
 mod refused;
+mod requested_topics;
 
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,

@@ -19,7 +19,7 @@ use crate::group::{ClassicGroupError, ConsumerGroupError};
 /// The response to a request that the host refuses without a coordinator: there is none for the group, or the client lacks a right.
 /// `None` if the request is not of an API of this module.
 ///
-/// While a coordinator is being loaded, heartbeats of classic members are answered without an error, as Kafka does.
+/// While a coordinator is being loaded, heartbeats of classic members get no error, as Kafka does.
 ///
 /// ```
 /// use kafka_coordination::wire::group::error_response;

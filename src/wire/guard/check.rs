@@ -6,13 +6,13 @@ use crate::wire::WireError;
 use crate::wire::fields::FIRST_KEPT_TAG;
 use alloc::format;
 
-/// What Kafka reads at most, the longest text in bytes.
+/// What Kafka reads at most, the longest string in bytes.
 const MAX_ELEMENTS: usize = 1_000_000;
 const MAX_TAGS: usize = 10_000;
-const MAX_TEXT: usize = 32_767;
+const MAX_STRING: usize = 32_767;
 
 /// Checks a part of a message, from the cursor on. Returns whether `kafka-protocol` reads the bytes as Kafka does, as long as
-/// all text is UTF-8, which is not looked at.
+/// all strings are UTF-8, which is not looked at.
 ///
 /// O(fields and elements that are there); allocates nothing.
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<bool, WireError> {
@@ -101,7 +101,7 @@ impl Check<'_, '_> {
             Kind::String | Kind::ShortString => {
                 let length = self.cursor.string_length(name, kind)?;
                 let length = self.not_null(name, offset, length, is_nullable)?;
-                if length > MAX_TEXT {
+                if length > MAX_STRING {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
                 self.cursor.take(name, length).map(drop)
@@ -183,7 +183,7 @@ impl Check<'_, '_> {
         }
     }
 
-    /// A section of tagged fields, in any order. The size that a known one claims says nothing.
+    /// A section of tagged fields, in any order. The size that a known one claims is ignored.
     fn tags(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let mut has_unknown = false;
         for _ in 0..tag_count(self.cursor, name)? {

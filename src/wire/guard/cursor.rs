@@ -1,4 +1,4 @@
-//! Reading bytes that nobody vouches for.
+//! Reading bytes from an untrusted peer.
 
 use super::schema::Kind;
 use crate::wire::WireError;

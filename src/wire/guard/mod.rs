@@ -11,8 +11,8 @@ mod messages;
 mod schema;
 #[cfg(test)]
 mod tests;
-mod text;
 mod translate;
+mod utf8;
 
 use self::check::check;
 use self::cursor::Cursor;
@@ -58,7 +58,7 @@ pub(super) struct Checked {
 struct Part {
     layout: Layout,
     range: Range<usize>,
-    /// Whether `kafka-protocol` reads these bytes as Kafka does, if all text is UTF-8.
+    /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
     is_plain: bool,
 }
 
@@ -186,7 +186,7 @@ impl Part {
             debug_assert_eq!(rest.len(), message.len() - self.range.end, "read to the end");
             return Ok(decoded);
         }
-        // If it is plain, there is a text that is not UTF-8.
+        // If it is plain, there is a string that is not UTF-8.
         let part = message.get(self.range.clone()).unwrap_or_default();
         let mut anew = Bytes::from(translate::to_type(part, &self.layout)?);
         *rest = message.slice(self.range.end..);

@@ -187,7 +187,7 @@ pub(super) enum Kind {
     Bytes,
     Array(&'static Self),
     Struct(&'static [Field]),
-    /// A structure that may be null, behind a byte that says so: it is negative.
+    /// A structure that may be null, which a negative byte in front of it marks.
     Option(&'static [Field]),
 }
 

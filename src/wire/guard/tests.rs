@@ -236,7 +236,7 @@ fn the_smallest_elements_decode_within_the_bound() {
         }
     });
     assert!(arrays_filled > 200, "{arrays_filled}");
-    assert!(worst >= 30, "the bound says {MAX_AMPLIFICATION}, the worst is {worst}");
+    assert!(worst >= 30, "the bound is {MAX_AMPLIFICATION}, the worst is {worst}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::check::{UnknownTags, tag_count, to_usize};
 use super::cursor::Cursor;
 use super::schema::{Field, Kind, Layout, with_tag};
-use super::text;
+use super::utf8;
 use crate::wire::WireError;
 use crate::wire::fields::{FIRST_KEPT_TAG, Kept};
 use alloc::borrow::Cow;
@@ -13,7 +13,7 @@ use core::mem::{replace, take};
 /// Writes a part of a message anew, so that `kafka-protocol` reads at the version of its type what Kafka reads at that of the
 /// message. The part must have passed [`check`](super::check::check).
 ///
-/// - Each bad sequence of a text that is not UTF-8 becomes U+FFFD.
+/// - Each bad sequence of a string that is not UTF-8 becomes U+FFFD.
 /// - Null has the length -1.
 /// - Unknown tagged fields that would take too much memory are left out.
 /// - A field that the type lacks moves to the tagged fields, where [`crate::wire::fields`] finds it.
@@ -42,7 +42,7 @@ fn translate(
     Ok(translation.out)
 }
 
-/// The longest text whose length has 16 bits.
+/// The longest string whose length has 16 bits.
 const MAX_SHORT: usize = 32_767;
 
 struct Translation<'a> {
@@ -100,14 +100,14 @@ impl<'a> Translation<'a> {
             }
             Kind::String | Kind::ShortString => {
                 let offset = self.cursor.offset();
-                let text = self.text(name, kind)?;
-                let length = text.as_deref().map(str::len);
+                let string = self.string(name, kind)?;
+                let length = string.as_deref().map(str::len);
                 let is_short = !self.cursor.is_flexible() || matches!(kind, Kind::ShortString);
                 if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT) {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
                 self.put_length(kind, length);
-                self.out.extend(text.as_deref().unwrap_or_default().as_bytes());
+                self.out.extend(string.as_deref().unwrap_or_default().as_bytes());
             }
             Kind::Bytes => {
                 let length = usize::try_from(self.cursor.length(name)?).ok();
@@ -125,18 +125,22 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    fn text(&mut self, name: &'static str, kind: &Kind) -> Result<Option<Cow<'a, str>>, WireError> {
+    fn string(
+        &mut self,
+        name: &'static str,
+        kind: &Kind,
+    ) -> Result<Option<Cow<'a, str>>, WireError> {
         let length = usize::try_from(self.cursor.string_length(name, kind)?).ok();
-        let text = length.map(|length| self.cursor.take(name, length)).transpose()?;
-        Ok(text.map(text::read))
+        let string = length.map(|length| self.cursor.take(name, length)).transpose()?;
+        Ok(string.map(utf8::read))
     }
 
-    /// The tagged field that a field becomes; none if it has its default. Of a text it has the text alone. That may be too short
+    /// The tagged field that a field becomes; none if it has its default. Of a string it has the bytes alone. That may be too short
     /// to pay for its place, so it counts as an unknown one.
     fn moved(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
-            let text = self.text(field.name, &field.kind)?.filter(|_| self.unknown.admit());
-            text.map(|text| text.into_owned().into_bytes())
+            let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());
+            string.map(|string| string.into_owned().into_bytes())
         } else {
             let value = self.apart(|this| this.value(field))?;
             field.kept.is_some_and(|kept| value != kept.default).then_some(value)
@@ -165,8 +169,8 @@ impl<'a> Translation<'a> {
         for Gap { at, kind, kept } in gaps.iter().rev() {
             let value = unknown.iter().find(|(tag, _)| *tag == kept.tag).map(|(_, value)| *value);
             let value = self.apart(|this| {
-                if let (Kind::String, Some(text)) = (kind, value) {
-                    this.put_length(kind, Some(text.len()));
+                if let (Kind::String, Some(string)) = (kind, value) {
+                    this.put_length(kind, Some(string.len()));
                 }
                 this.out.extend(value.unwrap_or(kept.default));
                 Ok(())

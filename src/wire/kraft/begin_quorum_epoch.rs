@@ -14,7 +14,7 @@ use crate::wire::text;
 
 node_endpoints!(NodeEndpoint);
 
-pub(super) fn asked<'m>(
+pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &Origin<'_>,
 ) -> Result<(RequestHeader<'m>, BeginQuorumEpochRequest), BlankListenerName> {
@@ -37,8 +37,8 @@ pub(super) fn asked<'m>(
     Ok((header, request))
 }
 
-pub(super) fn response(answer: &Answer<()>, version: i16) -> BeginQuorumEpochResponse {
-    let topic = answer.partition.as_ref().map(|it| {
+pub(super) fn response(reply: &Answer<()>, version: i16) -> BeginQuorumEpochResponse {
+    let topic = reply.partition.as_ref().map(|it| {
         let partition = begin_quorum_epoch_response::PartitionData::default()
             .with_error_code(it.error.code())
             .with_leader_id(partition::leader_id(it.leader_id).into())
@@ -48,9 +48,9 @@ pub(super) fn response(answer: &Answer<()>, version: i16) -> BeginQuorumEpochRes
             .with_partitions(vec![partition])
     });
     BeginQuorumEpochResponse::default()
-        .with_error_code(answer.error.code())
+        .with_error_code(reply.error.code())
         .with_topics(topic.into_iter().collect())
-        .with_node_endpoints(endpoints(&answer.nodes, version))
+        .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
 pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> Message {
@@ -69,12 +69,12 @@ pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> Mess
         .with_leader_endpoints(listeners!(LeaderEndpoint, begin.leader_endpoints))
 }
 
-pub(super) fn answer(message: &BeginQuorumEpochResponse) -> Answer<()> {
+pub(super) fn parse_response(message: &BeginQuorumEpochResponse) -> Answer<()> {
     let partition = only(&message.topics).and_then(|topic| {
         let it = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
-            partition::partition_answer(it.error_code, it.leader_id.0, it.leader_epoch, ())
+            partition::partition_response(it.error_code, it.leader_id.0, it.leader_epoch, ())
         })
     });
-    partition::answer(message.error_code, partition, nodes(&message.node_endpoints))
+    partition::quorum_response(message.error_code, partition, nodes(&message.node_endpoints))
 }

@@ -1,4 +1,4 @@
-//! The answer to `DescribeQuorum`.
+//! The response to `DescribeQuorum`.
 
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -11,7 +11,7 @@ use super::partition::{is_metadata, listeners, only, topic_name};
 use crate::error_code::ErrorCode;
 use crate::kraft::{NodeDescription, QuorumDescription, ReplicaDescription};
 
-/// The answer to `DescribeQuorum`: of a replica that leads, its description at the version of the
+/// The response to `DescribeQuorum`: of a replica that leads, its description at the version of the
 /// request; of another, that it does not lead. Every other partition than that of the metadata log is
 /// unknown.
 ///

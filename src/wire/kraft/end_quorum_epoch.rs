@@ -14,7 +14,7 @@ use crate::wire::text;
 
 node_endpoints!(NodeEndpoint);
 
-pub(super) fn asked<'m>(
+pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &Origin<'_>,
 ) -> Result<(RequestHeader<'m>, EndQuorumEpochRequest), BlankListenerName> {
@@ -48,8 +48,8 @@ fn candidates(partition: &end_quorum_epoch_request::PartitionData) -> Vec<Replic
     partition.preferred_candidates.iter().map(key).collect()
 }
 
-pub(super) fn response(answer: &Answer<()>, version: i16) -> EndQuorumEpochResponse {
-    let topic = answer.partition.as_ref().map(|it| {
+pub(super) fn response(reply: &Answer<()>, version: i16) -> EndQuorumEpochResponse {
+    let topic = reply.partition.as_ref().map(|it| {
         let partition = end_quorum_epoch_response::PartitionData::default()
             .with_error_code(it.error.code())
             .with_leader_id(partition::leader_id(it.leader_id).into())
@@ -59,9 +59,9 @@ pub(super) fn response(answer: &Answer<()>, version: i16) -> EndQuorumEpochRespo
             .with_partitions(vec![partition])
     });
     EndQuorumEpochResponse::default()
-        .with_error_code(answer.error.code())
+        .with_error_code(reply.error.code())
         .with_topics(topic.into_iter().collect())
-        .with_node_endpoints(endpoints(&answer.nodes, version))
+        .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
 /// Each version encodes the candidates in its own way and passes over the other one.
@@ -86,12 +86,12 @@ pub(super) fn request(end: &EndQuorumEpochRequest, cluster_id: &str) -> Message 
         .with_leader_endpoints(listeners!(LeaderEndpoint, end.leader_endpoints))
 }
 
-pub(super) fn answer(message: &EndQuorumEpochResponse) -> Answer<()> {
+pub(super) fn parse_response(message: &EndQuorumEpochResponse) -> Answer<()> {
     let partition = only(&message.topics).and_then(|topic| {
         let it = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
-            partition::partition_answer(it.error_code, it.leader_id.0, it.leader_epoch, ())
+            partition::partition_response(it.error_code, it.leader_id.0, it.leader_epoch, ())
         })
     });
-    partition::answer(message.error_code, partition, nodes(&message.node_endpoints))
+    partition::quorum_response(message.error_code, partition, nodes(&message.node_endpoints))
 }

@@ -1,6 +1,6 @@
-//! `Fetch` of the metadata partition, versions 13 to 18, and the batches that its answer carries.
+//! `Fetch` of the metadata partition, versions 13 to 18, and the batches that its response carries.
 //!
-//! It names the topic by its id alone. A request of a lower version is answered as one that names another topic, as Kafka's
+//! It names the topic by its id alone. A request of a lower version is treated as one that names another topic, as Kafka's
 //! controllers do.
 
 use super::partition::{self, METADATA_TOPIC_ID, Origin, only};
@@ -24,7 +24,7 @@ use kafka_protocol::messages::fetch_response::{
 use kafka_protocol::messages::{FetchRequest as Message, FetchResponse};
 use uuid::Uuid;
 
-/// The first version of the response that says whether the request as a whole failed.
+/// The first version of the response that reports whether the request as a whole failed.
 const TOP_LEVEL_ERROR: i16 = 7;
 
 /// The first version in which the replica is named in its state (KIP-903).
@@ -39,13 +39,13 @@ const DIRECTORY_ID: i16 = 17;
 /// The first version with the high watermark that the replica knows (KIP-1166).
 const HIGH_WATERMARK: i16 = 18;
 
-/// What the field has if the sender does not say.
+/// The field's value if the sender omits it.
 const UNSUPPORTED: i64 = i64::MAX;
 
 /// What stands for an offset or an epoch that is not known.
 const UNKNOWN: i64 = -1;
 
-pub(super) fn asked<'m>(
+pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &Origin<'_>,
 ) -> (RequestHeader<'m>, FetchRecordsRequest) {
@@ -78,18 +78,18 @@ pub(super) fn asked<'m>(
 }
 
 pub(super) fn response(
-    answer: &Answer<FetchedRecords<Option<ReadRecords>>>,
+    reply: &Answer<FetchedRecords<Option<ReadRecords>>>,
     records: Bytes,
     version: i16,
 ) -> FetchResponse {
     let mut response = FetchResponse::default();
     if version >= TOP_LEVEL_ERROR {
-        response.error_code = answer.error.code();
+        response.error_code = reply.error.code();
     }
     if version >= NODE_ENDPOINTS {
-        response.node_endpoints = answer.nodes.iter().map(endpoint).collect();
+        response.node_endpoints = reply.nodes.iter().map(endpoint).collect();
     }
-    if let Some(it) = &answer.partition {
+    if let Some(it) = &reply.partition {
         let body = &it.body;
         let leader = LeaderIdAndEpoch::default()
             .with_leader_id(partition::leader_id(it.leader_id).into())
@@ -146,7 +146,7 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
     message
 }
 
-pub(super) fn answer(
+pub(super) fn parse_response(
     message: &FetchResponse,
 ) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, WireError> {
     let named = only(&message.responses).and_then(|topic| {
@@ -158,12 +158,12 @@ pub(super) fn answer(
         Some(it) => {
             let (leader, body) = (&it.current_leader, fetched(it)?);
             let (leader_id, epoch) = (leader.leader_id.0, leader.leader_epoch);
-            Some(partition::partition_answer(it.error_code, leader_id, epoch, body))
+            Some(partition::partition_response(it.error_code, leader_id, epoch, body))
         }
         None => None,
     };
     let nodes = message.node_endpoints.iter().filter_map(node).collect();
-    Ok(partition::answer(message.error_code, partition, nodes))
+    Ok(partition::quorum_response(message.error_code, partition, nodes))
 }
 
 fn fetched(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {

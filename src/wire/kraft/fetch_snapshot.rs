@@ -3,7 +3,9 @@
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_snapshot_request::{self, PartitionSnapshot as Asked};
+use kafka_protocol::messages::fetch_snapshot_request::{
+    self, PartitionSnapshot as RequestedPartition,
+};
 use kafka_protocol::messages::fetch_snapshot_response::{
     self, LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, TopicSnapshot,
 };
@@ -23,13 +25,13 @@ const DIRECTORY_ID: i16 = 1;
 
 node_endpoints!(NodeEndpoint);
 
-pub(super) fn asked<'m>(
+pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &Origin<'_>,
 ) -> (RequestHeader<'m>, FetchSnapshotRequest) {
     let named = named(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
     let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = Asked::default();
+    let nothing = RequestedPartition::default();
     let it = named.map_or(&nothing, |(_, partition)| partition);
     let request = FetchSnapshotRequest {
         replica: ReplicaKey::from_wire(message.replica_id.0, it.replica_directory_id.as_u128()),
@@ -42,7 +44,7 @@ pub(super) fn asked<'m>(
 }
 
 /// The only partition that a request names.
-fn named(message: &Message) -> Option<(&TopicName, &Asked)> {
+fn named(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
     let topic = only(&message.topics)?;
     only(&topic.partitions).map(|partition| (&topic.name, partition))
 }
@@ -53,7 +55,7 @@ pub(super) fn other_partition(message: &Message) -> Option<(TopicName, i32)> {
     (!partition::is_metadata(topic, it.partition)).then(|| (topic.clone(), it.partition))
 }
 
-/// Says of another partition that it is unknown: not at the top, as of requests that name none or several.
+/// Reports another partition as unknown: not at the top, as of requests that name none or several.
 pub(super) fn unknown_partition(topic: TopicName, index: i32) -> FetchSnapshotResponse {
     let partition = PartitionSnapshot::default()
         .with_index(index)
@@ -63,18 +65,18 @@ pub(super) fn unknown_partition(topic: TopicName, index: i32) -> FetchSnapshotRe
 }
 
 pub(super) fn response(
-    answer: &Answer<FetchedSnapshot<Option<ReadSnapshot>>>,
+    reply: &Answer<FetchedSnapshot<Option<ReadSnapshot>>>,
     bytes: Bytes,
     version: i16,
 ) -> FetchSnapshotResponse {
-    let topic = answer.partition.as_ref().map(|it| {
+    let topic = reply.partition.as_ref().map(|it| {
         let leader = LeaderIdAndEpoch::default()
             .with_leader_id(partition::leader_id(it.leader_id).into())
             .with_leader_epoch(it.epoch);
         let mut partition = PartitionSnapshot::default()
             .with_error_code(it.error.code())
             .with_current_leader(leader);
-        // What failed says nothing of the snapshot.
+        // An error carries no part of the snapshot.
         if it.error.is_none() {
             let FetchedSnapshot {
                 snapshot: OffsetAndEpoch { offset, epoch }, size, position, ..
@@ -89,16 +91,16 @@ pub(super) fn response(
         TopicSnapshot::default().with_name(topic_name()).with_partitions(vec![partition])
     });
     FetchSnapshotResponse::default()
-        .with_error_code(answer.error.code())
+        .with_error_code(reply.error.code())
         .with_topics(topic.into_iter().collect())
-        .with_node_endpoints(endpoints(&answer.nodes, version))
+        .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
 pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i16) -> Message {
     let OffsetAndEpoch { offset, epoch } = fetch.snapshot;
     let snapshot =
         fetch_snapshot_request::SnapshotId::default().with_end_offset(offset).with_epoch(epoch);
-    let mut partition = Asked::default()
+    let mut partition = RequestedPartition::default()
         .with_current_leader_epoch(fetch.leader_epoch)
         .with_snapshot_id(snapshot)
         .with_position(fetch.position);
@@ -115,7 +117,7 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
         .with_topics(vec![topic])
 }
 
-pub(super) fn answer(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<Bytes>> {
+pub(super) fn parse_response(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<Bytes>> {
     let partition = only(&message.topics).and_then(|topic| {
         let it = only(&topic.partitions)?;
         partition::is_metadata(&topic.name, it.index).then(|| {
@@ -126,7 +128,7 @@ pub(super) fn answer(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<
                 position: it.position,
                 bytes: it.unaligned_records.clone(),
             };
-            partition::partition_answer(
+            partition::partition_response(
                 it.error_code,
                 leader.leader_id.0,
                 leader.leader_epoch,
@@ -134,5 +136,5 @@ pub(super) fn answer(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<
             )
         })
     });
-    partition::answer(message.error_code, partition, nodes(&message.node_endpoints))
+    partition::quorum_response(message.error_code, partition, nodes(&message.node_endpoints))
 }

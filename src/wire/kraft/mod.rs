@@ -6,12 +6,12 @@
 //! | [`ReplicaEffect::Reply`](crate::kraft::ReplicaEffect::Reply) | [`ReplyTo::encode_reply`] |
 //! | a connection was made | [`encode_request`] of [`Request::ApiVersions`](crate::kraft::message::Request::ApiVersions), [`PeerVersions::decode`] |
 //! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; the preamble is kept with the `Correlation` |
-//! | an answer came in | [`decode_answer`] |
+//! | a response came in | [`decode_answer`] |
 //! | [`ReplicaEffect::Append`](crate::kraft::ReplicaEffect::Append) | [`encode_log_batch`](crate::kraft::log::encode_log_batch) |
 //!
 //! | API | versions |
 //! | --- | --- |
-//! | `Fetch` | 13 to 18; lower ones are answered that the topic, which has no id there, is not known |
+//! | `Fetch` | 13 to 18; lower ones have no topic id, and get an unknown topic error |
 //! | `ApiVersions` | 0 to 4 |
 //! | `Vote` | 0 to 2 |
 //! | `BeginQuorumEpoch`, `EndQuorumEpoch`, `FetchSnapshot` | 0 and 1 |
@@ -30,7 +30,7 @@
 //!     served_versions,
 //! };
 //!
-//! // What the peer has answered to `ApiVersions`.
+//! // The peer's response to `ApiVersions`.
 //! let answer = api_versions_response(served_versions(), SupportedVersions::ALL, 3);
 //! let peer = PeerVersions::of(&answer);
 //! let request = Request::Vote(VoteRequest {
@@ -56,7 +56,7 @@
 //! # Changes of voters without a replica
 //!
 //! [`add_voter`](fn@add_voter), [`remove_voter`] and [`update_voter`] convert requests to the arguments of
-//! [`VoterChanges`](crate::kraft::voter_changes::VoterChanges), and [`add_voter_response`] and its like convert its answers.
+//! [`VoterChanges`](crate::kraft::voter_changes::VoterChanges), and [`add_voter_response`] and its like convert its responses.
 //! [`add_voter_request`] and its like are the requests of a tool. `kafka-protocol` lacks version 1 of `AddRaftVoter`
 //! (KIP-1186): [`decode_add_voter`] and [`encode_add_voter`] have it.
 

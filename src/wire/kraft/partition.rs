@@ -18,7 +18,7 @@ pub(super) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// What stands for no leader.
 const NO_LEADER: i32 = -1;
 
-/// What the header of a request says besides the message.
+/// The fields of a request's header.
 pub(super) struct Origin<'a> {
     pub(super) version: i16,
     pub(super) listener: &'a ListenerName,
@@ -61,12 +61,12 @@ pub(super) fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-pub(super) fn leader_id(answer: Option<i32>) -> i32 {
-    answer.unwrap_or(NO_LEADER)
+pub(super) fn leader_id(leader: Option<i32>) -> i32 {
+    leader.unwrap_or(NO_LEADER)
 }
 
-/// An answer about the metadata partition, read off a message: its error, the leader, the epoch, and the rest.
-pub(super) fn partition_answer<T>(
+/// A response about the metadata partition, read off a message: its error, the leader, the epoch, and the rest.
+pub(super) fn partition_response<T>(
     code: i16,
     leader_id: i32,
     epoch: i32,
@@ -76,7 +76,7 @@ pub(super) fn partition_answer<T>(
     PartitionAnswer { error: error(code), leader_id, epoch, body }
 }
 
-pub(super) fn answer<T>(
+pub(super) fn quorum_response<T>(
     code: i16,
     partition: Option<PartitionAnswer<T>>,
     nodes: Vec<Node>,

@@ -1,4 +1,4 @@
-//! Requests that a replica sends, and the answers to them.
+//! Requests that a replica sends, and the responses to them.
 
 use super::partition::error;
 use super::vote::PRE_VOTE;
@@ -35,9 +35,9 @@ pub struct RequestSender<'a> {
 /// `peer` understands. The preamble is kept, for [`decode_answer`].
 ///
 /// # Errors
-/// [`WireError::UnsupportedVersion`]: the peer has no version that could say this. Hand
+/// [`WireError::UnsupportedVersion`]: the peer has no version that can express this. Hand
 /// [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which has
-/// an answer to that: if a peer lacks pre-votes, it stands for election at once. [`WireError::Malformed`]: something is
+/// a response to that: if a peer lacks pre-votes, it stands for election at once. [`WireError::Malformed`]: something is
 /// too long to be sent.
 pub fn encode_request(
     request: &Request,
@@ -150,43 +150,44 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// What a peer answers to the request that was sent with this preamble, given from the answer's header on; `listener` is
+/// A peer's response to the request that was sent with this preamble, given from the response's header on; `listener` is
 /// the one by which replicas talk. For [`Replica::handle_response`](crate::kraft::Replica::handle_response).
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
-/// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its answer takes. Records and
-/// parts of snapshots share `answer`. An error that Kafka does not define counts as `UNKNOWN_SERVER_ERROR`.
+/// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its response takes. Records and
+/// parts of snapshots share `response`. An error that Kafka does not define counts as `UNKNOWN_SERVER_ERROR`.
 ///
 /// # Errors
-/// - [`WireError::Correlation`]: it is the answer to another request.
+/// - [`WireError::Correlation`]: it is the response to another request.
 /// - [`WireError::Batch`], [`WireError::ControlRecord`]: of the records of a fetch.
 /// - Those of [`decode_request`](crate::wire::decode_request).
 ///
 /// After any of them, close the connection, and hand [`Response::Failed`] to the replica.
+#[doc(alias = "decode_response")]
 pub fn decode_answer(
     sent: Preamble,
-    answer: Bytes,
+    response: Bytes,
     listener: &ListenerName,
 ) -> Result<Response, WireError> {
-    check_correlation(sent, &answer)?;
+    check_correlation(sent, &response)?;
     let Preamble { api_key, api_version: version, .. } = sent;
-    let (_, response) = decode_response(answer, api_key, version)?;
+    let (_, response) = decode_response(response, api_key, version)?;
     Ok(match response {
         ResponseKind::ApiVersions(response) => Response::api_versions(
             error(response.error_code),
             versions::supported(&response),
             response.api_keys.iter().map(|api| api.api_key),
         ),
-        ResponseKind::Vote(response) => Response::Vote(vote::answer(&response)),
+        ResponseKind::Vote(response) => Response::Vote(vote::parse_response(&response)),
         ResponseKind::BeginQuorumEpoch(response) => {
-            Response::BeginQuorumEpoch(begin_quorum_epoch::answer(&response))
+            Response::BeginQuorumEpoch(begin_quorum_epoch::parse_response(&response))
         }
         ResponseKind::EndQuorumEpoch(response) => {
-            Response::EndQuorumEpoch(end_quorum_epoch::answer(&response))
+            Response::EndQuorumEpoch(end_quorum_epoch::parse_response(&response))
         }
-        ResponseKind::Fetch(response) => Response::Fetch(fetch::answer(&response)?),
+        ResponseKind::Fetch(response) => Response::Fetch(fetch::parse_response(&response)?),
         ResponseKind::FetchSnapshot(response) => {
-            Response::FetchSnapshot(fetch_snapshot::answer(&response))
+            Response::FetchSnapshot(fetch_snapshot::parse_response(&response))
         }
         ResponseKind::AddRaftVoter(response) => Response::AddVoter(error(response.error_code)),
         ResponseKind::RemoveRaftVoter(response) => {
@@ -205,10 +206,10 @@ pub fn decode_answer(
     })
 }
 
-/// Whether an answer is that to a request.
-pub(super) fn check_correlation(sent: Preamble, answer: &[u8]) -> Result<(), WireError> {
-    let Some(received) = answer.first_chunk().copied().map(i32::from_be_bytes) else {
-        let remaining = answer.len();
+/// Whether a response belongs to a request.
+pub(super) fn check_correlation(sent: Preamble, response: &[u8]) -> Result<(), WireError> {
+    let Some(received) = response.first_chunk().copied().map(i32::from_be_bytes) else {
+        let remaining = response.len();
         return Err(WireError::Truncated { field: "header", offset: 0, needed: 4, remaining });
     };
     let expected = sent.correlation_id;

@@ -30,9 +30,10 @@ pub struct Received {
     reply_to: ReplyTo,
 }
 
-/// What a request asks for: the arguments of [`Replica`](crate::kraft::Replica)'s handlers.
+/// A decoded request: the arguments of [`Replica`](crate::kraft::Replica)'s handlers.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
+#[doc(alias = "Request")]
 pub enum Asked<'a> {
     /// For [`handle_vote`](crate::kraft::Replica::handle_vote).
     Vote(RequestHeader<'a>, VoteRequest),
@@ -50,9 +51,9 @@ pub enum Asked<'a> {
     RemoveVoter(RemoveVoter<'a>),
     /// For [`handle_update_voter`](crate::kraft::Replica::handle_update_voter).
     UpdateVoter(UpdateVoter<'a>),
-    /// To be answered with [`describe_quorum_response`](super::describe_quorum_response).
+    /// Respond with [`describe_quorum_response`](super::describe_quorum_response).
     DescribeQuorum(&'a DescribeQuorumRequest),
-    /// To be answered with [`api_versions_response`](super::api_versions_response).
+    /// Respond with [`api_versions_response`](super::api_versions_response).
     ApiVersions,
 }
 
@@ -74,38 +75,39 @@ impl Received {
         Ok(Self { message, reply_to })
     }
 
-    /// How to answer it.
+    /// How to respond to it.
     pub const fn reply_to(&self) -> &ReplyTo {
         &self.reply_to
     }
 
-    /// What a request that came by `listener` asks for.
+    /// The contents of a request that came in on `listener`.
     ///
     /// # Errors
-    /// [`BlankListenerName`]: to be answered with [`ReplyTo::encode_error`] and `INVALID_REQUEST`.
+    /// [`BlankListenerName`]: respond with [`ReplyTo::encode_error`] and `INVALID_REQUEST`.
     ///
     /// `Deviation:` such a request ends Kafka's controller.
+    #[doc(alias = "request")]
     pub fn asked(&self, listener: &ListenerName) -> Result<Asked<'_>, BlankListenerName> {
         let origin = Origin { version: self.reply_to.version(), listener };
         Ok(match &self.message {
             RequestKind::Vote(message) => {
-                let (header, request) = vote::asked(message, &origin);
+                let (header, request) = vote::parse_request(message, &origin);
                 Asked::Vote(header, request)
             }
             RequestKind::BeginQuorumEpoch(message) => {
-                let (header, request) = begin_quorum_epoch::asked(message, &origin)?;
+                let (header, request) = begin_quorum_epoch::parse_request(message, &origin)?;
                 Asked::BeginQuorumEpoch(header, request)
             }
             RequestKind::EndQuorumEpoch(message) => {
-                let (header, request) = end_quorum_epoch::asked(message, &origin)?;
+                let (header, request) = end_quorum_epoch::parse_request(message, &origin)?;
                 Asked::EndQuorumEpoch(header, request)
             }
             RequestKind::Fetch(message) => {
-                let (header, request) = fetch::asked(message, &origin);
+                let (header, request) = fetch::parse_request(message, &origin);
                 Asked::Fetch(header, request)
             }
             RequestKind::FetchSnapshot(message) => {
-                let (header, request) = fetch_snapshot::asked(message, &origin);
+                let (header, request) = fetch_snapshot::parse_request(message, &origin);
                 Asked::FetchSnapshot(header, request)
             }
             RequestKind::AddRaftVoter(message) => {
@@ -122,7 +124,7 @@ impl Received {
     }
 }
 
-/// What is kept of a request until it is answered.
+/// What is kept of a request until its response is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplyTo {
     preamble: Preamble,
@@ -131,7 +133,7 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// How to answer the request that starts so, whatever its API.
+    /// How to respond to the request with this preamble, whatever its API.
     pub const fn new(preamble: Preamble) -> Self {
         Self { preamble, other_partition: None }
     }
@@ -140,14 +142,14 @@ impl ReplyTo {
         Self { other_partition, ..self }
     }
 
-    /// The version of the request, and of its answer.
+    /// The version of the request, and of its response.
     pub const fn version(&self) -> i16 {
         self.preamble.api_version
     }
 
     /// The bytes of a reply of the replica, header and body, without the frame's length prefix.
     ///
-    /// `bytes` are the records that an answer to `Fetch` carries, or the part of a snapshot that an answer to
+    /// `bytes` are the records that a response to `Fetch` carries, or the part of a snapshot that a response to
     /// `FetchSnapshot` does, as the host has read them; otherwise they are not looked at. O(bytes).
     ///
     /// # Errors
@@ -156,21 +158,21 @@ impl ReplyTo {
     pub fn encode_reply(&self, reply: &Reply, bytes: Bytes) -> Result<Bytes, WireError> {
         let version = self.version();
         match (self.api()?, reply) {
-            (ApiKey::Vote, Reply::Vote(answer)) => self.encode(&vote::response(answer, version)),
-            (ApiKey::BeginQuorumEpoch, Reply::BeginQuorumEpoch(answer)) => {
-                self.encode(&begin_quorum_epoch::response(answer, version))
+            (ApiKey::Vote, Reply::Vote(reply)) => self.encode(&vote::response(reply, version)),
+            (ApiKey::BeginQuorumEpoch, Reply::BeginQuorumEpoch(reply)) => {
+                self.encode(&begin_quorum_epoch::response(reply, version))
             }
-            (ApiKey::EndQuorumEpoch, Reply::EndQuorumEpoch(answer)) => {
-                self.encode(&end_quorum_epoch::response(answer, version))
+            (ApiKey::EndQuorumEpoch, Reply::EndQuorumEpoch(reply)) => {
+                self.encode(&end_quorum_epoch::response(reply, version))
             }
-            (ApiKey::Fetch, Reply::Fetch(answer)) => {
-                self.encode(&fetch::response(answer, bytes, version))
+            (ApiKey::Fetch, Reply::Fetch(reply)) => {
+                self.encode(&fetch::response(reply, bytes, version))
             }
-            (ApiKey::FetchSnapshot, Reply::FetchSnapshot(answer)) => match &self.other_partition {
-                Some((topic, index)) if answer.error == ErrorCode::InvalidRequest => {
+            (ApiKey::FetchSnapshot, Reply::FetchSnapshot(reply)) => match &self.other_partition {
+                Some((topic, index)) if reply.error == ErrorCode::InvalidRequest => {
                     self.encode(&fetch_snapshot::unknown_partition(topic.clone(), *index))
                 }
-                _ => self.encode(&fetch_snapshot::response(answer, bytes, version)),
+                _ => self.encode(&fetch_snapshot::response(reply, bytes, version)),
             },
             (ApiKey::AddRaftVoter, Reply::VoterChange { result, .. }) => {
                 self.encode(&add_voter_response(result))
@@ -185,7 +187,7 @@ impl ReplyTo {
         }
     }
 
-    /// The bytes of an answer to one of the quorum's requests that says nothing but this error, at its top.
+    /// The bytes of a response to one of the quorum's requests that has only this error, at its top.
     ///
     /// # Errors
     /// As [`encode_reply`](Self::encode_reply).
@@ -225,7 +227,7 @@ impl ReplyTo {
     /// The bytes of a response of the request's API, header and body, at the version of the request.
     ///
     /// # Errors
-    /// [`WireError::UnsupportedApi`]; [`WireError::Malformed`] if the version does not have what the body says.
+    /// [`WireError::UnsupportedApi`]; [`WireError::Malformed`] if the version lacks a field that the body sets.
     pub fn encode(&self, body: &impl Encodable) -> Result<Bytes, WireError> {
         let mut out = BytesMut::new();
         encode_response_with(self.preamble, &mut out, |out, version| {

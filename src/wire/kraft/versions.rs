@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 /// An API with the first and the last version of it.
 type Api = (ApiKey, i16, i16);
 
-/// The APIs that a replica serves, by key. `Fetch` below version 13 has no topic id, and is answered with an unknown
+/// The APIs that a replica serves, by key. `Fetch` below version 13 has no topic id, and is refused with an unknown
 /// topic.
 const SERVED: [Api; 10] = [
     (ApiKey::Fetch, 4, 18),
@@ -78,14 +78,14 @@ const FEATURES: i16 = 3;
 /// The first version of the response with features of which level 0 is supported (KAFKA-17011).
 const LEVEL_ZERO: i16 = 4;
 
-/// The answer to `ApiVersions`: these APIs with their versions, and of the features `kraft.version`.
+/// The response to `ApiVersions`: these APIs with their versions, and of the features `kraft.version`.
 pub fn api_versions_response(
     apis: impl IntoIterator<Item = (i16, RangeInclusive<i16>)>,
     supported: SupportedVersions,
     version: i16,
 ) -> ApiVersionsResponse {
-    let tells = version >= LEVEL_ZERO || version >= FEATURES && supported.min() > 0;
-    let feature = tells.then(|| {
+    let has_feature = version >= LEVEL_ZERO || version >= FEATURES && supported.min() > 0;
+    let feature = has_feature.then(|| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(KRAFT_VERSION))
             .with_min_version(supported.min())
@@ -96,7 +96,7 @@ pub fn api_versions_response(
         .with_supported_features(feature.into_iter().collect())
 }
 
-/// The bytes of the answer to an `ApiVersions` request of an unknown version: the known versions, in the form of
+/// The bytes of the response to an `ApiVersions` request of an unknown version: the known versions, in the form of
 /// version 0 (KIP-511).
 ///
 /// # Errors
@@ -123,7 +123,7 @@ pub(super) fn request() -> ApiVersionsRequest {
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
 }
 
-/// The levels of `kraft.version` in an answer; `None` if it has none, or no valid range.
+/// The levels of `kraft.version` in a response; `None` if it has none, or no valid range.
 pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersions> {
     let mut features = response.supported_features.iter();
     let feature = features.find(|feature| feature.name.as_str() == KRAFT_VERSION)?;
@@ -131,7 +131,7 @@ pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersi
 }
 
 /// The latest versions that both ends of a connection understand, of the requests that a replica sends: what a peer's
-/// answer to `ApiVersions` says. Before there is one, [`Default`] has `ApiVersions` itself and nothing else.
+/// response to `ApiVersions` lists. Before there is one, [`Default`] has `ApiVersions` itself and nothing else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerVersions {
     /// One for each of [`SENT`].
@@ -139,21 +139,21 @@ pub struct PeerVersions {
 }
 
 impl PeerVersions {
-    /// Reads the answer to an `ApiVersions` request, given from its header on: the error that it says, and the versions.
+    /// Reads the response to an `ApiVersions` request, given from its header on: its error, and the versions.
     ///
     /// `UNSUPPORTED_VERSION` comes with the versions of `ApiVersions` that the peer has: the request is to be sent once
     /// more. Any other error comes with none.
     ///
     /// # Errors
     /// As [`decode_answer`](super::decode_answer).
-    pub fn decode(sent: Preamble, answer: Bytes) -> Result<(ErrorCode, Self), WireError> {
-        check_correlation(sent, &answer)?;
+    pub fn decode(sent: Preamble, response: Bytes) -> Result<(ErrorCode, Self), WireError> {
+        check_correlation(sent, &response)?;
         let (_, response): (_, ApiVersionsResponse) =
-            decode_response_as(answer, ApiKey::ApiVersions, sent.api_version)?;
+            decode_response_as(response, ApiKey::ApiVersions, sent.api_version)?;
         Ok((error(response.error_code), Self::of(&response)))
     }
 
-    /// What a replica and a peer with this answer to `ApiVersions` have in common. O(APIs in the answer).
+    /// What a replica and a peer with this response to `ApiVersions` have in common. O(APIs in the response).
     pub fn of(response: &ApiVersionsResponse) -> Self {
         let latest = SENT.map(|(key, first, last)| {
             let mut apis = response.api_keys.iter();

@@ -12,12 +12,12 @@ use crate::kraft::message::{Answer, Node, RequestHeader, VoteRequest};
 use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::text;
 
-/// The first version with pre-votes, which others cannot say.
+/// The first version with pre-votes, which earlier ones cannot express.
 pub(super) const PRE_VOTE: i16 = 2;
 
 node_endpoints!(NodeEndpoint);
 
-pub(super) fn asked<'m>(
+pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &Origin<'_>,
 ) -> (RequestHeader<'m>, VoteRequest) {
@@ -39,8 +39,8 @@ pub(super) fn asked<'m>(
     (header, request)
 }
 
-pub(super) fn response(answer: &Answer<bool>, version: i16) -> VoteResponse {
-    let topic = answer.partition.as_ref().map(|it| {
+pub(super) fn response(reply: &Answer<bool>, version: i16) -> VoteResponse {
+    let topic = reply.partition.as_ref().map(|it| {
         let partition = vote_response::PartitionData::default()
             .with_error_code(it.error.code())
             .with_leader_id(partition::leader_id(it.leader_id).into())
@@ -51,9 +51,9 @@ pub(super) fn response(answer: &Answer<bool>, version: i16) -> VoteResponse {
             .with_partitions(vec![partition])
     });
     VoteResponse::default()
-        .with_error_code(answer.error.code())
+        .with_error_code(reply.error.code())
         .with_topics(topic.into_iter().collect())
-        .with_node_endpoints(endpoints(&answer.nodes, version))
+        .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
 pub(super) fn request(vote: &VoteRequest, cluster_id: &str) -> Message {
@@ -75,11 +75,11 @@ pub(super) fn request(vote: &VoteRequest, cluster_id: &str) -> Message {
         .with_topics(vec![topic])
 }
 
-pub(super) fn answer(message: &VoteResponse) -> Answer<bool> {
+pub(super) fn parse_response(message: &VoteResponse) -> Answer<bool> {
     let partition = only(&message.topics).and_then(|topic| {
         let it = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
-            partition::partition_answer(
+            partition::partition_response(
                 it.error_code,
                 it.leader_id.0,
                 it.leader_epoch,
@@ -87,5 +87,5 @@ pub(super) fn answer(message: &VoteResponse) -> Answer<bool> {
             )
         })
     });
-    partition::answer(message.error_code, partition, nodes(&message.node_endpoints))
+    partition::quorum_response(message.error_code, partition, nodes(&message.node_endpoints))
 }

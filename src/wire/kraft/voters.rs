@@ -21,11 +21,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use uuid::Uuid;
 
-/// What an `AddRaftVoter` request asks for; [`decode_add_voter`] returns when it wants its
-/// answer.
+/// The contents of an `AddRaftVoter` request; [`decode_add_voter`] returns when it wants its
+/// response.
 ///
 /// # Errors
-/// [`BlankListenerName`], to be answered with `INVALID_REQUEST`.
+/// [`BlankListenerName`], respond with `INVALID_REQUEST`.
 ///
 /// `Deviation:` such a request ends Kafka's controller.
 pub fn add_voter(
@@ -42,7 +42,7 @@ pub fn add_voter(
     })
 }
 
-/// What a `RemoveRaftVoter` request asks for.
+/// The contents of a `RemoveRaftVoter` request.
 pub fn remove_voter(request: &RemoveRaftVoterRequest) -> RemoveVoter<'_> {
     RemoveVoter {
         cluster_id: request.cluster_id.as_ref().map(StrBytes::as_str),
@@ -50,7 +50,7 @@ pub fn remove_voter(request: &RemoveRaftVoterRequest) -> RemoveVoter<'_> {
     }
 }
 
-/// What an `UpdateRaftVoter` request that came in by `listener` asks for.
+/// The contents of an `UpdateRaftVoter` request that came in on `listener`.
 ///
 /// # Errors
 /// [`BlankListenerName`], as of [`add_voter`].
@@ -71,8 +71,8 @@ pub fn update_voter(
     })
 }
 
-/// The `AddRaftVoter` request that asks for this. When it is answered is encoded apart: see
-/// [`encode_add_voter`]. Kafka's leaders pass over the time-out.
+/// The `AddRaftVoter` request for this change. When it wants its response is encoded separately: see
+/// [`encode_add_voter`]. Kafka's leaders ignore the timeout.
 pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterRequest {
     AddRaftVoterRequest::default()
         .with_cluster_id(add.cluster_id.map(text))
@@ -82,7 +82,7 @@ pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterReq
         .with_listeners(listeners!(AddListener, add.endpoints))
 }
 
-/// The `RemoveRaftVoter` request that asks for this.
+/// The `RemoveRaftVoter` request for this change.
 pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest::default()
         .with_cluster_id(remove.cluster_id.map(text))
@@ -90,7 +90,7 @@ pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest 
         .with_voter_directory_id(Uuid::from_u128(remove.voter.directory_bits()))
 }
 
-/// The `UpdateRaftVoter` request that asks for this.
+/// The `UpdateRaftVoter` request for this change.
 pub fn update_voter_request(update: &UpdateVoter<'_>) -> UpdateRaftVoterRequest {
     let levels = (update.min_version, update.max_version);
     let message = update_message(update.leader_epoch, update.voter, &update.endpoints, levels);
@@ -120,19 +120,19 @@ fn key(id: i32, directory_id: Uuid) -> ReplicaKey {
     ReplicaKey::from_wire(id, directory_id.as_u128())
 }
 
-/// The answer to `AddRaftVoter`: with a message unless it went well, then with none (KAFKA-18061).
+/// The response to `AddRaftVoter`: with a message unless it went well, then with none (KAFKA-18061).
 pub fn add_voter_response(result: &Result<(), ChangeError>) -> AddRaftVoterResponse {
     let (code, message) = error(result);
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-/// The answer to `RemoveRaftVoter`, as that to `AddRaftVoter`.
+/// The response to `RemoveRaftVoter`, as that to `AddRaftVoter`.
 pub fn remove_voter_response(result: &Result<(), ChangeError>) -> RemoveRaftVoterResponse {
     let (code, message) = error(result);
     RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-/// The answer to `UpdateRaftVoter`. It has no message, but names the leader.
+/// The response to `UpdateRaftVoter`. It has no message, but names the leader.
 pub fn update_voter_response(
     result: &Result<(), ChangeError>,
     leader: Option<&CurrentLeader>,
@@ -151,7 +151,7 @@ pub fn update_voter_response(
         .with_current_leader(leader.unwrap_or_default())
 }
 
-/// The leader's id, epoch and address in an answer to `UpdateRaftVoter` that came by `listener`. What is unknown is -1
+/// The leader's id, epoch and address in a response to `UpdateRaftVoter` that came by `listener`. What is unknown is -1
 /// or empty.
 pub fn updated_leader(
     response: &UpdateRaftVoterResponse,
@@ -169,10 +169,10 @@ fn error(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
     }
 }
 
-/// The first version that says when it wants its answer.
+/// The first version that specifies when it wants its response.
 pub(super) const ACKNOWLEDGE: i16 = 1;
 
-/// Decodes an `AddRaftVoter` request of version 0 or 1 as [`decode_request`], and returns when it wants its answer: at
+/// Decodes an `AddRaftVoter` request of version 0 or 1 as [`decode_request`], and returns when it wants its response: at
 /// version 0 when the new voters are committed. Unknown tagged fields of the body are passed over.
 ///
 /// # Errors
@@ -192,7 +192,7 @@ pub fn decode_add_voter(
     Ok((header, body, acknowledge))
 }
 
-/// When a request that [`decode_request`] has decoded wants its answer.
+/// When a request that [`decode_request`] has decoded wants its response.
 pub(super) fn acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
     if request.ack_when_committed() { Acknowledge::Committed } else { Acknowledge::Appended }
 }
@@ -201,7 +201,7 @@ pub(super) fn acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
 /// `acknowledge`. Unknown tagged fields of the body itself are left out.
 ///
 /// # Errors
-/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a text is too long. What is in `out` is
+/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a string is too long. What is in `out` is
 /// then to be thrown away.
 pub fn encode_add_voter(
     request: &AddRaftVoterRequest,

@@ -1,4 +1,4 @@
-//! The settings of topics and brokers.
+//! The configs of topics, groups and brokers.
 
 use crate::wire::guard::schema::Kind::{Array, String, Struct};
 use crate::wire::guard::schema::{BOOLEAN, Field, INT8, Message, request};

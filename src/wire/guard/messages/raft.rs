@@ -1,4 +1,4 @@
-//! What replicas of the metadata quorum say to each other, beside `Fetch`.
+//! The messages between replicas of the metadata quorum, beside `Fetch`.
 
 use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
@@ -29,8 +29,8 @@ const LEADER_ENDPOINTS: Field = Field::new(
 )
 .since(1);
 
-/// The answer to a message of a leader.
-const HEARD: &[Field] = &[
+/// The response to a message of a leader.
+const EPOCH_RESPONSE: &[Field] = &[
     Field::new("error_code", INT16),
     Field::new(
         "topics",
@@ -127,7 +127,7 @@ pub(in crate::wire::guard) const BEGIN_QUORUM_EPOCH: Message = Message {
 };
 
 pub(in crate::wire::guard) const BEGIN_QUORUM_EPOCH_RESPONSE: Message =
-    Message { flexible_from: 1, fields: HEARD, ..response::<BeginQuorumEpochRequest>() };
+    Message { flexible_from: 1, fields: EPOCH_RESPONSE, ..response::<BeginQuorumEpochRequest>() };
 
 pub(in crate::wire::guard) const END_QUORUM_EPOCH: Message = Message {
     flexible_from: 1,
@@ -162,7 +162,7 @@ pub(in crate::wire::guard) const END_QUORUM_EPOCH: Message = Message {
 };
 
 pub(in crate::wire::guard) const END_QUORUM_EPOCH_RESPONSE: Message =
-    Message { flexible_from: 1, fields: HEARD, ..response::<EndQuorumEpochRequest>() };
+    Message { flexible_from: 1, fields: EPOCH_RESPONSE, ..response::<EndQuorumEpochRequest>() };
 
 const SNAPSHOT_ID: &[Field] = &[Field::new("end_offset", INT64), Field::new("epoch", INT32)];
 

@@ -1,4 +1,4 @@
-//! The topics that a request about offsets names: which of their partitions reach the coordinator, and what is answered for the
+//! The topics that a request about offsets names: which of their partitions reach the coordinator, and which errors the response has for the
 //! others.
 
 use alloc::collections::BTreeMap;
@@ -13,41 +13,41 @@ use crate::topic::TopicId;
 
 /// The topics of a request, with `P` for each partition.
 #[derive(Clone, Debug)]
-pub(super) struct AskedTopics<P> {
+pub(super) struct RequestedTopics<P> {
     /// Whether request and response name topics by their ids alone.
     by_id: bool,
-    topics: Vec<AskedTopic<P>>,
+    topics: Vec<RequestedTopic<P>>,
 }
 
 /// A topic as the request names it, completed by what the metadata has.
 #[derive(Clone, Debug)]
-pub(super) struct AskedTopic<P> {
+pub(super) struct RequestedTopic<P> {
     pub(super) name: TopicName,
     pub(super) id: TopicId,
     is_refused: bool,
-    partitions: Vec<AskedPartition<P>>,
+    partitions: Vec<RequestedPartition<P>>,
 }
 
 #[derive(Clone, Debug)]
-struct AskedPartition<P> {
-    number: i32,
+struct RequestedPartition<P> {
+    index: i32,
     /// Why it does not reach the coordinator.
     refused: Option<ErrorCode>,
-    asks: P,
+    data: P,
 }
 
 /// The results for some partitions of a topic.
 #[derive(Clone, Debug)]
-pub(super) struct AnsweredTopic {
+pub(super) struct TopicResult {
     /// Its name. Empty if the response has the id.
     pub(super) name: TopicName,
     /// Its id. Zero if the response has the name.
     pub(super) id: Uuid,
-    /// The numbers of the partitions, each with an error code.
+    /// The indexes of the partitions, each with an error code.
     pub(super) partitions: Vec<(i32, i16)>,
 }
 
-impl<P> AskedTopics<P> {
+impl<P> RequestedTopics<P> {
     /// The topics of a request by name and id, of which one is empty. `find` returns what the host knows of a topic. Partitions
     /// that the topic does not have are refused.
     pub(super) fn new<'i>(
@@ -57,17 +57,17 @@ impl<P> AskedTopics<P> {
     ) -> Self {
         let topics = topics.map(|(name, id, partitions)| {
             let found = find(&name, id.into());
-            let judge = |number: i32| match found {
-                Ok(topic) if (0..topic.partition_count()).contains(&number) => None,
+            let judge = |index: i32| match found {
+                Ok(topic) if (0..topic.partition_count()).contains(&index) => None,
                 Ok(_) => Some(ErrorCode::UnknownTopicOrPartition),
                 Err(error) => Some(error),
             };
-            let partitions = partitions.into_iter().map(|(number, asks)| AskedPartition {
-                number,
-                refused: judge(number),
-                asks,
+            let partitions = partitions.into_iter().map(|(index, data)| RequestedPartition {
+                index,
+                refused: judge(index),
+                data,
             });
-            AskedTopic {
+            RequestedTopic {
                 partitions: partitions.collect(),
                 name: match found {
                     Ok(topic) if by_id => text(topic.name()).into(),
@@ -81,32 +81,32 @@ impl<P> AskedTopics<P> {
     }
 
     /// What reaches the coordinator, in the order of the request.
-    pub(super) fn asked(&self) -> impl Iterator<Item = (&AskedTopic<P>, i32, &P)> {
+    pub(super) fn accepted(&self) -> impl Iterator<Item = (&RequestedTopic<P>, i32, &P)> {
         self.topics.iter().flat_map(|topic| {
-            let asked = topic.partitions.iter().filter(|it| it.refused.is_none());
-            asked.map(move |it| (topic, it.number, &it.asks))
+            let accepted = topic.partitions.iter().filter(|it| it.refused.is_none());
+            accepted.map(move |it| (topic, it.index, &it.data))
         })
     }
 
     /// Whether nothing reaches the coordinator.
     pub(super) fn is_refused(&self) -> bool {
-        self.asked().next().is_none()
+        self.accepted().next().is_none()
     }
 
     /// All results. `code` returns that of a partition which has reached the coordinator, by its place among these.
     ///
     /// The order is Kafka's. If all partitions have reached the coordinator, it is that of the request. Otherwise those that were
     /// refused before stand first, and each topic once.
-    pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<AnsweredTopic> {
-        let (mut refused, mut answered) = (Vec::new(), Vec::new());
+    pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<TopicResult> {
+        let (mut refused, mut results) = (Vec::new(), Vec::new());
         let mut place = 0;
         for topic in self.topics {
             let (mut first, mut others) = (Vec::new(), Vec::new());
             for partition in topic.partitions {
                 if let Some(error) = partition.refused {
-                    first.push((partition.number, error.code()));
+                    first.push((partition.index, error.code()));
                 } else {
-                    others.push((partition.number, code(place).code()));
+                    others.push((partition.index, code(place).code()));
                     place += 1;
                 }
             }
@@ -116,19 +116,19 @@ impl<P> AskedTopics<P> {
                 (topic.name, Uuid::nil())
             };
             if topic.is_refused || !first.is_empty() {
-                refused.push(AnsweredTopic { name: name.clone(), id, partitions: first });
+                refused.push(TopicResult { name: name.clone(), id, partitions: first });
             }
             if !others.is_empty() {
-                answered.push(AnsweredTopic { name, id, partitions: others });
+                results.push(TopicResult { name, id, partitions: others });
             }
         }
-        if refused.is_empty() { answered } else { merge(refused.into_iter().chain(answered)) }
+        if refused.is_empty() { results } else { merge(refused.into_iter().chain(results)) }
     }
 }
 
 /// Puts the partitions of each topic together, at its first place.
-fn merge(topics: impl Iterator<Item = AnsweredTopic>) -> Vec<AnsweredTopic> {
-    let mut merged: Vec<AnsweredTopic> = Vec::new();
+fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
+    let mut merged: Vec<TopicResult> = Vec::new();
     let mut places = BTreeMap::new();
     for topic in topics {
         let place = *places.entry((topic.id, topic.name.clone())).or_insert(merged.len());

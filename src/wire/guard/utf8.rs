@@ -1,30 +1,30 @@
-//! Text that is not UTF-8, as Java's `String` reads it.
+//! Strings that are not UTF-8, as Java's `String` reads them.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
 use core::char::REPLACEMENT_CHARACTER;
 
-/// The text of these bytes, with U+FFFD in place of each sequence that is malformed.
+/// The string of these bytes, with U+FFFD in place of each sequence that is malformed.
 ///
 /// How many bytes such a sequence has is Java's own rule. It differs from that of [`String::from_utf8_lossy`] for surrogates,
 /// which are one sequence of three bytes each, and for a character that the end cuts short.
 pub(super) fn read(bytes: &[u8]) -> Cow<'_, str> {
     let malformed = match core::str::from_utf8(bytes) {
-        Ok(text) => return Cow::Borrowed(text),
+        Ok(string) => return Cow::Borrowed(string),
         Err(malformed) => malformed,
     };
-    let mut text = String::with_capacity(bytes.len() + 2);
+    let mut string = String::with_capacity(bytes.len() + 2);
     let mut error = Some(malformed);
     let mut rest = bytes;
     while let Some(malformed) = error {
         let (valid, bad) = rest.split_at(malformed.valid_up_to());
-        text.push_str(core::str::from_utf8(valid).unwrap_or_default());
-        text.push(REPLACEMENT_CHARACTER);
+        string.push_str(core::str::from_utf8(valid).unwrap_or_default());
+        string.push(REPLACEMENT_CHARACTER);
         rest = bad.get(malformed_length(bad)..).unwrap_or_default();
         error = core::str::from_utf8(rest).err();
     }
-    text.push_str(core::str::from_utf8(rest).unwrap_or_default());
-    Cow::Owned(text)
+    string.push_str(core::str::from_utf8(rest).unwrap_or_default());
+    Cow::Owned(string)
 }
 
 /// The length of the malformed sequence at the start of `bytes`; at least 1.
