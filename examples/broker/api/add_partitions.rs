@@ -3,15 +3,11 @@
 //! Clients send it up to version 3. Later versions are for brokers, with many transactions in one request.
 
 use crate::broker::Broker;
-use crate::internal::is_internal;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::transaction::{
     AddPartitionsReply, AddedPartitions, added_partitions,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-
-/// The first version that brokers send. Clients may not add internal topics.
-const FIRST_OF_BROKERS: i16 = 4;
 
 pub(super) fn answer(
     broker: &Broker,
@@ -20,23 +16,19 @@ pub(super) fn answer(
 ) -> AddPartitionsToTxnResponse {
     let mut reply = AddPartitionsReply::new(request, version);
     for (number, added) in added_partitions(request, version).enumerate() {
-        add(broker, version, number, &added, &mut reply);
+        add(broker, number, &added, &mut reply);
     }
     reply.finish()
 }
 
 fn add(
     broker: &Broker,
-    version: i16,
     number: usize,
     added: &AddedPartitions<'_>,
     reply: &mut AddPartitionsReply,
 ) {
     let topics = broker.topics();
     let names = added.check(|name, partition| {
-        if version < FIRST_OF_BROKERS && is_internal(name) {
-            return Err(ErrorCode::TopicAuthorizationFailed);
-        }
         let topic = topics.by_name(name).filter(|topic| topic.log(partition).is_some());
         topic.map(|topic| topic.name.clone()).ok_or(ErrorCode::UnknownTopicOrPartition)
     });
