@@ -182,27 +182,31 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         | ApiKey::DeleteRecords
         | ApiKey::DescribeTopicPartitions
         | ApiKey::DescribeLogDirs => topics::filled(key, v),
-        ApiKey::DescribeCluster => RequestKind::DescribeCluster(
-            DescribeClusterRequest::default()
-                .with_include_cluster_authorized_operations(true)
-                .with_endpoint_type(if v >= 1 { 2 } else { 1 })
-                .with_include_fenced_brokers(v >= 2),
-        ),
-        ApiKey::DescribeAcls => RequestKind::DescribeAcls(
-            DescribeAclsRequest::default()
-                .with_resource_type_filter(2)
-                .with_resource_name_filter(Some(text("foo")))
-                .with_pattern_type_filter(4)
-                .with_principal_filter(Some(text("User:alice")))
-                .with_host_filter(None)
-                .with_operation(3)
-                .with_permission_type(1),
-        ),
+        ApiKey::DescribeAcls => RequestKind::DescribeAcls(describe_acls()),
+        ApiKey::DescribeCluster => RequestKind::DescribeCluster(describe_cluster(v)),
         ApiKey::UpdateFeatures => RequestKind::UpdateFeatures(update_features(v)),
         ApiKey::DescribeProducers => RequestKind::DescribeProducers(describe_producers()),
         ApiKey::ConsumerGroupHeartbeat => RequestKind::ConsumerGroupHeartbeat(heartbeat(v)),
         other => panic!("{other:?} has no filled request: add one"),
     }
+}
+
+fn describe_acls() -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(2)
+        .with_resource_name_filter(Some(text("foo")))
+        .with_pattern_type_filter(4)
+        .with_principal_filter(Some(text("User:alice")))
+        .with_host_filter(None)
+        .with_operation(3)
+        .with_permission_type(1)
+}
+
+fn describe_cluster(v: i16) -> DescribeClusterRequest {
+    DescribeClusterRequest::default()
+        .with_include_cluster_authorized_operations(true)
+        .with_endpoint_type(if v >= 1 { 2 } else { 1 })
+        .with_include_fenced_brokers(v >= 2)
 }
 
 fn api_versions(v: i16) -> ApiVersionsRequest {
