@@ -94,6 +94,7 @@ mod codec;
 mod coordinator;
 mod error_code;
 mod id_text;
+mod leader_epoch;
 mod random;
 mod request_id;
 mod slab;
@@ -104,6 +105,7 @@ mod transaction_version;
 
 pub use coordinator::{CoordinatorError, Coordinators, partition_of};
 pub use error_code::{ErrorCode, UnknownErrorName};
+pub use leader_epoch::{EpochEntry, InvalidEpochEntry, LeaderEpochs, OffsetAndEpoch};
 pub use random::{Random, SeededRandom};
 pub use request_id::RequestId;
 #[cfg(feature = "std")]

@@ -1,53 +1,8 @@
 //! The index of a replica's log: its bounds, its epochs, its snapshots.
 
+use crate::leader_epoch::{EpochEntry, LeaderEpochs, OffsetAndEpoch};
 use alloc::vec::Vec;
-use core::cmp::Ordering;
-use core::fmt;
 use thiserror::Error;
-
-/// The end of a log, or of a part from its start: the offset after the last record, and that
-/// record's epoch. Kafka: `OffsetAndEpoch`.
-///
-/// It is also the id of a snapshot of that part. Of two logs, the one with the greater end is
-/// ahead: ends are ordered by epoch, then by offset.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
-pub struct OffsetAndEpoch {
-    /// The offset, exclusive.
-    pub offset: i64,
-    /// The epoch of the last record before it.
-    pub epoch: i32,
-}
-
-impl OffsetAndEpoch {
-    /// The id of the bootstrap checkpoint, which formatting writes. No leader serves it.
-    pub const BOOTSTRAP: Self = Self::new(0, 0);
-
-    /// The end at `offset`, in `epoch`.
-    pub const fn new(offset: i64, epoch: i32) -> Self {
-        Self { offset, epoch }
-    }
-}
-
-impl Ord for OffsetAndEpoch {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.epoch.cmp(&other.epoch).then(self.offset.cmp(&other.offset))
-    }
-}
-
-impl PartialOrd for OffsetAndEpoch {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// Writes `offset-epoch`, padded with zeros as in the names of snapshot files, which end in
-/// `.checkpoint`.
-impl fmt::Display for OffsetAndEpoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{:010}", self.offset, self.epoch)
-    }
-}
 
 /// How a fetcher's log compares with this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +34,7 @@ pub struct LogIndex {
     start_offset: i64,
     end_offset: i64,
     high_watermark: i64,
-    /// Epochs and their first offsets, both ascending.
-    epochs: Vec<(i32, i64)>,
+    epochs: LeaderEpochs,
     /// Ascending.
     snapshots: Vec<OffsetAndEpoch>,
 }
@@ -92,7 +46,7 @@ impl LogIndex {
             start_offset: 0,
             end_offset: 0,
             high_watermark: 0,
-            epochs: Vec::new(),
+            epochs: LeaderEpochs::new(),
             snapshots: Vec::new(),
         }
     }
@@ -139,7 +93,7 @@ impl LogIndex {
     /// written yet.
     pub fn last_fetched_epoch(&self) -> i32 {
         let snapshot = || self.latest_snapshot().map_or(0, |snapshot| snapshot.epoch);
-        self.epochs.last().map_or_else(snapshot, |(epoch, _)| *epoch)
+        self.epochs.latest().map_or_else(snapshot, |latest| latest.epoch)
     }
 
     /// Where the log ends. Votes compare this.
@@ -149,15 +103,12 @@ impl LogIndex {
 
     /// The largest epoch up to `epoch` that the log has, and where it ends.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
-        let above = self.epochs.partition_point(|(known, _)| *known <= epoch);
-        let next = self.epochs.get(above);
-        let last = above.checked_sub(1).and_then(|index| self.epochs.get(index));
-        match (last, next) {
+        match self.epochs.around(epoch) {
             (_, None) => self.end(),
-            (Some((epoch, _)), Some((_, end))) => OffsetAndEpoch::new(*end, *epoch),
-            (None, Some((_, start))) => {
-                let snapshot = self.snapshots.iter().find(|snapshot| snapshot.offset == *start);
-                OffsetAndEpoch::new(*start, snapshot.map_or(epoch, |snapshot| snapshot.epoch))
+            (Some(floor), Some(next)) => OffsetAndEpoch::new(next.start_offset, floor.epoch),
+            (None, Some(EpochEntry { start_offset, .. })) => {
+                let snapshot = self.snapshots.iter().find(|it| it.offset == start_offset);
+                OffsetAndEpoch::new(start_offset, snapshot.map_or(epoch, |it| it.epoch))
             }
         }
     }
@@ -194,9 +145,8 @@ impl LogIndex {
 
     /// A leader's epoch starts at the end of the log. It has no records yet.
     pub fn start_epoch(&mut self, epoch: i32) {
-        if self.epochs.last().is_none_or(|(last, _)| *last < epoch) {
-            self.drop_empty_epochs();
-            self.epochs.push((epoch, self.end_offset));
+        if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
+            self.epochs.push(EpochEntry { epoch, start_offset: self.end_offset });
         }
     }
 
@@ -232,13 +182,8 @@ impl LogIndex {
             return Err(BelowHighWatermark { offset: end_offset, high_watermark: committed });
         }
         self.end_offset = self.end_offset.min(end_offset);
-        self.drop_empty_epochs();
+        self.epochs.truncate_from_end(self.end_offset);
         Ok(())
-    }
-
-    /// An epoch without records is no part of the log. Only the last ones can have none.
-    fn drop_empty_epochs(&mut self) {
-        while self.epochs.pop_if(|(_, start)| *start >= self.end_offset).is_some() {}
     }
 
     /// The log is committed up to `offset`.
@@ -275,7 +220,7 @@ impl LogIndex {
     /// If the latest snapshot is ahead of the whole log, it replaces the log, which is empty then
     /// and starts at its end. Returns whether it did.
     pub fn truncate_to_latest_snapshot(&mut self) -> bool {
-        let newest = self.epochs.last().map_or(0, |(epoch, _)| *epoch);
+        let newest = self.epochs.latest().map_or(0, |latest| latest.epoch);
         let end = OffsetAndEpoch::new(self.end_offset, newest);
         let Some(latest) = self.latest_snapshot().filter(|latest| Self::is_ahead(*latest, end))
         else {
@@ -295,12 +240,7 @@ impl LogIndex {
         if allowed {
             self.start_offset = offset;
             self.snapshots.retain(|known| *known >= snapshot);
-            let first =
-                self.epochs.partition_point(|(_, start)| *start <= offset).saturating_sub(1);
-            self.epochs.drain(..first);
-            if let Some((_, start)) = self.epochs.first_mut() {
-                *start = (*start).max(offset);
-            }
+            self.epochs.truncate_from_start(offset);
         }
         allowed
     }

@@ -21,6 +21,7 @@ mod record_error;
 mod snapshot;
 mod voters_record;
 
+pub use crate::leader_epoch::OffsetAndEpoch;
 #[cfg(feature = "std")]
 pub use batch::{
     BatchError, ControlBatch, MetadataBatch, MetadataBatches, encode_control_batch,
@@ -37,7 +38,7 @@ pub use control_record::{
     SnapshotHeader,
 };
 pub use history::{HistoryError, LogHistory, VoterHistory};
-pub use log_index::{BelowHighWatermark, LogIndex, LogPosition, OffsetAndEpoch};
+pub use log_index::{BelowHighWatermark, LogIndex, LogPosition};
 pub use record_error::{EncodeError, RecordError};
 #[cfg(feature = "std")]
 pub use snapshot::{

@@ -1,0 +1,202 @@
+//! Leader epochs: the offsets at which they start in a log (KIP-101).
+
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::fmt;
+use thiserror::Error;
+
+/// An offset in a log, and a leader epoch. Kafka: `OffsetAndEpoch`.
+///
+/// Usually it is the end of a log or of a prefix of it: the offset after the last record, and that
+/// record's epoch. In the metadata quorum it is also the id of a snapshot of that prefix. Of two
+/// logs, the one with the greater end is ahead: ends are ordered by epoch, then by offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+pub struct OffsetAndEpoch {
+    /// The offset; exclusive, if it is an end.
+    pub offset: i64,
+    /// The epoch; of an end, that of the last record before it.
+    pub epoch: i32,
+}
+
+impl OffsetAndEpoch {
+    /// The id of the bootstrap checkpoint, which formatting writes. No leader serves it.
+    pub const BOOTSTRAP: Self = Self::new(0, 0);
+
+    /// The end at `offset`, in `epoch`.
+    pub const fn new(offset: i64, epoch: i32) -> Self {
+        Self { offset, epoch }
+    }
+}
+
+impl Ord for OffsetAndEpoch {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.epoch.cmp(&other.epoch).then(self.offset.cmp(&other.offset))
+    }
+}
+
+impl PartialOrd for OffsetAndEpoch {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Writes `offset-epoch`, padded with zeros as in the names of snapshot files, which end in
+/// `.checkpoint`.
+impl fmt::Display for OffsetAndEpoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{:010}", self.offset, self.epoch)
+    }
+}
+
+/// A leader epoch and the offset at which it starts. Kafka: `EpochEntry`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "a line of `leader-epoch-checkpoint`")]
+pub struct EpochEntry {
+    /// The leader epoch.
+    pub epoch: i32,
+    /// The offset of the first record of the epoch, or the log end offset if it has none yet.
+    pub start_offset: i64,
+}
+
+/// An entry with a negative epoch or offset was rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("leader epoch {} cannot start at offset {}", .0.epoch, .0.start_offset)]
+pub struct InvalidEpochEntry(EpochEntry);
+
+/// The leader epochs of a log, strictly ascending by epoch and by start offset.
+///
+/// Only the last epoch can be without records. Kafka: `LeaderEpochFileCache`.
+///
+/// ```
+/// use kafka_coordination::{LeaderEpochs, OffsetAndEpoch};
+///
+/// let mut epochs = LeaderEpochs::new();
+/// epochs.assign(1, 0)?;
+/// epochs.assign(3, 40)?;
+/// // The log has no records of epoch 2. The epoch before it ends at offset 40.
+/// assert_eq!(epochs.end_offset_for(2, 55), Some(OffsetAndEpoch::new(40, 1)));
+/// assert_eq!(epochs.end_offset_for(3, 55), Some(OffsetAndEpoch::new(55, 3)));
+/// assert_eq!(epochs.end_offset_for(4, 55), None);
+/// # Ok::<(), kafka_coordination::InvalidEpochEntry>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaderEpochs {
+    entries: Vec<EpochEntry>,
+}
+
+impl LeaderEpochs {
+    /// No epochs.
+    pub const fn new() -> Self {
+        Self { entries: Vec::new() }
+    }
+
+    /// Records that `epoch` starts at `start_offset`, unless it is the latest epoch and starts no
+    /// later. Entries that conflict with the new one are removed. Returns whether anything changed.
+    /// O(1), amortized.
+    ///
+    /// # Errors
+    ///
+    /// The epoch or the offset is negative.
+    pub fn assign(&mut self, epoch: i32, start_offset: i64) -> Result<bool, InvalidEpochEntry> {
+        let entry = EpochEntry { epoch, start_offset };
+        if epoch < 0 || start_offset < 0 {
+            return Err(InvalidEpochEntry(entry));
+        }
+        let is_new = !self.latest().is_some_and(|latest| latest.covers(entry));
+        if is_new {
+            self.push(entry);
+        }
+        Ok(is_new)
+    }
+
+    /// Removes the epochs that start at or above `end_offset`, unless that is negative. Returns
+    /// whether anything changed. O(log epochs).
+    pub fn truncate_from_end(&mut self, end_offset: i64) -> bool {
+        let kept = self.entries.partition_point(|entry| entry.start_offset < end_offset);
+        let removes = end_offset >= 0 && kept < self.entries.len();
+        if removes {
+            self.entries.truncate(kept);
+        }
+        removes
+    }
+
+    /// Removes the epochs that end at or below `start_offset`, and moves the start of the epoch
+    /// that contains it there. Returns whether anything changed. O(epochs).
+    pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
+        let changes = self.entries.first().is_some_and(|first| first.start_offset < start_offset);
+        let started = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
+        self.entries.drain(..started.saturating_sub(1));
+        if let Some(first) = self.entries.first_mut() {
+            first.start_offset = first.start_offset.max(start_offset);
+        }
+        changes
+    }
+
+    /// Removes all epochs.
+    pub fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    /// All entries, the oldest first.
+    pub fn entries(&self) -> &[EpochEntry] {
+        &self.entries
+    }
+
+    /// The entry of the latest epoch.
+    pub fn latest(&self) -> Option<EpochEntry> {
+        self.entries.last().copied()
+    }
+
+    /// The epoch that contains `offset`. O(log epochs).
+    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+        let started = self.entries.partition_point(|entry| entry.start_offset <= offset);
+        Some(self.entries.get(started.checked_sub(1)?)?.epoch)
+    }
+
+    /// The largest epoch up to `epoch`, and the offset at which it ends, as in an
+    /// `OffsetForLeaderEpoch` response.
+    ///
+    /// An epoch before the first one is returned itself, with the start of the first one. The
+    /// result is `None` for -1 and for an epoch after the latest one. O(1) for the latest epoch,
+    /// otherwise O(log epochs).
+    #[inline]
+    pub fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<OffsetAndEpoch> {
+        if epoch == -1 {
+            return None;
+        }
+        if self.latest()?.epoch == epoch {
+            return Some(OffsetAndEpoch::new(log_end_offset, epoch));
+        }
+        let (floor, higher) = self.around(epoch);
+        Some(OffsetAndEpoch::new(higher?.start_offset, floor.map_or(epoch, |floor| floor.epoch)))
+    }
+
+    /// Appends an entry, after removing those that are not below it in both epoch and offset.
+    pub(crate) fn push(&mut self, entry: EpochEntry) {
+        let conflicts = |last: &mut EpochEntry| {
+            last.epoch >= entry.epoch || last.start_offset >= entry.start_offset
+        };
+        while self.entries.pop_if(conflicts).is_some() {}
+        if self.entries.is_empty() {
+            // A broker has many logs, and most of them retain a single epoch.
+            self.entries.reserve_exact(1);
+        }
+        self.entries.push(entry);
+    }
+
+    /// The entry with the largest epoch up to `epoch`, and the one with the smallest epoch above
+    /// it.
+    pub(crate) fn around(&self, epoch: i32) -> (Option<EpochEntry>, Option<EpochEntry>) {
+        let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
+        let floor = above.checked_sub(1).and_then(|index| self.entries.get(index));
+        (floor.copied(), self.entries.get(above).copied())
+    }
+}
+
+impl EpochEntry {
+    /// Whether `other` adds nothing to a list that ends with this entry.
+    pub(crate) const fn covers(self, other: Self) -> bool {
+        self.epoch == other.epoch && self.start_offset <= other.start_offset
+    }
+}
