@@ -1,10 +1,10 @@
 //! The request builder: compares the partitions to fetch with those in the session.
 
 use super::entries::{Entries, Entry, NO_SLOT, PartitionData, Pending};
-use super::plan::FetchPlan;
+use super::plan::{FetchPlan, SessionPartition};
 use super::{Dropped, FetcherSession};
 use crate::fetch::request::PartitionRequest;
-use crate::topic::TopicId;
+use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use core::borrow::Borrow;
 use core::mem;
 
@@ -58,6 +58,46 @@ impl FetcherSession {
             needs_full_diff: false,
             session: self,
         }
+    }
+
+    /// Builds the next request from the partitions of the last plan, without those that are
+    /// `removed`, and with those that are `changed` or new.
+    ///
+    /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows what
+    /// has changed. It also builds a full request when one is needed. A partition in both lists
+    /// stays. A removal under another topic id than the session's is ignored. The plan may list the
+    /// changed partitions in any order.
+    ///
+    /// O(changed · log changed) without allocation, if only parameters change and all topics have
+    /// ids. Otherwise O(partitions of the session).
+    pub fn update<'p>(
+        &mut self,
+        removed: impl IntoIterator<Item = (TopicIdPartition, &'p TopicName)>,
+        changed: impl IntoIterator<Item = SessionPartition<'p>>,
+    ) -> FetchPlan<'_> {
+        let removal = self.next_generation();
+        let mut builder = self.wish();
+        let mut has_removed = false;
+        for (id, name) in removed {
+            let Self { topics, entries, .. } = &mut *builder.session;
+            let slot = topics.find(name).and_then(|topic| entries.find(topic, id.partition));
+            if let Some(slot) = slot.filter(|slot| entries.get(*slot).data.id == id.topic_id) {
+                entries.get_mut(slot).seen = removal;
+                has_removed = true;
+            }
+        }
+        let mut count = 0;
+        for SessionPartition { id, topic, partition, params } in changed {
+            builder.add(id, topic, &PartitionRequest { partition, params });
+            count += 1;
+        }
+
+        let has_same_partitions = !has_removed && builder.kept == count && !builder.needs_full_diff;
+        if has_same_partitions && builder.session.known_ids.is_built() {
+            return builder.build_alterations();
+        }
+        builder.add_remaining(removal);
+        builder.build()
     }
 
     /// Rolls back the changes of a builder that was dropped without being built.
@@ -133,6 +173,31 @@ impl<'a> WishList<'a> {
         FetchPlan::new(session, can_use_ids)
     }
 
+    /// Builds a request that keeps all partitions and topic ids of the session, named or not.
+    fn build_alterations(self) -> FetchPlan<'a> {
+        let session = self.session;
+        session.requested.clear();
+        session.changes.move_slots_to(&mut session.requested);
+        // Partitions of one topic usually have adjacent slots, and then share its header.
+        session.requested.sort_unstable();
+        session.is_open = false;
+        FetchPlan::new(session, true)
+    }
+
+    /// Adds, unchanged, the session's partitions that were neither added nor stamped with
+    /// `removal`.
+    fn add_remaining(&mut self, removal: u32) {
+        let order = mem::take(&mut self.session.order);
+        for &slot in &order {
+            let &Entry { data, topic, seen, .. } = self.session.entries.get(slot);
+            if seen != self.generation && seen != removal {
+                self.set_topic(data.id, topic);
+                self.add_to_topic(&data.request());
+            }
+        }
+        self.session.order = order;
+    }
+
     /// Makes `name` with `id` the topic that partitions are added to.
     #[inline]
     fn select_topic(&mut self, id: TopicId, name: &str) {
@@ -150,6 +215,12 @@ impl<'a> WishList<'a> {
             .map(|slot| session.entries.get_if(slot).map_or(NO_SLOT, |entry| entry.topic));
         let found = guesses.find(|topic| session.topics.is(*topic, name));
         let topic = found.unwrap_or_else(|| session.topics.intern(name));
+        self.set_topic(id, topic);
+    }
+
+    #[inline]
+    fn set_topic(&mut self, id: TopicId, topic: u32) {
+        let session = &mut *self.session;
         if id.is_zero() {
             self.lacks_ids = true;
         } else {

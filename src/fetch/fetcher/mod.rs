@@ -39,6 +39,9 @@ use topics::{KnownIds, Topics};
 ///
 /// One request is in flight at a time.
 ///
+/// A fetcher that knows which partitions have changed replaces the first two steps by
+/// [`update`](Self::update), and pays nothing for the others.
+///
 /// # Cost
 ///
 /// A partition takes 72 bytes, and 56 more while a plan changes it. Each topic's name is held once.

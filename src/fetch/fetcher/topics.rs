@@ -237,6 +237,11 @@ impl KnownIds {
         self.built = if built == 0 { 0 } else { generation };
     }
 
+    /// Whether the request built last uses topic ids.
+    pub(super) const fn is_built(&self) -> bool {
+        self.built != 0
+    }
+
     fn generation(&self) -> Option<u32> {
         (self.built != 0).then_some(self.built)
     }

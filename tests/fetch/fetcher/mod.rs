@@ -7,3 +7,4 @@ mod properties;
 mod requests;
 mod responses;
 mod restore;
+mod update;

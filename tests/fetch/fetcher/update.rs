@@ -1,0 +1,79 @@
+//! The incremental round, compared with a builder that gets every partition.
+
+use kafka_coordination::fetch::{
+    AnsweredTopic, FetchParams, FetchPlan, FetcherSession, PartitionRequest, ResponseHead,
+    SessionPartition,
+};
+use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a plan contains, regardless of order.
+fn contents(plan: FetchPlan<'_>) -> impl PartialEq + core::fmt::Debug + use<> {
+    fn set<T: core::fmt::Debug>(items: impl Iterator<Item = T>) -> (usize, BTreeSet<String>) {
+        let items: Vec<_> = items.map(|item| format!("{item:?}")).collect();
+        (items.len(), items.into_iter().collect())
+    }
+    let lists = [set(plan.to_send()), set(plan.to_forget()), set(plan.to_replace())];
+    (
+        plan.metadata(),
+        plan.can_use_topic_ids(),
+        lists,
+        set(plan.partitions()),
+        set(plan.topic_names()),
+    )
+}
+
+proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
+    #[test]
+    fn an_update_plans_the_same_request_as_a_full_list(
+        rounds in vec((vec((0..2_usize, 0..3_i32, 0..16_u8, 0..4_i64), 0..4), 0..8_u8), 0..30),
+    ) {
+        let names = ["a", "b"].map(TopicName::from);
+        let (mut full, mut incremental) = (FetcherSession::new(1), FetcherSession::new(2));
+        let mut wanted = BTreeMap::new();
+        for (edits, outcome) in rounds {
+            let (mut removed, mut changed) = (Vec::new(), Vec::new());
+            for (topic, partition, variant, offset) in edits {
+                // Mostly the topic's first id; sometimes none, or that of a recreated topic.
+                let id = [0, 10 + topic].get(usize::from(variant)).copied().unwrap_or(1 + topic);
+                let (id, topic) = (TopicId::from_u128(id as u128), &names[topic]);
+                if offset == 0 {
+                    removed.push((TopicIdPartition::new(id, partition), topic));
+                } else {
+                    let params = FetchParams::new(offset, 100);
+                    changed.push(SessionPartition { id, topic, partition, params });
+                }
+            }
+            wanted.retain(|_, it: &mut SessionPartition<'_>| {
+                !removed.contains(&(TopicIdPartition::new(it.id, it.partition), it.topic))
+            });
+            wanted.extend(changed.iter().map(|it| ((it.topic, it.partition), *it)));
+            // One update names a partition under one id. As in a builder, a superseded id would stay
+            // known until the ids are collected again.
+            changed.retain(|it| wanted[&(it.topic, it.partition)].id == it.id);
+
+            let mut builder = full.wish();
+            for it in wanted.values() {
+                let request = PartitionRequest { partition: it.partition, params: it.params };
+                builder.add(it.id, it.topic, &request);
+            }
+            let updated = incremental.update(removed, changed);
+            prop_assert_eq!(contents(builder.build()), contents(updated));
+
+            for session in [&mut full, &mut incremental] {
+                let error =
+                    if outcome == 0 { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None };
+                let head = ResponseHead { version: 12, error, session_id: 5, throttle_time_ms: 0 };
+                let topics = wanted.values().map(|it| {
+                    AnsweredTopic { id: it.id, name: it.topic, partitions: [it.partition] }
+                });
+                let verdict = session.handle_response(head, topics);
+                prop_assert_eq!(verdict.is_processable(), outcome != 0);
+            }
+        }
+    }
+}
