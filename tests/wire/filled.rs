@@ -1,6 +1,6 @@
 //! Requests of every API and version with every field and array in use.
 
-use crate::{quorum, raft, topics};
+use crate::{quorum, raft, replication, topics};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::fields::{IntendedNodeFields, TopicIdField, TransactionVersionField};
 use kafka_coordination::wire::{encode_request, request_versions};
@@ -93,6 +93,7 @@ pub(crate) fn topic(name: &'static str) -> TopicName {
 
 pub(crate) const ID: Uuid = Uuid::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 
+#[allow(clippy::too_many_lines, reason = "one arm for each API")]
 fn body(key: ApiKey, v: i16) -> RequestKind {
     match key {
         ApiKey::Produce => RequestKind::Produce(produce(v)),
@@ -100,6 +101,8 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::ListOffsets => RequestKind::ListOffsets(list_offsets(v)),
         ApiKey::Metadata => RequestKind::Metadata(metadata(v)),
         ApiKey::OffsetCommit => RequestKind::OffsetCommit(offset_commit(v)),
+        ApiKey::OffsetForLeaderEpoch => replication::offset_for_leader_epoch().into(),
+        ApiKey::AlterPartition => replication::alter_partition(v).into(),
         ApiKey::OffsetFetch => RequestKind::OffsetFetch(offset_fetch(v)),
         ApiKey::FindCoordinator => RequestKind::FindCoordinator(find_coordinator(v)),
         ApiKey::JoinGroup => RequestKind::JoinGroup(join_group(v)),

@@ -30,7 +30,7 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
         assert_eq!(decoded, Ok((header, body)), "{key:?} v{version}");
         count += 1;
     }
-    assert_eq!(count, 229);
+    assert_eq!(count, 234);
 }
 
 /// What most clients send is decoded from the bytes that came, not from others that are written first.

@@ -13,6 +13,7 @@ mod groups;
 mod hostile;
 mod quorum;
 mod raft;
+mod replication;
 mod requests;
 mod responses;
 #[path = "../support/seed.rs"]

@@ -50,10 +50,12 @@ public final class Altered {
     };
     /** Further APIs, each with random numbers of its own, so that one more leaves the lines of the others as they are. */
     private static final ApiKeys[] MORE_REQUESTS = {
+        ApiKeys.OFFSET_FOR_LEADER_EPOCH, ApiKeys.ALTER_PARTITION,
         ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DELETE_RECORDS, ApiKeys.DESCRIBE_CONFIGS, ApiKeys.ALTER_CONFIGS,
         ApiKeys.DESCRIBE_LOG_DIRS, ApiKeys.INCREMENTAL_ALTER_CONFIGS, ApiKeys.DESCRIBE_TOPIC_PARTITIONS,
     };
     private static final ApiKeys[] MORE_RESPONSES = {
+        ApiKeys.ALTER_PARTITION,
         ApiKeys.ADD_PARTITIONS_TO_TXN, ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DESCRIBE_LOG_DIRS,
     };
     /** Alterations of a message, beside one that adds bytes and one that takes some away. */

@@ -8,6 +8,7 @@ mod data;
 mod groups;
 mod offsets;
 mod raft;
+mod replication;
 mod transactions;
 mod voters;
 
@@ -33,6 +34,7 @@ pub(super) const REQUESTS: &[Message] = &[
     cluster::DELETE_TOPICS,
     data::DELETE_RECORDS,
     transactions::INIT_PRODUCER_ID,
+    replication::OFFSET_FOR_LEADER_EPOCH,
     transactions::ADD_PARTITIONS_TO_TXN,
     transactions::ADD_OFFSETS_TO_TXN,
     transactions::END_TXN,
@@ -50,6 +52,7 @@ pub(super) const REQUESTS: &[Message] = &[
     raft::BEGIN_QUORUM_EPOCH,
     raft::END_QUORUM_EPOCH,
     voters::DESCRIBE_QUORUM,
+    replication::ALTER_PARTITION,
     cluster::UPDATE_FEATURES,
     raft::FETCH_SNAPSHOT,
     cluster::DESCRIBE_CLUSTER,
@@ -78,6 +81,7 @@ pub(super) const RESPONSES: &[Message] = &[
     raft::VOTE_RESPONSE,
     raft::BEGIN_QUORUM_EPOCH_RESPONSE,
     raft::END_QUORUM_EPOCH_RESPONSE,
+    replication::ALTER_PARTITION_RESPONSE,
     raft::FETCH_SNAPSHOT_RESPONSE,
     transactions::ALLOCATE_PRODUCER_IDS_RESPONSE,
     voters::ADD_RAFT_VOTER_RESPONSE,
