@@ -19,6 +19,10 @@
 //! | [`kraft`] | who votes in the metadata quorum, who leads it, what is committed, and how its voters change | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
 //! | [`group`] | who is a member of a group, who consumes which partition, which offsets are committed, and when a change of the cluster rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
 //! | [`topology`] | what the broker believes that a plugin stores for a streams group, kept true through crashes and races | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
+#![cfg_attr(
+    feature = "cluster",
+    doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
+)]
 //!
 //! The other modules decide nothing:
 //!
@@ -65,6 +69,8 @@
 //! - `std`, on by default: `SystemClock`, the bytes of producer snapshots and of the quorum's batches,
 //!   quorum-state files, and the topic hash of KIP-1101's first draft. Without it the crate needs only
 //!   `alloc`.
+//! - `cluster`: what a member of a replicated cluster needs, such as the module `partition`. It
+//!   works without `std`.
 //! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the rows
 //!   [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases read what earlier ones
 //!   wrote.
@@ -83,6 +89,9 @@ pub mod group;
 pub mod group_record;
 pub mod kraft;
 pub mod metadata;
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub mod partition;
 pub mod producer;
 pub mod topology;
 pub mod transaction;

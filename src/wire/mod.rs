@@ -10,6 +10,7 @@
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and outputs of [`crate::fetch`],
 //! [`crate::group`], [`crate::kraft`] and [`crate::transaction`].
+//! With the feature `cluster`, `partition` does the same for replication.
 //! Records and other byte strings are moved or shared. Only what groups keep of their members is copied, so that it does not keep
 //! whole requests in memory.
 
@@ -17,6 +18,9 @@ pub mod fetch;
 pub mod fields;
 pub mod group;
 pub mod kraft;
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub mod partition;
 #[doc(hidden)]
 pub mod producer;
 pub mod transaction;

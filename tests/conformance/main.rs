@@ -52,6 +52,14 @@ mod kraft_records;
 mod kraft_vote_rpc;
 mod kraft_voter_history;
 mod kraft_voter_set;
+#[cfg(feature = "cluster")]
+mod partition_epochs;
+#[cfg(feature = "cluster")]
+mod partition_follower;
+#[cfg(feature = "cluster")]
+mod partition_leader;
+#[cfg(all(feature = "cluster", feature = "wire"))]
+mod partition_messages;
 mod pins;
 mod producer_batches;
 #[cfg(feature = "std")]
@@ -111,6 +119,12 @@ one_test_a_folder! {
     kraft_vote_rpc,
     kraft_voter_history,
     kraft_voter_set,
+    #[cfg(feature = "cluster")]
+    partition_epochs,
+    #[cfg(feature = "cluster")]
+    partition_follower,
+    #[cfg(feature = "cluster")]
+    partition_leader,
     #[cfg(feature = "std")]
     producer_snapshot,
     producer_state,

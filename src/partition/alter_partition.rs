@@ -1,0 +1,281 @@
+//! ISR changes, which the leader proposes and the controller decides (KIP-497).
+//!
+//! Kafka: `DefaultAlterPartitionManager`, and `Partition.submitAlterPartition`.
+
+use super::manager::{Context, ReplicaManager};
+use super::replica::RemoteReplica;
+use super::state::{Partition, Role};
+use crate::error_code::ErrorCode;
+use crate::request_id::RequestId;
+use crate::sort::{sort, sort_by_key};
+use crate::time::Monotonic;
+use crate::topic::TopicIdPartition;
+use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry;
+use alloc::vec::Vec;
+
+/// How long to wait after an error of a whole request.
+const RETRY_BACKOFF_MS: i64 = 50;
+
+/// An `AlterPartition` request. At most one is in flight.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+pub struct AlterPartitionRequest {
+    /// Identifies the request when its response or its error is handled.
+    pub id: RequestId,
+    /// This broker's id.
+    pub broker_id: i32,
+    /// This broker's current epoch.
+    pub broker_epoch: i64,
+    /// The proposals, by ascending topic id and partition.
+    pub partitions: Vec<IsrProposal>,
+}
+
+/// The ISR that a leader proposes for a partition. Its leader recovery state is always `RECOVERED`
+/// (KIP-704).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+pub struct IsrProposal {
+    /// The partition.
+    pub partition: TopicIdPartition,
+    /// The leader epoch in which the proposal was made.
+    pub leader_epoch: i32,
+    /// The partition epoch on which it is based.
+    pub partition_epoch: i32,
+    /// The new ISR, by ascending broker id.
+    pub isr: Vec<IsrMember>,
+}
+
+/// A member of a proposed ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+pub struct IsrMember {
+    /// The broker id.
+    pub broker_id: i32,
+    /// The broker epoch of the follower's last fetch, or -1. With it the controller rejects a
+    /// follower that has restarted, and may have lost data, since that fetch (KIP-903).
+    pub broker_epoch: i64,
+}
+
+/// The state of a partition after the controller has accepted a proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+pub struct AcceptedIsr {
+    /// The leader epoch.
+    pub leader_epoch: i32,
+    /// The partition epoch.
+    pub partition_epoch: i32,
+    /// The ISR, in any order.
+    pub isr: Vec<i32>,
+}
+
+/// The proposals that have no response yet, at most one for each partition.
+///
+/// A proposal stays here even if its partition changes role or is removed, and blocks newer ones.
+/// So if a partition has both a pending change and an entry here, they are the same proposal.
+#[derive(Debug, Default)]
+pub(super) struct AlterPartitionQueue {
+    proposals: BTreeMap<TopicIdPartition, QueuedProposal>,
+    in_flight: Option<RequestId>,
+    requests: u64,
+    retry_at: Option<Monotonic>,
+}
+
+#[derive(Debug)]
+struct QueuedProposal {
+    proposal: IsrProposal,
+    /// The last request that contained it.
+    sent_in: Option<RequestId>,
+}
+
+impl AlterPartitionQueue {
+    pub(super) fn poll_request(
+        &mut self,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Option<AlterPartitionRequest> {
+        if self.proposals.is_empty() || self.in_flight.is_some() || self.retry_at.is_some() {
+            return None;
+        }
+        self.requests += 1;
+        let id = RequestId(self.requests);
+        self.in_flight = Some(id);
+        let partitions = self.proposals.values_mut().map(|queued| {
+            queued.sent_in = Some(id);
+            queued.proposal.clone()
+        });
+        Some(AlterPartitionRequest {
+            id,
+            broker_id,
+            broker_epoch,
+            partitions: partitions.collect(),
+        })
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Monotonic) {
+        self.retry_at.take_if(|deadline| *deadline <= now);
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { requests: self.requests, ..Self::default() };
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Monotonic> {
+        self.retry_at
+    }
+}
+
+impl Partition {
+    /// Proposes an ISR of the leader and the followers that are `included`, unless an earlier
+    /// proposal is unresolved. The next fetch or lag check tries again then.
+    pub(super) fn propose_isr(
+        &mut self,
+        included: impl Fn(&RemoteReplica) -> bool,
+        cx: &mut Context,
+    ) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if leader.has_pending_isr_change {
+            return;
+        }
+        let Entry::Vacant(entry) = cx.alter_partition.proposals.entry(self.id) else { return };
+
+        let mut isr = Vec::with_capacity(1 + leader.followers.len());
+        isr.push(IsrMember { broker_id: cx.broker_id, broker_epoch: cx.broker_epoch });
+        for follower in leader.followers.iter_mut().filter(|follower| included(follower)) {
+            follower.is_joining = !follower.is_in_isr;
+            isr.push(IsrMember { broker_id: follower.id, broker_epoch: follower.broker_epoch });
+        }
+        sort_by_key(&mut isr, |member| member.broker_id);
+        leader.has_pending_isr_change = true;
+        tracing::info!(topic = %self.topic, partition = self.id.partition, ?isr, "proposing an ISR");
+
+        let Self { id: partition, leader_epoch, partition_epoch, .. } = *self;
+        let proposal = IsrProposal { partition, leader_epoch, partition_epoch, isr };
+        entry.insert(QueuedProposal { proposal, sent_in: None });
+        cx.alter_partition.retry_at = None;
+    }
+
+    /// Applies the controller's result for the pending change. Returns whether to send it again.
+    ///
+    /// Unless the result shows whether the change was applied, it stays pending, and the high
+    /// watermark keeps waiting for the maximal ISR, until a newer registration arrives.
+    fn resolve_isr_change(
+        &mut self,
+        result: Result<AcceptedIsr, ErrorCode>,
+        cx: &mut Context,
+        now: Monotonic,
+    ) -> bool {
+        let error = match result {
+            Ok(accepted) => {
+                self.accept_isr(accepted, cx, now);
+                return false;
+            }
+            Err(error) => error,
+        };
+        tracing::info!(topic = %self.topic, partition = self.id.partition, ?error, "ISR change failed");
+        cx.stats.failed_isr_updates += 1;
+        match error {
+            // Only these two prove that no attempt was applied.
+            ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
+                if let Role::Leader(leader) = &mut self.role {
+                    leader.clear_pending_isr_change();
+                }
+                self.update_watermarks(cx, now);
+                false
+            }
+            ErrorCode::FencedLeaderEpoch
+            | ErrorCode::InvalidUpdateVersion
+            | ErrorCode::InvalidRequest
+            | ErrorCode::NewLeaderElected
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId => false,
+            _ => true,
+        }
+    }
+
+    fn accept_isr(&mut self, accepted: AcceptedIsr, cx: &mut Context, now: Monotonic) {
+        let AcceptedIsr { leader_epoch, partition_epoch, mut isr } = accepted;
+        let Role::Leader(leader) = &mut self.role else { return };
+        // The leader epoch differs if the change completed a reassignment.
+        let is_current =
+            leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
+        let is_replica = |id: &i32| *id == cx.broker_id || leader.position(*id).is_some();
+        if !(is_current && isr.contains(&cx.broker_id) && isr.iter().all(is_replica)) {
+            cx.stats.failed_isr_updates += 1;
+            return;
+        }
+        leader.clear_pending_isr_change();
+        self.partition_epoch = partition_epoch;
+        sort(&mut isr);
+        let (has_expanded, has_shrunk) = self.set_isr(&isr, cx);
+        cx.stats.isr_expands += u64::from(has_expanded);
+        cx.stats.isr_shrinks += u64::from(has_shrunk);
+        self.update_watermarks(cx, now);
+    }
+
+    /// Sets a leader's ISR, which is sorted. Returns whether a follower joined, and whether one
+    /// left.
+    pub(super) fn set_isr(&mut self, isr: &[i32], cx: &mut Context) -> (bool, bool) {
+        let (mut has_expanded, mut has_shrunk) = (false, false);
+        if let Role::Leader(leader) = &mut self.role {
+            for follower in &mut leader.followers {
+                let is_in_isr = isr.binary_search(&follower.id).is_ok();
+                has_expanded |= is_in_isr && !follower.is_in_isr;
+                has_shrunk |= !is_in_isr && follower.is_in_isr;
+                follower.is_in_isr = is_in_isr;
+            }
+        }
+        if has_expanded || has_shrunk {
+            tracing::info!(topic = %self.topic, partition = self.id.partition, ?isr, "ISR updated");
+            self.change(&mut cx.effects, |_, changes| changes.isr = true);
+        }
+        (has_expanded, has_shrunk)
+    }
+}
+
+impl ReplicaManager {
+    /// Handles an `AlterPartition` response without a top-level error.
+    ///
+    /// A partition that the response lacks is sent again. Partitions that were not in the request
+    /// are ignored, and so is the response to a request that is no longer in flight. After
+    /// `NOT_CONTROLLER`, look up the controller again before the next request.
+    ///
+    /// O(log proposals + replicas) for each partition.
+    pub fn handle_alter_partition_response(
+        &mut self,
+        request: RequestId,
+        partitions: impl IntoIterator<Item = (TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>,
+        now: Monotonic,
+    ) {
+        if self.cx.alter_partition.in_flight.take_if(|id| *id == request).is_none() {
+            return;
+        }
+        for (id, result) in partitions {
+            let proposals = &mut self.cx.alter_partition.proposals;
+            let Some(queued) = proposals.get_mut(&id) else { continue };
+            if queued.sent_in.take() != Some(request) {
+                continue;
+            }
+            let key = self.partitions.find(id).map(Partition::key);
+            let partition = key.and_then(|key| self.partitions.get_mut(key));
+            let is_retried = partition
+                .filter(|partition| partition.has_pending_isr_change())
+                .is_some_and(|partition| partition.resolve_isr_change(result, &mut self.cx, now));
+            if !is_retried {
+                self.cx.alter_partition.proposals.remove(&id);
+            }
+        }
+    }
+
+    /// Handles an `AlterPartition` request that got a top-level error or no response. Its proposals
+    /// are sent again after 50 ms, or with the next new proposal. O(1).
+    ///
+    /// Close the connection before reporting a timeout: the request must not reach the controller
+    /// after its retry.
+    pub fn handle_alter_partition_error(&mut self, request: RequestId, now: Monotonic) {
+        let queue = &mut self.cx.alter_partition;
+        if queue.in_flight.take_if(|id| *id == request).is_some() {
+            queue.retry_at = Some(now.saturating_add(RETRY_BACKOFF_MS));
+        }
+    }
+}

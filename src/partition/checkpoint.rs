@@ -1,0 +1,199 @@
+//! The text files that Kafka keeps next to its logs.
+//!
+//! Write each file to `NAME.tmp`, sync it, and rename it. All functions are linear in the size of
+//! the file.
+//!
+//! ```
+//! use kafka_coordination::partition::checkpoint;
+//!
+//! let epochs = checkpoint::decode_leader_epochs("0\n2\n1 0\n3 40\n")?;
+//! assert_eq!(epochs.epoch_for_offset(39), Some(1));
+//! assert_eq!(checkpoint::encode_offsets([("orders", 2, 55)])?, "0\n1\norders 2 55\n");
+//! # Ok::<(), checkpoint::CheckpointError>(())
+//! ```
+
+use crate::id_text;
+use crate::leader_epoch::LeaderEpochs;
+use crate::topic::{TopicId, TopicName, TopicPartition};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use core::fmt::Write as _;
+use core::iter;
+use thiserror::Error;
+
+/// The file of a partition's leader epochs, in its directory.
+pub const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
+
+/// The file of a partition's topic id, in its directory.
+pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
+
+/// The file of the high watermarks of all partitions of a log directory.
+/// `log-start-offset-checkpoint` and `recovery-point-offset-checkpoint` have the same format.
+pub const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
+
+const BLANKS: [char; 2] = [' ', '\t'];
+
+/// Why a file cannot be decoded or encoded.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CheckpointError {
+    /// A line is missing or has the wrong form.
+    #[error("line {line} is not {expected}")]
+    MalformedLine {
+        /// The line's number, from 1.
+        line: usize,
+        /// What the line should be.
+        expected: &'static str,
+    },
+    /// The file has this unknown version.
+    #[error("version {0} is not supported")]
+    UnsupportedVersion(i32),
+    /// The number of entries is not the one that the file declares.
+    #[error("the file declares {declared} entries, but has {found}")]
+    WrongCount {
+        /// The count in the second line.
+        declared: i32,
+        /// The number of lines after it.
+        found: usize,
+    },
+    /// This topic name is empty or contains whitespace, so the file could not be read back.
+    #[error("{0:?} is not a valid topic name")]
+    InvalidTopicName(String),
+}
+
+/// The content of [`LEADER_EPOCH_FILE`].
+pub fn encode_leader_epochs(epochs: &LeaderEpochs) -> String {
+    let mut text = format!("0\n{}\n", epochs.entries().len());
+    for entry in epochs.entries() {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{} {}", entry.epoch, entry.start_offset);
+    }
+    text
+}
+
+/// Reads [`LEADER_EPOCH_FILE`]. An entry that is out of order replaces those that conflict with it.
+///
+/// # Errors
+///
+/// The file is malformed, or has a negative epoch or offset.
+pub fn decode_leader_epochs(text: &str) -> Result<LeaderEpochs, CheckpointError> {
+    let mut epochs = LeaderEpochs::new();
+    decode_entries(text, "an epoch and an offset", |[epoch, offset]| {
+        epochs.assign(epoch.parse().ok()?, offset.parse().ok()?).ok().map(drop)
+    })?;
+    Ok(epochs)
+}
+
+/// The content of [`HIGH_WATERMARK_FILE`], from the topic, index and offset of each partition.
+///
+/// # Errors
+///
+/// [`CheckpointError::InvalidTopicName`].
+pub fn encode_offsets<'a>(
+    offsets: impl IntoIterator<Item = (&'a str, i32, i64)>,
+) -> Result<String, CheckpointError> {
+    let (mut text, mut count) = (String::new(), 0_usize);
+    for (topic, partition, offset) in offsets {
+        if topic.is_empty() || topic.contains(char::is_whitespace) {
+            return Err(CheckpointError::InvalidTopicName(topic.to_string()));
+        }
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{topic} {partition} {offset}");
+        count += 1;
+    }
+    text.insert_str(0, &format!("0\n{count}\n"));
+    Ok(text)
+}
+
+/// Reads [`HIGH_WATERMARK_FILE`]. Of two entries for one partition the later one counts.
+///
+/// # Errors
+///
+/// The file is malformed.
+pub fn decode_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
+    let mut offsets = BTreeMap::new();
+    decode_entries(text, "a topic, a partition and an offset", |[topic, partition, offset]| {
+        let partition = TopicPartition::new(TopicName::from(topic), partition.parse().ok()?);
+        offsets.insert(partition, offset.parse().ok()?);
+        Some(())
+    })?;
+    Ok(offsets)
+}
+
+/// The content of [`PARTITION_METADATA_FILE`].
+pub fn encode_partition_metadata(topic_id: TopicId) -> String {
+    format!("version: 0\ntopic_id: {topic_id}")
+}
+
+/// Reads [`PARTITION_METADATA_FILE`]. Like Kafka it accepts later versions, and ignores the keys
+/// and any further lines.
+///
+/// # Errors
+///
+/// The file is malformed, or has the zero id.
+pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError> {
+    let mut values = lines(text).map(|line| {
+        let (_, value) = line.split_once(':')?;
+        Some(value.strip_prefix(BLANKS)?.trim_start_matches(BLANKS))
+    });
+    let version = values.next().flatten().and_then(|version| version.parse().ok());
+    let version = version.ok_or(malformed(1, "`version: ` and a number"))?;
+    if version < 0 {
+        return Err(CheckpointError::UnsupportedVersion(version));
+    }
+    let id = values.next().flatten().and_then(|id| {
+        let id = id.strip_suffix("==").unwrap_or(id).as_bytes().try_into().ok()?;
+        Some(TopicId::from_u128(id_text::read(id).ok()?.bits))
+    });
+    id.filter(|id| !id.is_zero()).ok_or(malformed(2, "`topic_id: ` and a topic id"))
+}
+
+/// Reads a version, a count, and that many lines of `N` fields. Kafka: `CheckpointFile`.
+fn decode_entries<'a, const N: usize>(
+    text: &'a str,
+    expected: &'static str,
+    mut entry: impl FnMut([&'a str; N]) -> Option<()>,
+) -> Result<(), CheckpointError> {
+    let mut lines = lines(text);
+    let Some(version) = lines.next() else { return Ok(()) };
+    match version.parse().map_err(|_| malformed(1, "a version"))? {
+        0 => {}
+        version => return Err(CheckpointError::UnsupportedVersion(version)),
+    }
+    let Some(count) = lines.next() else { return Ok(()) };
+    let declared: i32 = count.parse().map_err(|_| malformed(2, "a count"))?;
+    let mut found = 0;
+    for line in lines {
+        fields(line).and_then(&mut entry).ok_or_else(|| malformed(found + 3, expected))?;
+        found += 1;
+    }
+    if usize::try_from(declared) != Ok(found) {
+        return Err(CheckpointError::WrongCount { declared, found });
+    }
+    Ok(())
+}
+
+/// The fields of a line that has exactly `N`, and no blank before the first.
+fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
+    let mut words = line.split(BLANKS).filter(|word| !word.is_empty());
+    let mut fields = [""; N];
+    for field in &mut fields {
+        *field = words.next()?;
+    }
+    (words.next().is_none() && !line.starts_with(BLANKS)).then_some(fields)
+}
+
+/// Lines as Java reads them: each ends with `\n`, `\r`, `\r\n` or the end of the text.
+fn lines(mut text: &str) -> impl Iterator<Item = &str> {
+    iter::from_fn(move || {
+        let (line, rest) = text.split_at(text.find(['\n', '\r']).unwrap_or(text.len()));
+        let has_line = !text.is_empty();
+        text = rest.strip_prefix("\r\n").or_else(|| rest.get(1..)).unwrap_or_default();
+        has_line.then_some(line)
+    })
+}
+
+const fn malformed(line: usize, expected: &'static str) -> CheckpointError {
+    CheckpointError::MalformedLine { line, expected }
+}

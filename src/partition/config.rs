@@ -1,0 +1,75 @@
+//! The configs of replication.
+
+use thiserror::Error;
+
+/// The broker configs that replication depends on. The defaults are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicationConfig {
+    /// `replica.lag.time.max.ms`: how long a follower may be behind before the leader removes it
+    /// from the ISR. The leader checks every half of this. At least 2; 30,000 by default.
+    pub replica_lag_time_max_ms: i64,
+    /// `replica.fetch.backoff.ms`: how long a follower leaves a partition out of its requests after
+    /// an error. At least 0; 1,000 by default.
+    pub replica_fetch_backoff_ms: i64,
+    /// `replica.selector.class`: which replica a consumer is sent to.
+    pub replica_selector: ReplicaSelector,
+    /// How many `acks=all` writes and `DeleteRecords` requests may wait for replication at once.
+    /// Each takes about 150 bytes. At least 1; 1,000,000 by default.
+    ///
+    /// Deviation: Kafka has no limit.
+    pub max_delayed_operations: u32,
+}
+
+/// How the leader chooses a consumer's preferred read replica (KIP-392).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ReplicaSelector {
+    /// Consumers read from the leader.
+    #[default]
+    Leader,
+    /// Consumers read from the most caught-up replica in their rack. Kafka:
+    /// `RackAwareReplicaSelector`.
+    RackAware,
+}
+
+/// A config is below its minimum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("{name} is {value}, but must be at least {min}")]
+#[non_exhaustive]
+pub struct ConfigError {
+    /// The field of [`ReplicationConfig`].
+    pub name: &'static str,
+    /// Its value.
+    pub value: i64,
+    /// The smallest valid value.
+    pub min: i64,
+}
+
+impl Default for ReplicationConfig {
+    fn default() -> Self {
+        Self {
+            replica_lag_time_max_ms: 30_000,
+            replica_fetch_backoff_ms: 1_000,
+            replica_selector: ReplicaSelector::Leader,
+            max_delayed_operations: 1_000_000,
+        }
+    }
+}
+
+impl ReplicationConfig {
+    /// Checks the range of each config.
+    ///
+    /// # Errors
+    ///
+    /// The first config that is out of range.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let configs = [
+            ("replica_lag_time_max_ms", self.replica_lag_time_max_ms, 2),
+            ("replica_fetch_backoff_ms", self.replica_fetch_backoff_ms, 0),
+            ("max_delayed_operations", i64::from(self.max_delayed_operations), 1),
+        ];
+        let invalid = configs.into_iter().find(|(_, value, min)| value < min);
+        invalid.map_or(Ok(()), |(name, value, min)| Err(ConfigError { name, value, min }))
+    }
+}

@@ -1,0 +1,353 @@
+//! The follower's requests: which partitions are fetched from which leader, and what has changed
+//! since the last request. Kafka: `ReplicaFetcherManager`, `AbstractFetcherThread`.
+
+use super::effect::{EffectQueue, Queued};
+use super::manager::{Context, ReplicaManager};
+use super::state::{Partition, PartitionKey, PartitionTable, Role};
+use crate::error_code::ErrorCode;
+use crate::time::Monotonic;
+use crate::topic::{TopicIdPartition, TopicName};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::mem;
+
+/// A fetch request that is in flight.
+///
+/// No other request is sent to its leader until it is passed to [`ReplicaManager::finish_fetch`] or
+/// [`ReplicaManager::fail_fetch`].
+#[derive(Debug)]
+#[must_use = "fetching from this leader stalls until it is passed to `finish_fetch` or `fail_fetch`"]
+pub struct PendingFetch {
+    leader_id: i32,
+}
+
+impl PendingFetch {
+    /// The broker to which the request goes.
+    pub const fn leader_id(&self) -> i32 {
+        self.leader_id
+    }
+}
+
+/// The partitions of a fetch request, in full and as a difference from the previous request to the
+/// same leader.
+///
+/// With one `fetch::FetcherSession` for each leader, apply [`removed`](Self::removed) and then
+/// [`changed`](Self::changed) to it. Without a session, or with a new one, send [`all`](Self::all).
+#[derive(Clone, Copy, Debug)]
+pub struct FetchPartitions<'a> {
+    partitions: &'a PartitionTable,
+    fetcher: &'a Fetcher,
+}
+
+/// What a follower requests of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FetchPosition<'a> {
+    /// The topic id and the partition index.
+    pub id: TopicIdPartition,
+    /// The topic name.
+    pub topic: &'a TopicName,
+    /// The follower's log end offset.
+    pub fetch_offset: i64,
+    /// The follower's log start offset.
+    pub log_start_offset: i64,
+    /// The partition's leader epoch.
+    pub current_leader_epoch: i32,
+    /// The latest epoch of the follower's log.
+    pub last_fetched_epoch: Option<i32>,
+}
+
+impl<'a> FetchPartitions<'a> {
+    /// All partitions of the request. O(partitions that this broker follows from the leader).
+    pub fn all(self) -> impl Iterator<Item = FetchPosition<'a>> {
+        self.positions(self.fetcher.members.iter())
+    }
+
+    /// The partitions that are new in this request, or whose position may have changed. O(1) each.
+    pub fn changed(self) -> impl Iterator<Item = FetchPosition<'a>> {
+        self.positions(self.fetcher.sent.changed.iter())
+    }
+
+    /// The partitions of the previous request that are no longer fetched. One that is fetched again
+    /// in a new leader epoch is also among the [`changed`](Self::changed) ones. O(1) each.
+    pub fn removed(self) -> impl Iterator<Item = (TopicIdPartition, &'a TopicName)> {
+        self.fetcher.sent.removed.iter().map(|(id, topic)| (*id, topic))
+    }
+
+    fn positions(
+        self,
+        keys: impl Iterator<Item = &'a PartitionKey>,
+    ) -> impl Iterator<Item = FetchPosition<'a>> {
+        let partitions = keys.filter_map(|key| self.partitions.get(*key));
+        partitions.filter(|partition| partition.is_ready()).map(|partition| FetchPosition {
+            id: partition.id,
+            topic: &partition.topic,
+            fetch_offset: partition.log.end_offset(),
+            log_start_offset: partition.log.start_offset(),
+            current_leader_epoch: partition.leader_epoch,
+            last_fetched_epoch: partition.log.epochs().latest().map(|entry| entry.epoch),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum FetchState {
+    /// There is no leader, or this broker is shutting down and has left the ISR.
+    #[default]
+    Stopped,
+    /// The next request contains the partition.
+    Ready,
+    /// Left out of requests until this time, after an error.
+    BackingOff(Monotonic),
+    /// Waiting for the host to update the log, or for a `ListOffsets` response.
+    Busy,
+    /// Not fetched until the next leader epoch.
+    Failed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FollowerState {
+    state: FetchState,
+    /// Whether the partition is among the fetcher's unsent changes.
+    has_unsent_change: bool,
+    /// Whether the last request to the leader contained the partition.
+    is_in_request: bool,
+    /// Whether the partition has also stayed ready since, so that the response applies to it.
+    is_request_current: bool,
+}
+
+impl FollowerState {
+    pub(super) fn is_failed(&self) -> bool {
+        self.state == FetchState::Failed
+    }
+}
+
+/// The partitions that this broker follows from one leader.
+#[derive(Debug, Default)]
+struct Fetcher {
+    members: BTreeSet<PartitionKey>,
+    /// How many members are ready.
+    ready: usize,
+    unsent: Difference,
+    /// What the last request changed.
+    sent: Difference,
+    is_in_flight: bool,
+    is_wakeup_queued: bool,
+}
+
+#[derive(Debug, Default)]
+struct Difference {
+    changed: Vec<PartitionKey>,
+    removed: Vec<(TopicIdPartition, TopicName)>,
+}
+
+impl Fetcher {
+    const fn can_fetch(&self) -> bool {
+        self.ready > 0 && !self.is_in_flight
+    }
+
+    fn wake(&mut self, leader_id: i32, effects: &mut EffectQueue) {
+        if self.can_fetch() && !mem::replace(&mut self.is_wakeup_queued, true) {
+            effects.push(Queued::Fetch { leader_id });
+        }
+    }
+
+    /// Moves the unsent changes into a new request.
+    fn begin_request(&mut self, leader_id: i32, partitions: &mut PartitionTable) {
+        self.is_in_flight = true;
+        mem::swap(&mut self.sent, &mut self.unsent);
+        self.unsent.changed.clear();
+        self.unsent.removed.clear();
+        let Difference { changed, removed } = &mut self.sent;
+        // The list may still have partitions that have moved to another leader, and has those that
+        // have moved back twice.
+        changed.retain(|key| {
+            let partition = partitions.get_mut(*key).filter(|it| it.leader_id == Some(leader_id));
+            let Some(Partition { role: Role::Follower(follower), id, topic, .. }) = partition
+            else {
+                return false;
+            };
+            if !mem::take(&mut follower.has_unsent_change) {
+                return false;
+            }
+            let is_ready = follower.state == FetchState::Ready;
+            if mem::replace(&mut follower.is_in_request, is_ready) && !is_ready {
+                removed.push((*id, topic.clone()));
+            }
+            follower.is_request_current = is_ready;
+            is_ready
+        });
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Fetchers {
+    /// A fetcher stays without members too, since the host's session still has its last request.
+    by_leader: BTreeMap<i32, Fetcher>,
+    /// The ends of the backoffs. All have the same length, so this is sorted.
+    backoffs: VecDeque<(Monotonic, PartitionKey)>,
+}
+
+impl Fetchers {
+    /// Consumes the queued wakeup of a fetcher. Returns whether it can still send a request.
+    pub(super) fn take_wakeup(&mut self, leader_id: i32) -> bool {
+        self.by_leader.get_mut(&leader_id).is_some_and(|fetcher| {
+            fetcher.is_wakeup_queued = false;
+            fetcher.can_fetch()
+        })
+    }
+
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        self.backoffs.front().map(|(deadline, _)| *deadline)
+    }
+}
+
+impl Partition {
+    /// Becomes a stopped follower of the current leader, if there is one.
+    pub(super) fn join_fetcher(&mut self, cx: &mut Context) {
+        self.role = Role::Follower(FollowerState::default());
+        if let Some(leader_id) = self.leader_id {
+            cx.fetchers.by_leader.entry(leader_id).or_default().members.insert(self.key);
+        }
+    }
+
+    /// Stops following the current leader, if this is a follower.
+    pub(super) fn leave_fetcher(&mut self, cx: &mut Context) {
+        let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers) else { return };
+        let FollowerState { state, is_in_request, .. } = mem::take(follower);
+        fetcher.ready -= usize::from(state == FetchState::Ready);
+        fetcher.members.remove(&self.key);
+        if is_in_request {
+            fetcher.unsent.removed.push((self.id, self.topic.clone()));
+        }
+    }
+
+    /// Sets a follower's state. The response to the request in flight no longer applies to it.
+    pub(super) fn set_fetch_state(&mut self, state: FetchState, cx: &mut Context) {
+        let Some(leader_id) = self.leader_id else { return };
+        let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers) else { return };
+        fetcher.ready -= usize::from(follower.state == FetchState::Ready);
+        fetcher.ready += usize::from(state == FetchState::Ready);
+        follower.state = state;
+        follower.is_request_current = false;
+        fetcher.wake(leader_id, &mut cx.effects);
+        self.list_in_next_fetch(cx);
+    }
+
+    /// Has the next request to the leader report this follower's position or removal.
+    pub(super) fn list_in_next_fetch(&mut self, cx: &mut Context) {
+        let key = self.key;
+        if let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers)
+            && !mem::replace(&mut follower.has_unsent_change, true)
+        {
+            fetcher.unsent.changed.push(key);
+        }
+    }
+
+    pub(super) fn back_off(&mut self, cx: &mut Context, now: Monotonic) {
+        let deadline = now.saturating_add(cx.config.replica_fetch_backoff_ms);
+        let backoffs = &mut cx.fetchers.backoffs;
+        // Keeps the queue sorted if the clock goes back.
+        let deadline = backoffs.back().map_or(deadline, |(last, _)| deadline.max(*last));
+        backoffs.push_back((deadline, self.key));
+        self.set_fetch_state(FetchState::BackingOff(deadline), cx);
+    }
+
+    /// Whether the response to `fetch` applies to this partition.
+    pub(super) fn awaits(&self, fetch: &PendingFetch) -> bool {
+        self.leader_id == Some(fetch.leader_id)
+            && self.follower().is_some_and(|follower| follower.is_request_current)
+    }
+
+    /// Whether this follower is still waiting for something that it began in `leader_epoch`.
+    pub(super) fn is_busy_in(&self, leader_epoch: i32) -> bool {
+        self.leader_epoch == leader_epoch && self.is_in(FetchState::Busy)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_in(FetchState::Ready)
+    }
+
+    fn is_in(&self, state: FetchState) -> bool {
+        self.follower().is_some_and(|follower| follower.state == state)
+    }
+
+    fn fetcher<'a, 'b>(
+        &'a mut self,
+        fetchers: &'b mut Fetchers,
+    ) -> Option<(&'a mut FollowerState, &'b mut Fetcher)> {
+        let Role::Follower(follower) = &mut self.role else { return None };
+        Some((follower, fetchers.by_leader.get_mut(&self.leader_id?)?))
+    }
+}
+
+impl ReplicaManager {
+    /// Begins the next fetch request to a leader. Returns `None` if a request to it is in flight or
+    /// no partition is ready; an [`Effect::Fetch`](super::Effect::Fetch) tells when that changes.
+    ///
+    /// Send this broker's id and epoch with the request. O(partitions that have changed since the
+    /// last request), without allocation.
+    #[must_use = "fetching from this leader stalls until the request is finished"]
+    pub fn begin_fetch(
+        &mut self,
+        leader_id: i32,
+        now: Monotonic,
+    ) -> Option<(PendingFetch, FetchPartitions<'_>)> {
+        self.end_backoffs(now);
+        let fetcher = self.cx.fetchers.by_leader.get_mut(&leader_id);
+        let fetcher = fetcher.filter(|fetcher| fetcher.can_fetch())?;
+        fetcher.begin_request(leader_id, &mut self.partitions);
+        let partitions = FetchPartitions { partitions: &self.partitions, fetcher };
+        Some((PendingFetch { leader_id }, partitions))
+    }
+
+    /// Ends a fetch that got a response with this top-level `error`, after its partitions have been
+    /// passed to [`handle_fetch_response`](Self::handle_fetch_response). O(log brokers).
+    ///
+    /// `FETCH_SESSION_TOPIC_ID_ERROR` counts as a [failure](Self::fail_fetch). After any other
+    /// error the next request starts a new session at once.
+    pub fn finish_fetch(&mut self, fetch: PendingFetch, error: ErrorCode, now: Monotonic) {
+        if error == ErrorCode::FetchSessionTopicIdError {
+            self.fail_fetch(fetch, now);
+        } else {
+            self.end_request(fetch);
+        }
+    }
+
+    /// Ends a fetch that could not be sent or got no response. All partitions that are fetched from
+    /// its leader back off. O(those partitions).
+    pub fn fail_fetch(&mut self, fetch: PendingFetch, now: Monotonic) {
+        tracing::warn!(leader = fetch.leader_id, "fetch request failed");
+        self.end_backoffs(now);
+        let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);
+        let members: Vec<_> = fetcher.iter().flat_map(|it| &it.members).copied().collect();
+        for key in members {
+            if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
+                partition.back_off(&mut self.cx, now);
+            }
+        }
+        self.end_request(fetch);
+    }
+
+    pub(super) fn end_backoffs(&mut self, now: Monotonic) {
+        while let Some(&(deadline, key)) = self.cx.fetchers.backoffs.front()
+            && deadline <= now
+        {
+            self.cx.fetchers.backoffs.pop_front();
+            // A new leader epoch may have ended this backoff already.
+            if let Some(partition) = self.partitions.get_mut(key)
+                && partition.is_in(FetchState::BackingOff(deadline))
+            {
+                partition.set_fetch_state(FetchState::Ready, &mut self.cx);
+            }
+        }
+    }
+
+    #[allow(clippy::needless_pass_by_value, reason = "a request ends once")]
+    fn end_request(&mut self, fetch: PendingFetch) {
+        if let Some(fetcher) = self.cx.fetchers.by_leader.get_mut(&fetch.leader_id) {
+            fetcher.is_in_flight = false;
+            fetcher.wake(fetch.leader_id, &mut self.cx.effects);
+        }
+    }
+}

@@ -1,0 +1,427 @@
+//! The follower's handling of responses: what to append, and where to truncate.
+//!
+//! Kafka: `AbstractFetcherThread`, `ReplicaFetcherThread`.
+
+use super::effect::Queued;
+use super::error::LogWriteError;
+use super::fetcher::{FetchState, PendingFetch};
+use super::log::LogState;
+use super::manager::{Context, ReplicaManager};
+use super::state::{Partition, PartitionKey};
+use crate::error_code::ErrorCode;
+use crate::leader_epoch::{EpochEntry, OffsetAndEpoch};
+use crate::time::Monotonic;
+use alloc::vec::Vec;
+
+/// One partition of a `Fetch` response, without its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+pub struct FetchedPartition {
+    /// The partition's error.
+    pub error: ErrorCode,
+    /// The leader's high watermark.
+    pub high_watermark: i64,
+    /// The leader's log start offset.
+    pub log_start_offset: i64,
+    /// The diverging epoch. One with the epoch -1 counts as absent.
+    pub diverging_epoch: Option<OffsetAndEpoch>,
+}
+
+/// A complete record batch in a `Fetch` response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "fields of a batch header, constructed by hosts")]
+pub struct FetchedBatch {
+    /// The offset of its first record.
+    pub base_offset: i64,
+    /// The offset of its last record.
+    pub last_offset: i64,
+    /// Its partition leader epoch.
+    pub leader_epoch: i32,
+    /// Whether its checksum matches.
+    pub is_valid: bool,
+}
+
+/// The decision to modify a follower's log.
+///
+/// The partition is not fetched until the update is passed to [`ReplicaManager::log_updated`] or
+/// [`ReplicaManager::log_update_failed`]. Until then, apply no registration to the partition; the
+/// lock of its log ensures that.
+#[derive(Debug)]
+#[must_use = "the partition is not fetched until this is passed to `log_updated`"]
+pub struct LogUpdate {
+    key: PartitionKey,
+    leader_epoch: i32,
+    operation: LogOperation,
+    append: Option<Append>,
+}
+
+/// What a [`LogUpdate`] does to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
+pub enum LogOperation {
+    /// Append batches of the response unchanged, whatever their size. Offsets may have gaps.
+    Append {
+        /// How many batches, from the first one.
+        batches: usize,
+    },
+    /// Remove each batch that has a record at or above `end_offset`. The log then ends there, and
+    /// starts no later.
+    Truncate {
+        /// The new log end offset. It may equal the current one.
+        end_offset: i64,
+    },
+    /// Remove all records, start the log at `start_offset`, and append batches of the response.
+    /// Kafka: `truncateFullyAndStartAt`.
+    TruncateFully {
+        /// The new log start offset.
+        start_offset: i64,
+        /// How many batches to append, from the first one. It may be 0.
+        batches: usize,
+    },
+}
+
+/// What follows from the appended batches, and from the rest of their response.
+#[derive(Debug)]
+struct Append {
+    end_offset: i64,
+    new_epochs: Vec<EpochEntry>,
+    response: FetchedPartition,
+}
+
+impl LogUpdate {
+    /// The partition.
+    pub const fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    /// What to do to the log.
+    pub const fn operation(&self) -> LogOperation {
+        self.operation
+    }
+
+    /// The leader epochs that the appended batches start. A host that does not recover epochs from
+    /// its batches must store these before it appends.
+    pub fn new_epochs(&self) -> &[EpochEntry] {
+        self.append.as_ref().map_or(&[], |append| &append.new_epochs)
+    }
+
+    pub(super) const fn truncation_to_high_watermark(partition: &Partition) -> Self {
+        let operation = LogOperation::Truncate { end_offset: partition.log.high_watermark() };
+        Self { key: partition.key, leader_epoch: partition.leader_epoch, operation, append: None }
+    }
+}
+
+/// A `ListOffsets` request of a follower whose fetch offset is out of range. Send it with this
+/// broker's id as the replica id.
+///
+/// The partition is not fetched until it is passed to
+/// [`ReplicaManager::handle_list_offsets_response`]; other partitions are.
+#[derive(Debug)]
+#[must_use = "the partition is not fetched until this is passed to `handle_list_offsets_response`"]
+pub struct PendingListOffsets {
+    key: PartitionKey,
+    leader_id: i32,
+    leader_epoch: i32,
+    target: ListOffsetsTarget,
+}
+
+/// The offset that a follower requests from its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "the two ends of a log")]
+pub enum ListOffsetsTarget {
+    /// The log end offset: timestamp -1.
+    Latest,
+    /// The log start offset: timestamp -2.
+    Earliest,
+}
+
+impl PendingListOffsets {
+    /// The partition.
+    pub const fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    /// The broker to which the request goes.
+    pub const fn leader_id(&self) -> i32 {
+        self.leader_id
+    }
+
+    /// The current leader epoch of the request.
+    pub const fn leader_epoch(&self) -> i32 {
+        self.leader_epoch
+    }
+
+    /// The offset to request.
+    pub const fn target(&self) -> ListOffsetsTarget {
+        self.target
+    }
+
+    pub(super) fn new(partition: &Partition, target: ListOffsetsTarget) -> Option<Self> {
+        let Partition { key, leader_epoch, .. } = *partition;
+        Some(Self { key, leader_id: partition.leader_id?, leader_epoch, target })
+    }
+}
+
+/// Why the batches of a response are not appended.
+enum BatchError {
+    /// A checksum does not match. The next fetch may succeed.
+    Corrupt,
+    /// The batches do not continue this log.
+    Invalid(&'static str),
+}
+
+impl ReplicaManager {
+    /// Handles one partition of the response to `fetch`. Returns what to do to its log, if
+    /// anything.
+    ///
+    /// `batches` are the complete batches of the partition's records; leave out a partial one at
+    /// the end. The response is ignored if the request did not contain the partition, or the
+    /// partition has changed since. O(batches + log brokers); it allocates only for a new leader
+    /// epoch.
+    #[must_use = "the partition is not fetched until its log is updated"]
+    pub fn handle_fetch_response(
+        &mut self,
+        fetch: &PendingFetch,
+        key: PartitionKey,
+        response: &FetchedPartition,
+        batches: impl IntoIterator<Item = FetchedBatch>,
+        now: Monotonic,
+    ) -> Option<LogUpdate> {
+        let cx = &mut self.cx;
+        let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
+        match (response.error, response.diverging_epoch.filter(|it| it.epoch != -1)) {
+            (ErrorCode::None, None) => return partition.handle_records(response, batches, cx, now),
+            // The response's other offsets are those of a different log (KAFKA-14704).
+            (ErrorCode::None, Some(diverging)) => {
+                match partition.log.truncation_offset(diverging) {
+                    ..0 => partition.fail("the diverging epoch has a negative end offset", cx),
+                    end_offset => {
+                        let operation = LogOperation::Truncate { end_offset };
+                        return Some(partition.begin_update(operation, None, cx));
+                    }
+                }
+            }
+            (ErrorCode::OffsetOutOfRange, _) => {
+                partition.list_offsets(ListOffsetsTarget::Latest, cx);
+            }
+            (error, _) => partition.handle_error(error, cx, now),
+        }
+        None
+    }
+
+    /// Handles the result of an [`Effect::ListOffsets`](super::Effect::ListOffsets): the offset, or
+    /// the error, which is `NETWORK_EXCEPTION` if there was no response. Returns what to do to the
+    /// log, if anything. The result is ignored after a new leader epoch. O(log brokers).
+    #[must_use = "the partition is not fetched until its log is updated"]
+    #[allow(clippy::needless_pass_by_value, reason = "a request has one response")]
+    pub fn handle_list_offsets_response(
+        &mut self,
+        request: PendingListOffsets,
+        result: Result<i64, ErrorCode>,
+        now: Monotonic,
+    ) -> Option<LogUpdate> {
+        let cx = &mut self.cx;
+        let partition = self.partitions.get_mut(request.key);
+        let partition = partition.filter(|partition| partition.is_busy_in(request.leader_epoch))?;
+        let end_offset = partition.log.end_offset();
+        match (request.target, result) {
+            (_, Err(error)) => partition.handle_error(error, cx, now),
+            (_, Ok(..0)) => partition.handle_error(ErrorCode::OffsetNotAvailable, cx, now),
+            // The leader lacks records of this log, as after an unclean election.
+            (ListOffsetsTarget::Latest, Ok(offset)) if offset < end_offset => {
+                let operation = LogOperation::Truncate { end_offset: offset };
+                return Some(partition.begin_update(operation, None, cx));
+            }
+            (ListOffsetsTarget::Latest, Ok(_)) => {
+                partition.list_offsets(ListOffsetsTarget::Earliest, cx);
+            }
+            // The leader has deleted the records that would continue this log.
+            (ListOffsetsTarget::Earliest, Ok(offset)) if offset > end_offset => {
+                let operation = LogOperation::TruncateFully { start_offset: offset, batches: 0 };
+                return Some(partition.begin_update(operation, None, cx));
+            }
+            (ListOffsetsTarget::Earliest, Ok(_)) => {
+                partition.set_fetch_state(FetchState::Ready, cx);
+            }
+        }
+        None
+    }
+
+    /// Reports that the host has executed a log update. The log need not be flushed.
+    /// O(log brokers); O(epochs) if the log start offset moves.
+    ///
+    /// Deviation: the partition is fetched again at once. After a truncation Kafka repeats the
+    /// partition's last backoff, unless records have arrived since.
+    ///
+    /// # Errors
+    ///
+    /// [`LogWriteError::Superseded`].
+    pub fn log_updated(&mut self, update: LogUpdate) -> Result<(), LogWriteError> {
+        let LogUpdate { key, leader_epoch, operation, append } = update;
+        let cx = &mut self.cx;
+        let partition = self.partitions.get_mut(key).filter(|it| it.leader_epoch == leader_epoch);
+        let partition = partition.ok_or(LogWriteError::Superseded)?;
+        if !matches!(operation, LogOperation::Append { .. }) {
+            tracing::info!(
+                topic = %partition.topic,
+                partition = partition.id.partition,
+                log_end_offset = partition.log.end_offset(),
+                high_watermark = partition.log.high_watermark(),
+                ?operation,
+                "log truncated"
+            );
+        }
+        partition.change(&mut cx.effects, |log, changes| {
+            match operation {
+                LogOperation::Append { .. } => {}
+                LogOperation::Truncate { end_offset } => log.truncate(end_offset, changes),
+                LogOperation::TruncateFully { start_offset, .. } => {
+                    log.truncate_fully(start_offset, changes);
+                }
+            }
+            if let Some(append) = &append {
+                append.new_epochs.iter().for_each(|entry| log.start_epoch(*entry, changes));
+                log.append(append.end_offset, changes);
+            }
+        });
+        // A controlled shutdown may have stopped the partition in the meantime.
+        if partition.is_busy_in(leader_epoch) {
+            partition.set_fetch_state(FetchState::Ready, cx);
+        }
+        if let Some(append) = append {
+            partition.follow_offsets(&append.response, cx);
+        }
+        Ok(())
+    }
+
+    /// Reports that a log update failed and left the log unchanged. The partition is not fetched
+    /// until its next leader epoch. O(log brokers).
+    ///
+    /// If the log may have changed, [`remove`](Self::remove) the partition instead.
+    #[allow(clippy::needless_pass_by_value, reason = "an update has one result")]
+    pub fn log_update_failed(&mut self, update: LogUpdate) {
+        let partition = self.partitions.get_mut(update.key);
+        if let Some(partition) = partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
+            partition.fail("the log could not be updated", &mut self.cx);
+        }
+    }
+}
+
+impl Partition {
+    fn handle_records(
+        &mut self,
+        response: &FetchedPartition,
+        batches: impl IntoIterator<Item = FetchedBatch>,
+        cx: &mut Context,
+        now: Monotonic,
+    ) -> Option<LogUpdate> {
+        // A deposed leader may have overwritten its log while it sent the response (KAFKA-18723).
+        let leader_epoch = self.leader_epoch;
+        let batches = batches.into_iter().take_while(|batch| batch.leader_epoch <= leader_epoch);
+        match plan_append(&self.log, response, batches) {
+            Ok(Some((operation, append))) => {
+                return Some(self.begin_update(operation, Some(append), cx));
+            }
+            Ok(None) => self.follow_offsets(response, cx),
+            Err(BatchError::Corrupt) => self.handle_error(ErrorCode::CorruptMessage, cx, now),
+            Err(BatchError::Invalid(reason)) => self.fail(reason, cx),
+        }
+        None
+    }
+
+    /// Adopts the leader's high watermark and log start offset.
+    fn follow_offsets(&mut self, response: &FetchedPartition, cx: &mut Context) {
+        let start_offset = self.log.start_offset();
+        let advanced = self.change(&mut cx.effects, |log, changes| {
+            log.set_high_watermark(response.high_watermark, changes);
+            log.advance_start(response.log_start_offset, changes)
+        });
+        if advanced.is_err() {
+            self.fail("the leader's log start offset is above the high watermark", cx);
+        } else if self.log.start_offset() != start_offset {
+            self.list_in_next_fetch(cx);
+        }
+    }
+
+    fn begin_update(
+        &mut self,
+        operation: LogOperation,
+        append: Option<Append>,
+        cx: &mut Context,
+    ) -> LogUpdate {
+        self.set_fetch_state(FetchState::Busy, cx);
+        LogUpdate { key: self.key, leader_epoch: self.leader_epoch, operation, append }
+    }
+
+    fn list_offsets(&mut self, target: ListOffsetsTarget, cx: &mut Context) {
+        self.set_fetch_state(FetchState::Busy, cx);
+        let Self { key, leader_epoch, .. } = *self;
+        cx.effects.push(Queued::ListOffsets { key, leader_epoch, target });
+    }
+
+    fn handle_error(&mut self, error: ErrorCode, cx: &mut Context, now: Monotonic) {
+        if error == ErrorCode::FencedLeaderEpoch {
+            return self.fail("the leader has a newer epoch", cx);
+        }
+        tracing::debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
+        self.back_off(cx, now);
+    }
+
+    fn fail(&mut self, reason: &'static str, cx: &mut Context) {
+        tracing::warn!(
+            topic = %self.topic,
+            partition = self.id.partition,
+            leader_epoch = self.leader_epoch,
+            reason,
+            "not fetching until the next leader epoch"
+        );
+        self.set_fetch_state(FetchState::Failed, cx);
+    }
+}
+
+/// Validates the batches of a response against the log. Returns `None` if there are none.
+fn plan_append(
+    log: &LogState,
+    response: &FetchedPartition,
+    batches: impl Iterator<Item = FetchedBatch>,
+) -> Result<Option<(LogOperation, Append)>, BatchError> {
+    let mut batches = batches.peekable();
+    let Some(start_offset) = batches.peek().map(|first| first.base_offset) else { return Ok(None) };
+    let overlaps = start_offset < log.end_offset();
+
+    let mut latest_epoch = log.epochs().latest().filter(|_| !overlaps);
+    let (mut new_epochs, mut count, mut last_offset, mut is_ordered) = (Vec::new(), 0, -1, true);
+    for batch in batches {
+        if !batch.is_valid {
+            return Err(BatchError::Corrupt);
+        }
+        is_ordered &= batch.leader_epoch >= 0
+            && (0..=batch.last_offset).contains(&batch.base_offset)
+            && last_offset < batch.last_offset
+            && batch.last_offset < i64::MAX;
+        let entry = EpochEntry { epoch: batch.leader_epoch, start_offset: batch.base_offset };
+        if !latest_epoch.is_some_and(|latest| latest.covers(entry)) {
+            new_epochs.push(entry);
+            latest_epoch = Some(entry);
+        }
+        last_offset = batch.last_offset;
+        count += 1;
+    }
+    if !is_ordered {
+        return Err(BatchError::Invalid("the batches have invalid offsets or epochs"));
+    }
+
+    // The first batch overlaps this log if the leader's log starts inside that batch.
+    //
+    // Deviation: Kafka replaces only an empty log. A follower that has truncated to the leader's
+    // log start offset then fails, again in each leader epoch, though it has nothing worth keeping.
+    let is_obsolete = log.start_offset().max(response.log_start_offset) >= log.end_offset();
+    let operation = if !overlaps {
+        LogOperation::Append { batches: count }
+    } else if is_obsolete && last_offset >= log.end_offset() {
+        LogOperation::TruncateFully { start_offset, batches: count }
+    } else {
+        return Err(BatchError::Invalid("the first batch starts below the log end offset"));
+    };
+    Ok(Some((operation, Append { end_offset: last_offset + 1, new_epochs, response: *response })))
+}

@@ -1,0 +1,70 @@
+//! The periodic check that removes lagging followers from the ISR. Kafka: `maybeShrinkIsr`.
+
+use super::manager::ReplicaManager;
+use super::replica::RemoteReplica;
+use super::state::PartitionKey;
+use crate::time::Monotonic;
+use alloc::vec::Vec;
+use core::mem;
+
+/// The partitions that the next check visits, and its time.
+///
+/// Checks are at fixed intervals, not at each follower's exact deadline. Under min ISR a follower
+/// joins as soon as it reaches the frozen high watermark, though it may be out of sync
+/// (KAFKA-19996). With exact deadlines it would join and leave as fast as the controller responds.
+#[derive(Debug)]
+pub(super) struct LagCheck {
+    origin: Monotonic,
+    interval_ms: i64,
+    /// `None` while no partition is watched.
+    deadline: Option<Monotonic>,
+    /// A partition stays until the next check, so that fetches never have to remove one.
+    watched: Vec<PartitionKey>,
+    /// An empty list, kept for its capacity.
+    spare: Vec<PartitionKey>,
+}
+
+impl LagCheck {
+    pub(super) const fn new(max_lag_ms: i64, origin: Monotonic) -> Self {
+        let interval_ms = max_lag_ms / 2;
+        Self { origin, interval_ms, deadline: None, watched: Vec::new(), spare: Vec::new() }
+    }
+
+    pub(super) fn watch(&mut self, key: PartitionKey, now: Monotonic) {
+        self.watched.push(key);
+        self.deadline.get_or_insert_with(|| {
+            let elapsed = now.millis_since(self.origin);
+            let previous = self.origin.saturating_add(elapsed - elapsed % self.interval_ms);
+            previous.saturating_add(self.interval_ms)
+        });
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Monotonic> {
+        self.deadline
+    }
+
+    pub(super) fn watched(&self) -> &[PartitionKey] {
+        &self.watched
+    }
+}
+
+impl ReplicaManager {
+    pub(super) fn run_lag_check(&mut self, now: Monotonic) {
+        let check = &mut self.cx.lag_check;
+        check.deadline = None;
+        let mut watched = mem::replace(&mut check.watched, mem::take(&mut check.spare));
+        let max_lag_ms = self.cx.config.replica_lag_time_max_ms;
+        for key in watched.drain(..) {
+            let Some(partition) = self.partitions.get_mut(key) else { continue };
+            partition.is_watched = false;
+            let end_offset = partition.log.end_offset();
+            let stays =
+                |it: &RemoteReplica| it.is_in_isr && it.is_caught_up(end_offset, max_lag_ms, now);
+            if partition.followers().iter().any(|it| it.is_in_isr && !stays(it)) {
+                partition.propose_isr(stays, &mut self.cx);
+            }
+            partition.update_watermarks(&mut self.cx, now);
+        }
+        self.cx.lag_check.spare = watched;
+    }
+}

@@ -1,0 +1,174 @@
+//! The leader's state, its high watermark, and the requests that wait for a watermark.
+
+use super::brokers::Brokers;
+use super::manager::{Context, ReplicaManager};
+use super::purgatory::{DelayedKind, DelayedOperation, WaitList};
+use super::replica::RemoteReplica;
+use super::state::{Partition, Role};
+use crate::error_code::ErrorCode;
+use crate::time::Monotonic;
+use alloc::boxed::Box;
+
+#[derive(Debug)]
+pub(super) struct LeaderState {
+    /// The log end offset when the leader epoch began.
+    pub(super) epoch_start_offset: i64,
+    /// The other replicas, by ascending id.
+    pub(super) followers: Box<[RemoteReplica]>,
+    pub(super) has_pending_isr_change: bool,
+    produces: WaitList,
+    deletes: WaitList,
+}
+
+impl LeaderState {
+    pub(super) fn new() -> Self {
+        Self {
+            epoch_start_offset: 0,
+            followers: Box::default(),
+            has_pending_isr_change: false,
+            produces: WaitList::EMPTY,
+            deletes: WaitList::EMPTY,
+        }
+    }
+
+    /// Forgets the pending ISR change, once it is known whether the controller applied it.
+    pub(super) fn clear_pending_isr_change(&mut self) {
+        self.has_pending_isr_change = false;
+        for follower in &mut self.followers {
+            follower.is_joining = false;
+        }
+    }
+
+    /// Fails all delayed operations.
+    ///
+    /// Deviation: Kafka lets a `DeleteRecords` request time out when the leader is deposed or the
+    /// topic is deleted.
+    pub(super) fn fail_delayed_operations(&mut self, error: ErrorCode, cx: &mut Context) {
+        for list in [&mut self.produces, &mut self.deletes] {
+            while let Some(operation) = cx.purgatory.pop_reached(list, i64::MAX) {
+                cx.effects.push(operation.complete(error, -1));
+            }
+        }
+    }
+
+    /// The position of a follower in `followers`.
+    #[inline]
+    pub(super) fn position(&self, replica_id: i32) -> Option<usize> {
+        self.followers.binary_search_by_key(&replica_id, RemoteReplica::id).ok()
+    }
+
+    /// `min.insync.replicas` is capped by the number of replicas.
+    #[inline]
+    pub(super) fn is_under_min_isr(&self, min_insync_replicas: u32) -> bool {
+        let isr = 1 + self.followers.iter().filter(|follower| follower.is_in_isr).count();
+        isr < (min_insync_replicas as usize).min(1 + self.followers.len())
+    }
+
+    /// The smallest log start offset of the live replicas, in the ISR or not.
+    pub(super) fn low_watermark(&self, log_start_offset: i64, brokers: &Brokers) -> i64 {
+        let is_alive = |it: &&RemoteReplica| brokers.get(it.broker).alive_epoch.is_some();
+        let followers = self.followers.iter().filter(is_alive);
+        followers.map(RemoteReplica::log_start_offset).fold(log_start_offset, i64::min)
+    }
+
+    /// The smallest log end offset of the replicas that the high watermark waits for.
+    ///
+    /// Those are all that the controller may have in the ISR, and those that are about to join it:
+    /// a follower could otherwise chase the high watermark forever.
+    #[inline]
+    fn replicated_offset(&self, log_end_offset: i64, cx: &Context, now: Monotonic) -> i64 {
+        let max_lag_ms = cx.config.replica_lag_time_max_ms;
+        let followers = self.followers.iter().filter(|follower| {
+            follower.is_in_maximal_isr()
+                || follower.is_caught_up(log_end_offset, max_lag_ms, now)
+                    && follower.is_isr_eligible(cx.brokers.get(follower.broker))
+        });
+        followers.map(RemoteReplica::log_end_offset).fold(log_end_offset, i64::min)
+    }
+
+    fn wait_list(&mut self, kind: DelayedKind) -> &mut WaitList {
+        match kind {
+            DelayedKind::Produce { .. } => &mut self.produces,
+            DelayedKind::DeleteRecords { .. } => &mut self.deletes,
+        }
+    }
+}
+
+impl Partition {
+    /// Advances a leader's high watermark, completes the operations that waited for it or for the
+    /// low watermark, and has the lag check watch the partition if necessary.
+    ///
+    /// Deviation: this runs after every event that can move a watermark. Kafka does not recompute
+    /// the high watermark when `min.insync.replicas` is lowered, an ISR change is rejected, or a
+    /// follower outside the ISR is fenced or falls behind, so that waiting writes time out.
+    pub(super) fn update_watermarks(&mut self, cx: &mut Context, now: Monotonic) {
+        let Some(leader) = self.leader() else { return };
+        let (start_offset, end_offset) = (self.log.start_offset(), self.log.end_offset());
+        let can_commit = !leader.is_under_min_isr(self.min_insync_replicas);
+        let replicated = leader.replicated_offset(end_offset, cx, now);
+        if can_commit && replicated > self.log.high_watermark() {
+            self.change(&mut cx.effects, |log, changes| {
+                log.set_high_watermark(replicated, changes);
+            });
+        }
+
+        let Role::Leader(leader) = &mut self.role else { return };
+        let high_watermark = self.log.high_watermark();
+        cx.complete_reached(&mut leader.produces, high_watermark);
+        if !leader.deletes.is_empty() {
+            let low_watermark = leader.low_watermark(start_offset, &cx.brokers);
+            cx.complete_reached(&mut leader.deletes, low_watermark);
+        }
+
+        // Otherwise neither time nor the state of a broker can change anything in this partition.
+        let is_behind = |it: &RemoteReplica| it.is_in_isr && it.log_end_offset != end_offset;
+        if !self.is_watched
+            && (can_commit && high_watermark < end_offset
+                || leader.followers.iter().any(is_behind)
+                || !leader.deletes.is_empty())
+        {
+            self.is_watched = true;
+            cx.lag_check.watch(self.key, now);
+        }
+    }
+}
+
+impl Context {
+    #[inline]
+    fn complete_reached(&mut self, list: &mut WaitList, watermark: i64) {
+        while let Some(operation) = self.purgatory.pop_reached(list, watermark) {
+            self.effects.push(operation.complete(ErrorCode::None, watermark));
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// Has a leader delay an operation for at most `timeout_ms`, and updates its watermarks.
+    pub(super) fn delay(&mut self, operation: DelayedOperation, timeout_ms: i32, now: Monotonic) {
+        let Some(partition) = self.partitions.get_mut(operation.key) else { return };
+        if let Role::Leader(leader) = &mut partition.role {
+            let deadline = now.saturating_add(i64::from(timeout_ms));
+            self.cx.purgatory.insert(leader.wait_list(operation.kind), operation, deadline);
+        }
+        partition.update_watermarks(&mut self.cx, now);
+        if timeout_ms <= 0 {
+            self.expire_delayed_operations(now);
+        }
+    }
+
+    /// Times out the delayed operations whose deadlines are at or before `until`.
+    pub(super) fn expire_delayed_operations(&mut self, until: Monotonic) {
+        while let Some((deadline, DelayedOperation { key, kind, .. })) =
+            self.cx.purgatory.earliest()
+            && deadline <= until
+        {
+            let role = self.partitions.get_mut(key).map(|partition| &mut partition.role);
+            let Some(Role::Leader(leader)) = role else {
+                unreachable!("a leader fails its delayed operations when it resigns")
+            };
+            if let Some(operation) = self.cx.purgatory.pop_earliest(leader.wait_list(kind)) {
+                self.cx.effects.push(operation.complete(ErrorCode::RequestTimedOut, -1));
+            }
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The replicas of one broker: opening and removing them, the brokers, and time.
+
+use super::alter_partition::AlterPartitionQueue;
+use super::brokers::{BrokerState, Brokers, NO_BROKER_EPOCH};
+use super::config::{ConfigError, ReplicationConfig};
+use super::effect::EffectQueue;
+use super::error::{OpenError, PartitionError};
+use super::fetcher::Fetchers;
+use super::lag_check::LagCheck;
+use super::log::LogState;
+use super::purgatory::Purgatory;
+use super::state::{Partition, PartitionKey, PartitionTable, Role};
+use crate::error_code::ErrorCode;
+use crate::time::Monotonic;
+use crate::topic::{TopicIdPartition, TopicName};
+use alloc::vec::Vec;
+use core::mem;
+
+/// The leader's and the follower's decisions for the partitions of one broker. Kafka:
+/// `ReplicaManager`.
+///
+/// The [module](super) describes how a host drives it. A host may split its partitions among
+/// several managers. They share nothing: each needs every [`update_broker`](Self::update_broker)
+/// and [`record_fetch_request`](Self::record_fetch_request), and sends requests of its own.
+#[derive(Debug)]
+pub struct ReplicaManager {
+    pub(super) partitions: PartitionTable,
+    pub(super) cx: Context,
+}
+
+/// Everything but the partitions, so that a partition can borrow it.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) config: ReplicationConfig,
+    pub(super) broker_id: i32,
+    pub(super) broker_epoch: i64,
+    pub(super) is_shutting_down: bool,
+    pub(super) brokers: Brokers,
+    pub(super) purgatory: Purgatory,
+    pub(super) lag_check: LagCheck,
+    pub(super) alter_partition: AlterPartitionQueue,
+    pub(super) fetchers: Fetchers,
+    pub(super) effects: EffectQueue,
+    /// The counters. The gauges are filled in by [`ReplicaManager::stats`].
+    pub(super) stats: ReplicationStats,
+}
+
+/// Why a partition is removed. It determines the error of the requests that wait for replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum RemovalReason {
+    /// This broker is no longer a replica, or reopens the log: `NOT_LEADER_OR_FOLLOWER`.
+    NotReplica,
+    /// The topic was deleted: `UNKNOWN_TOPIC_OR_PARTITION`.
+    TopicDeleted,
+    /// The log directory failed: `KAFKA_STORAGE_ERROR`.
+    StorageFailure,
+}
+
+/// Gauges and counters for monitoring. [`ReplicaManager::partitions`] has the state of each
+/// partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicationStats {
+    /// The open partitions. Kafka: `PartitionCount`.
+    pub partitions: usize,
+    /// The partitions that the next lag check visits.
+    pub watched_partitions: usize,
+    /// The requests that wait for replication. Kafka: `NumDelayedOperations`.
+    pub delayed_operations: usize,
+    /// Accepted proposals that added a follower. Kafka: `IsrExpandsPerSec`.
+    pub isr_expands: u64,
+    /// Accepted proposals that removed followers. Kafka: `IsrShrinksPerSec`.
+    pub isr_shrinks: u64,
+    /// Proposals that got an error or an unusable result. Kafka: `FailedIsrUpdatesPerSec`.
+    pub failed_isr_updates: u64,
+}
+
+impl ReplicaManager {
+    /// A manager for the broker with this id, without partitions.
+    ///
+    /// # Errors
+    ///
+    /// The config is [invalid](ReplicationConfig::validate).
+    pub fn new(
+        config: ReplicationConfig,
+        broker_id: i32,
+        now: Monotonic,
+    ) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let cx = Context {
+            config,
+            broker_id,
+            broker_epoch: NO_BROKER_EPOCH,
+            is_shutting_down: false,
+            brokers: Brokers::default(),
+            purgatory: Purgatory::default(),
+            lag_check: LagCheck::new(config.replica_lag_time_max_ms, now),
+            alter_partition: AlterPartitionQueue::default(),
+            fetchers: Fetchers::default(),
+            effects: EffectQueue::default(),
+            stats: ReplicationStats::default(),
+        };
+        Ok(Self { partitions: PartitionTable::default(), cx })
+    }
+
+    /// Sets this broker's epoch, once it has registered. The controller accepts no ISR change
+    /// without it.
+    pub const fn set_broker_epoch(&mut self, broker_epoch: i64) {
+        self.cx.broker_epoch = broker_epoch;
+    }
+
+    /// Applies a change of a broker, this one included. `None` means that it is not registered.
+    /// O(watched partitions): idle ones do not depend on brokers.
+    pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {
+        let index = self.cx.brokers.intern(id);
+        self.cx.brokers.get_mut(index).update(state);
+        for position in 0..self.cx.lag_check.watched().len() {
+            let key = self.cx.lag_check.watched().get(position);
+            if let Some(partition) = key.and_then(|key| self.partitions.get_mut(*key))
+                && partition.leader().is_some_and(|leader| leader.position(id).is_some())
+            {
+                partition.update_watermarks(&mut self.cx, now);
+            }
+        }
+    }
+
+    /// Opens a partition, which has no leader until its first
+    /// [registration](Self::apply_registration). Store the topic id with the log before the first
+    /// record. O(1), amortized.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::AlreadyOpen`].
+    pub fn open(
+        &mut self,
+        id: TopicIdPartition,
+        topic: TopicName,
+        log: LogState,
+        min_insync_replicas: u32,
+    ) -> Result<PartitionKey, OpenError> {
+        if self.partitions.find(id).is_some() {
+            return Err(OpenError::AlreadyOpen);
+        }
+        self.cx.effects.is_checkpoint_due = true;
+        Ok(self.partitions.insert(id, topic, log, min_insync_replicas))
+    }
+
+    /// Applies a change of the topic's `min.insync.replicas`. O(replicas + operations that
+    /// complete).
+    ///
+    /// # Errors
+    ///
+    /// [`PartitionError::NotOpen`].
+    pub fn set_min_insync_replicas(
+        &mut self,
+        key: PartitionKey,
+        min_insync_replicas: u32,
+        now: Monotonic,
+    ) -> Result<(), PartitionError> {
+        let partition = self.partitions.get_mut(key).ok_or(PartitionError::NotOpen)?;
+        partition.min_insync_replicas = min_insync_replicas;
+        partition.update_watermarks(&mut self.cx, now);
+        Ok(())
+    }
+
+    /// Removes a partition, if it is open, and fails its delayed operations. No
+    /// [`Effect::Changed`](super::Effect::Changed) follows: mark the partition in the fetch session
+    /// cache now. O(log partitions + delayed operations of the partition).
+    pub fn remove(&mut self, key: PartitionKey, reason: RemovalReason) {
+        let Some(mut partition) = self.partitions.remove(key) else { return };
+        tracing::info!(
+            topic = %partition.topic,
+            partition = partition.id.partition,
+            ?reason,
+            "partition removed"
+        );
+        self.cx.effects.is_checkpoint_due = true;
+        partition.leave_fetcher(&mut self.cx);
+        if let Role::Leader(leader) = &mut partition.role {
+            let error = match reason {
+                RemovalReason::NotReplica => ErrorCode::NotLeaderOrFollower,
+                RemovalReason::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
+                RemovalReason::StorageFailure => ErrorCode::KafkaStorageError,
+            };
+            leader.fail_delayed_operations(error, &mut self.cx);
+        }
+    }
+
+    /// Begins a controlled shutdown. From now on a follower stops fetching when a registration
+    /// shows it outside the ISR.
+    pub const fn begin_controlled_shutdown(&mut self) {
+        self.cx.is_shutting_down = true;
+    }
+
+    /// Removes all partitions and discards their ISR proposals. Poll the effects afterwards: each
+    /// delayed operation gets `NOT_LEADER_OR_FOLLOWER`. Write the last checkpoint before this call.
+    pub fn close(&mut self) {
+        for key in self.partitions.iter().map(Partition::key).collect::<Vec<_>>() {
+            self.remove(key, RemovalReason::NotReplica);
+        }
+        self.cx.alter_partition.clear();
+        self.cx.effects.is_checkpoint_due = false;
+    }
+
+    /// Runs everything that is due: timeouts of delayed operations, the lag check, and the ends of
+    /// backoffs. A late call runs one lag check, not each that it missed. An early call is
+    /// harmless.
+    ///
+    /// O(what is due); the lag check is O(watched partitions).
+    pub fn handle_timeout(&mut self, now: Monotonic) {
+        if let Some(deadline) = self.cx.lag_check.deadline().filter(|deadline| *deadline <= now) {
+            self.expire_delayed_operations(deadline);
+            self.run_lag_check(now);
+        }
+        self.expire_delayed_operations(now);
+        self.cx.alter_partition.handle_timeout(now);
+        self.end_backoffs(now);
+    }
+
+    /// Whether a high watermark has moved, or a partition was opened or removed, since the last
+    /// call. If so, write `replication-offset-checkpoint`; Kafka does that every 5 seconds. O(1).
+    pub fn take_checkpoint_due(&mut self) -> bool {
+        mem::take(&mut self.cx.effects.is_checkpoint_due)
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout). `None` while all partitions are idle.
+    /// O(1).
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        let deadlines = [
+            self.cx.purgatory.earliest().map(|(deadline, _)| deadline),
+            self.cx.lag_check.deadline(),
+            self.cx.alter_partition.deadline(),
+            self.cx.fetchers.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// The partition with this key, unless it has been removed. O(1).
+    pub fn partition(&self, key: PartitionKey) -> Option<&Partition> {
+        self.partitions.get(key)
+    }
+
+    /// The open partition with this id. O(1).
+    pub fn find(&self, id: TopicIdPartition) -> Option<&Partition> {
+        self.partitions.find(id)
+    }
+
+    /// All open partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter()
+    }
+
+    /// The current gauges and counters. O(1).
+    pub fn stats(&self) -> ReplicationStats {
+        ReplicationStats {
+            partitions: self.partitions.len(),
+            watched_partitions: self.cx.lag_check.watched().len(),
+            delayed_operations: self.cx.purgatory.len(),
+            ..self.cx.stats
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Leader epochs, the checkpoint files, and the messages of replication.
+
+use crate::fields::{Fields, each_answered_step, same};
+use crate::partition_leader::{epochs_value, flag, text};
+use crate::runner::{Outcome, Subject};
+use kafka_coordination::LeaderEpochs;
+use kafka_coordination::partition::checkpoint;
+use serde_json::{Value, json};
+
+pub(crate) const SUBJECT: Subject =
+    Subject { folder: "partition_epochs", documentation: &[], replay };
+
+fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    match scenario.text("kind")? {
+        "cache" => cache(scenario)?,
+        kind if kind.ends_with("_file") => file(kind, scenario)?,
+        #[cfg(feature = "wire")]
+        kind => crate::partition_messages::replay(kind, scenario)?,
+        #[cfg(not(feature = "wire"))]
+        _ => return Ok(Outcome::LeftOut),
+    }
+    Ok(Outcome::AsKafka)
+}
+
+fn cache(scenario: &Fields<'_>) -> Result<(), String> {
+    let mut epochs = LeaderEpochs::new();
+    each_answered_step(scenario, |op, step, _| {
+        let before = epochs_value(&epochs);
+        let mut has_changed = None;
+        match op {
+            "assign" => {
+                let result = epochs.assign(step.integer("epoch")?, step.integer("offset")?);
+                same("refused", &flag(step, "refused"), &result.is_err())?;
+                has_changed = result.ok();
+            }
+            "truncate_end" => has_changed = Some(epochs.truncate_from_end(step.integer("offset")?)),
+            "truncate_start" => {
+                has_changed = Some(epochs.truncate_from_start(step.integer("offset")?));
+            }
+            "clear" => epochs.clear(),
+            "end_for" => {
+                let end = epochs.end_offset_for(step.integer("epoch")?, step.integer("log_end")?);
+                let end = end.map_or((-1, -1), |end| (end.epoch, end.offset));
+                same("result", step.value("result")?, &json!(end))?;
+            }
+            "epoch_at" => {
+                let epoch = epochs.epoch_for_offset(step.integer("offset")?);
+                same("result", &step.integer("result")?, &epoch.unwrap_or(-1))?;
+            }
+            _ => return Err(format!("unknown op {op}")),
+        }
+        let after = epochs_value(&epochs);
+        same("entries", step.find("entries").unwrap_or(&before), &after)?;
+        has_changed.map_or(Ok(()), |reported| same("changed", &(before != after), &reported))
+    })?;
+    let encoded = json!(checkpoint::encode_leader_epochs(&epochs));
+    scenario.find("file").map_or(Ok(()), |file| same("file", file, &encoded))
+}
+
+fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
+    let content = scenario.text("text")?;
+    let decoded = match kind {
+        "epoch_file" => checkpoint::decode_leader_epochs(content)
+            .map(|epochs| (epochs_value(&epochs), checkpoint::encode_leader_epochs(&epochs))),
+        "metadata_file" => checkpoint::decode_partition_metadata(content).map(|id| {
+            (json!(format!("{:032x}", id.as_u128())), checkpoint::encode_partition_metadata(id))
+        }),
+        "offset_file" => checkpoint::decode_offsets(content).and_then(|offsets| {
+            let rows = offsets.iter().map(|(it, offset)| (&*it.topic, it.partition, *offset));
+            let value: Value = rows.clone().map(|row| json!(row)).collect();
+            Ok((value, checkpoint::encode_offsets(rows)?))
+        }),
+        _ => return Err(format!("unknown kind {kind}")),
+    };
+    if flag(scenario, "refused") {
+        return same("decoded", &None, &decoded.ok());
+    }
+    let (value, encoded) = decoded.map_err(text)?;
+    same("value", scenario.value("value")?, &value)?;
+    let lines = |text: &str| {
+        let mut lines: Vec<_> = text.split_inclusive('\n').map(str::to_owned).collect();
+        if let ("offset_file", [_, _, entries @ ..]) = (kind, &mut lines[..]) {
+            entries.sort();
+        }
+        lines
+    };
+    if flag(scenario, "written") { same("text", &lines(content), &lines(&encoded)) } else { Ok(()) }
+}

@@ -1,0 +1,86 @@
+//! The invariants over random operations.
+
+use crate::host::{ACKS_ALL, Host};
+use crate::operations;
+use crate::seed::{cases, seeds};
+use kafka_coordination::{Random, SeededRandom};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+
+proptest! {
+    #![proptest_config(cases(256))]
+
+    #[test]
+    fn the_invariants_of_one_broker_hold_after_every_call(bytes in vec(any::<u8>(), 0..2_000)) {
+        operations::run(&bytes);
+    }
+
+    /// PR-10. One leader reads the partition in every request of a follower. The other one skips it
+    /// when a session with change tracking would, and is only told of the request.
+    #[test]
+    fn skipping_idle_partitions_changes_no_proposal(
+        steps in vec((0..8_u8, 2..=3_i32, 0..12_000_i64), 0..120),
+    ) {
+        let mut hosts = [Host::new(1), Host::new(1)];
+        for host in &mut hosts {
+            host.register(1, (0, 0), &[1, 2, 3]);
+        }
+        let (mut offsets, mut is_idle) = ([0; 4], [false; 4]);
+        for (operation, follower, ms) in steps {
+            let [full, tracking] = &mut hosts;
+            let index = follower.unsigned_abs() as usize;
+            let end = full.partition().log().end_offset();
+            match operation {
+                0 => {
+                    full.append(1, ACKS_ALL);
+                    tracking.append(1, ACKS_ALL);
+                    is_idle = [false; 4];
+                }
+                1..=3 => hosts.iter_mut().for_each(|host| host.advance(ms)),
+                _ => {
+                    full.fetch(follower, offsets[index]);
+                    if !is_idle[index] {
+                        tracking.fetch(follower, offsets[index]);
+                    }
+                    let epoch = i64::from(follower) * 100;
+                    tracking.manager.record_fetch_request(follower, epoch, tracking.now);
+                    let is_in_isr = tracking.partition().isr().any(|id| id == follower);
+                    is_idle[index] = is_in_isr && offsets[index] == end;
+                    offsets[index] = end;
+                }
+            }
+            let [full, tracking] =
+                hosts.each_mut().map(|host| (host.accept_proposal(), host.responses()));
+            prop_assert_eq!(&full, &tracking);
+            if full.0.is_some() {
+                is_idle = [false; 4];
+            }
+        }
+    }
+}
+
+#[test]
+fn the_random_operations_reach_the_rare_states() {
+    let mut reached = BTreeSet::new();
+    for seed in seeds(100) {
+        let mut random = SeededRandom::new(seed);
+        let bytes: Vec<u8> = (0..4_000)
+            .map(|_| Random::below(&mut random, NonZeroU32::MAX).to_le_bytes()[0])
+            .collect();
+        reached.extend(operations::run(&bytes));
+    }
+    let expected = [
+        "append",
+        "commit",
+        "expand",
+        "failure",
+        "full truncation",
+        "shrink",
+        "stale response",
+        "timeout",
+        "truncation",
+    ];
+    assert_eq!(reached, expected.into());
+}
