@@ -24,6 +24,9 @@
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
 //!
+//! For exactly-once, start at the module `broker` (feature `std`). It wires `producer`, `transaction`
+//! and `group` together.
+//!
 //! The other modules decide nothing:
 //!
 //! | module | |
@@ -84,6 +87,9 @@ extern crate alloc;
 #[cfg(any(feature = "std", test))]
 extern crate std;
 
+#[cfg(feature = "std")]
+#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
+pub mod broker;
 pub mod fetch;
 pub mod group;
 pub mod group_record;

@@ -128,7 +128,8 @@ fn wrong_arrows(path: &Path, text: &str) -> Vec<usize> {
     }
     let forbidden: Vec<String> = MACHINES
         .iter()
-        .chain(&["wire"])
+        .filter(|_| top != "broker")
+        .chain(&["broker", "wire"])
         .filter(|&&module| module != top)
         .map(|module| format!("crate::{module}"))
         .collect();

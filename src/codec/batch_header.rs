@@ -233,11 +233,18 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
 /// Writes the length and the checksum of the batch that these bytes are.
 #[cfg(feature = "std")]
 pub(crate) fn seal(batch: &mut [u8]) {
-    let length = batch.len().saturating_sub(LENGTH_END);
-    let length = i32::try_from(length).unwrap_or(i32::MAX);
-    put(batch, LENGTH_END - 4, length.to_be_bytes());
-    let checksum = crc32c::crc32c(batch.get(CHECKED_FROM..).unwrap_or_default());
-    put(batch, CHECKSUM, checksum.to_be_bytes());
+    if let Some((header, records)) = batch.split_first_chunk_mut() {
+        seal_header(header, records);
+    }
+}
+
+/// Writes the length and the checksum into the header that these records follow.
+#[cfg(feature = "std")]
+pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
+    let length = i32::try_from(HEADER - LENGTH_END + records.len()).unwrap_or(i32::MAX);
+    put(header, LENGTH_END - 4, length.to_be_bytes());
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&header[CHECKED_FROM..]), records);
+    put(header, CHECKSUM, checksum.to_be_bytes());
 }
 
 /// The checksum that a batch claims, and that of its bytes.

@@ -27,7 +27,7 @@ pub use writer::TextTooLong;
 pub(crate) use batch_header::HEADER;
 pub use batch_header::{BatchHeader, Compression, TimestampType};
 #[cfg(feature = "std")]
-pub(crate) use batch_header::{MAGIC, checksums, seal};
+pub(crate) use batch_header::{MAGIC, checksums, seal, seal_header};
 pub(crate) use reader::{Malformed, Reader};
 #[cfg(feature = "std")]
 pub(crate) use record_batch::split_first;

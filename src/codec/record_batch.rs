@@ -238,19 +238,31 @@ impl<'a> RecordBatch<'a> {
     /// # Errors
     /// [`RecordBatchError::Compressed`].
     pub fn records(&self) -> Result<Records<'a>, RecordBatchError> {
-        let BatchHeader { compression, timestamp_type, max_timestamp, .. } = self.header;
-        if compression != Compression::None {
+        if self.header.compression != Compression::None {
             return Err(RecordBatchError::Compressed);
         }
-        Ok(Records {
-            rest: Reader::new(self.bytes.get(HEADER..).unwrap_or_default()),
+        Ok(self.records_in(self.bytes.get(HEADER..).unwrap_or_default()))
+    }
+
+    /// The batch, read as if its records had the producer's timestamps.
+    #[cfg(feature = "std")]
+    pub(crate) const fn with_create_time(mut self) -> Self {
+        self.header.timestamp_type = TimestampType::CreateTime;
+        self
+    }
+
+    /// The records of the batch, given their uncompressed bytes.
+    pub(crate) const fn records_in<'r>(&self, bytes: &'r [u8]) -> Records<'r> {
+        let BatchHeader { timestamp_type, max_timestamp, .. } = self.header;
+        Records {
+            rest: Reader::new(bytes),
             left: self.header.count,
             base_timestamp: self.header.base_timestamp,
             append_time: match timestamp_type {
                 TimestampType::CreateTime => None,
                 TimestampType::LogAppendTime => Some(max_timestamp),
             },
-        })
+        }
     }
 }
 

@@ -147,12 +147,9 @@ impl TransactionCoordinator {
         let Some(&Completion { id, .. }) = self.completions.get(completion) else { return };
         let Some(metadata) = self.ids.get(id) else { return };
         let values = &metadata.entry.values;
-        let marker = TransactionMarker {
-            producer: values.producer(),
-            commit: values.state == TransactionState::PrepareCommit,
-            coordinator_epoch: self.epoch,
-            transaction_version: values.client_version,
-        };
+        let commit = values.state == TransactionState::PrepareCommit;
+        let marker =
+            TransactionMarker::new(values.producer(), commit, self.epoch, values.client_version);
         let mark = MarkId(completion);
         for partition in partitions.unwrap_or(&metadata.entry.partitions) {
             let partition = partition.clone();

@@ -361,6 +361,15 @@ impl TransactionCoordinator {
         }))
     }
 
+    /// As [`verify`](Self::verify), with one result: `Ok` only if every partition is in the
+    /// transaction.
+    ///
+    /// # Errors
+    /// [`TransactionError`], of the request or of the first partition that is not in it.
+    pub fn verify_one(&self, add: &AddPartitions<'_>) -> Result<(), TransactionError> {
+        self.verify(add)?.try_for_each(|(_, _, result)| result)
+    }
+
     pub(super) const fn check_ready(&self) -> Result<(), TransactionError> {
         match self.status {
             Status::Loading => Err(TransactionError::Loading),

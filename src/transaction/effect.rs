@@ -158,6 +158,18 @@ pub struct TransactionMarker {
     pub transaction_version: TransactionVersion,
 }
 
+impl TransactionMarker {
+    /// The marker of a `WriteTxnMarkers` request, for hosts with message types of their own.
+    pub const fn new(
+        producer: ProducerKey,
+        commit: bool,
+        coordinator_epoch: i32,
+        transaction_version: TransactionVersion,
+    ) -> Self {
+        Self { producer, commit, coordinator_epoch, transaction_version }
+    }
+}
+
 /// What happened to a marker in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "answered or not")]

@@ -151,6 +151,16 @@ impl Replay {
             ("producer id left", json!(unused), json!(left)),
             ("entries", expected_entries, entries),
         ];
+        let [(_, expected, actual), others @ ..] = &outputs;
+        if repair == Some(UNWRITTEN_ID)
+            && expected != actual
+            && others.iter().all(|(_, expected, actual)| expected == actual)
+        {
+            // Only the response differs, so the later steps can still be compared.
+            pins::deviate(UNWRITTEN_ID);
+            pins::output("answers", actual);
+            return Ok(());
+        }
         if let Some(repair) = repair
             && !pins::has_diverged()
             && (outputs.iter().any(|(_, expected, actual)| expected != actual)

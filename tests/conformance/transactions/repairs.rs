@@ -40,7 +40,7 @@ impl Replay {
             "list" | "expire_transactional_ids" => self.entries.values().any(is_unwritten),
             _ => self.entries.get(id).is_some_and(is_unwritten),
         };
-        Ok(sees_unwritten_id.then_some("Kafka uses an id whose first write was refused"))
+        Ok(sees_unwritten_id.then_some(UNWRITTEN_ID))
     }
 
     /// The producer id that Kafka has kept for the id of this `InitProducerId`, and the crate has

@@ -1,0 +1,152 @@
+//! Admission of a partition to a transaction (KIP-890), so that each transaction gets its marker.
+
+use super::batch::LogError;
+use super::log::PartitionLog;
+use super::validation::ValidBatch;
+use crate::error_code::ErrorCode;
+use crate::producer::{Guard, NO_SEQUENCE, TransactionSupport};
+use crate::time::Timestamp;
+use crate::topic::TopicPartition;
+use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
+use crate::transaction_version::TransactionVersion;
+
+/// A request to the transaction coordinator: may this producer start a transaction in a partition?
+///
+/// Pass it to [`TransactionShard::admit`](super::TransactionShard::admit), or send
+/// [its request](Self::with_request) to another broker. [`PartitionLog::admit`] takes the response.
+/// The admission itself does not allow an append:
+///
+/// ```compile_fail,E0308
+/// use kafka_coordination::Timestamp;
+/// use kafka_coordination::broker::{PartitionLog, ValidBatch};
+///
+/// fn skip_the_coordinator(log: &mut PartitionLog, batch: &ValidBatch<'_>, now: Timestamp) {
+///     let admission = log.admission(batch, now).unwrap();
+///     let _ = log.append(batch, admission, now, |_| Ok(()));
+/// }
+/// ```
+#[derive(Debug)]
+#[must_use = "the batch is refused unless the coordinator admits it"]
+pub struct Admission {
+    token: Admitted,
+    support: TransactionSupport,
+    is_offset_commit: bool,
+}
+
+/// The coordinator's consent, for one producer in one partition and leader epoch. It is void once
+/// that transaction has ended.
+#[derive(Debug)]
+#[must_use = "the append has to present it"]
+pub struct Admitted {
+    partition: TopicPartition,
+    leader_epoch: i32,
+    producer: ProducerKey,
+    guard: Guard,
+}
+
+impl Admission {
+    /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator, and with its
+    /// `verifyOnly`, which depends on the version of the client's request.
+    pub fn with_request<T>(
+        &self,
+        transactional_id: &str,
+        send: impl FnOnce(&AddPartitions<'_>, bool) -> T,
+    ) -> T {
+        let Admitted { partition: TopicPartition { topic, partition }, producer, .. } = &self.token;
+        let add = AddPartitions {
+            transactional_id,
+            producer: *producer,
+            partitions: &[TopicPartitions { topic, partitions: &[*partition] }],
+            client_version: TransactionVersion::V2,
+        };
+        send(&add, !self.support.adds_partitions())
+    }
+}
+
+impl PartitionLog {
+    /// What a batch needs from its transaction coordinator before the [append](Self::append).
+    /// `None` if it is not transactional, or its transaction is open here. O(1).
+    ///
+    /// # Errors
+    /// [`LogError::NotLeader`], [`LogError::Verification`].
+    pub fn admission(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        now: Timestamp,
+    ) -> Result<Option<Admission>, LogError> {
+        let header = batch.header();
+        if !header.is_transactional {
+            return Ok(None);
+        }
+        let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
+        self.start_admission(producer, header.base_sequence, batch.support, now)
+    }
+
+    /// The same for a `TxnOffsetCommit` request of this version, on the group's partition of
+    /// `__consumer_offsets`, before [`stage_offsets`](super::GroupShard::stage_offsets).
+    ///
+    /// # Errors
+    /// [`LogError::NotAdmitted`], with the code for that request.
+    pub fn offset_commit_admission(
+        &mut self,
+        producer: ProducerKey,
+        version: i16,
+        now: Timestamp,
+    ) -> Result<Option<Admission>, LogError> {
+        let support = TransactionSupport::of_txn_offset_commit(version);
+        match self.start_admission(producer, NO_SEQUENCE, support, now) {
+            Ok(admission) => Ok(admission.map(|it| Admission { is_offset_commit: true, ..it })),
+            Err(LogError::NotLeader) => {
+                Err(LogError::NotAdmitted { code: ErrorCode::NotCoordinator })
+            }
+            Err(error) => Err(LogError::NotAdmitted { code: error.code() }),
+        }
+    }
+
+    fn start_admission(
+        &mut self,
+        producer: ProducerKey,
+        sequence: i32,
+        support: TransactionSupport,
+        now: Timestamp,
+    ) -> Result<Option<Admission>, LogError> {
+        let leader_epoch = self.leader_epoch().ok_or(LogError::NotLeader)?;
+        let (ProducerKey { id, epoch }, bump) = (producer, support.epoch_bump());
+        let guard = self.producers.start_verification(id, sequence, epoch, bump, now)?;
+        Ok(guard.map(|guard| Admission {
+            token: Admitted { partition: self.partition().clone(), leader_epoch, producer, guard },
+            support,
+            is_offset_commit: false,
+        }))
+    }
+
+    /// Takes the coordinator's error code for the partition: `NONE` if it consents, and
+    /// `NETWORK_EXCEPTION` if there was no response. O(1).
+    ///
+    /// # Errors
+    /// [`LogError::NotAdmitted`], with the code that Kafka returns for the client's request.
+    pub fn admit(&mut self, admission: Admission, code: ErrorCode) -> Result<Admitted, LogError> {
+        let Admission { token, support, is_offset_commit } = admission;
+        if code == ErrorCode::None {
+            return Ok(token);
+        }
+        let is_final = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+        if let Some(guard) = self.guard(&token, token.producer).filter(|_| is_final) {
+            self.producers.abandon_verification(token.producer.id, guard);
+        }
+        let code = if is_offset_commit {
+            support.offset_commit_error(code)
+        } else {
+            support.produce_error(code)
+        };
+        Err(LogError::NotAdmitted { code })
+    }
+
+    /// The verification guard, if the consent is for this producer, partition and leader epoch.
+    pub(super) fn guard(&self, admitted: &Admitted, producer: ProducerKey) -> Option<Guard> {
+        let applies = admitted.producer == producer
+            && admitted.partition == *self.partition()
+            && Some(admitted.leader_epoch) == self.leader_epoch();
+        applies.then_some(admitted.guard)
+    }
+}

@@ -1,0 +1,208 @@
+//! A group coordinator on its partition of `__consumer_offsets`.
+
+use alloc::vec::Vec;
+use tracing::error;
+
+use super::admission::Admitted;
+use super::batch::{BatchEncoder, LogBatch, LogError};
+use super::log::{Appended, PartitionLog};
+use super::validation::{Decompress, with_records};
+use crate::codec::{BatchHeader, RecordBatch};
+use crate::error_code::ErrorCode;
+use crate::group::offsets::{CommitOffsets, Producer, TransactionEnd};
+use crate::group::{
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupWrite, GroupWriteKind,
+};
+use crate::producer::{Content, MarkerKind, Origin};
+use crate::request_id::RequestId;
+use crate::transaction::{ProducerKey, TransactionMarker};
+
+/// A [`GroupCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
+///
+/// [Replay](Self::replay) the stored batches, then [poll](Self::poll). Pass `TxnOffsetCommit` to
+/// [`stage_offsets`](Self::stage_offsets), markers to [`write_marker`](Self::write_marker), and all
+/// else to the [`coordinator`](Self::coordinator). Poll after each.
+#[derive(Debug)]
+pub struct GroupShard {
+    coordinator: GroupCoordinator,
+    /// `None` once the coordinator is closed.
+    leader_epoch: Option<i32>,
+    replayed_end_offset: i64,
+    encoder: BatchEncoder,
+    /// The transactional requests since the last poll, with what the log needs for their writes.
+    commits: Vec<(RequestId, ProducerKey, Option<Admitted>)>,
+    markers: Vec<(RequestId, TransactionMarker)>,
+}
+
+impl GroupShard {
+    /// The coordinator of a log that this broker leads in this epoch.
+    pub fn new(config: GroupConfig, leader_epoch: i32) -> Self {
+        Self {
+            coordinator: GroupCoordinator::new(config),
+            leader_epoch: Some(leader_epoch),
+            replayed_end_offset: 0,
+            encoder: BatchEncoder::default(),
+            commits: Vec::new(),
+            markers: Vec::new(),
+        }
+    }
+
+    /// Replays the next stored batch, of any kind. Requests get `COORDINATOR_LOAD_IN_PROGRESS`
+    /// until the log is replayed to its end and committed. Records that cannot be decoded are
+    /// skipped and counted. O(bytes).
+    ///
+    /// # Errors
+    /// [`LogError`], if the batch is corrupt. Records before the damage are replayed.
+    pub fn replay(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        decompress: Decompress<'_>,
+    ) -> Result<(), LogError> {
+        let header = batch.header();
+        self.replayed_end_offset = header.last_offset() + 1;
+        if header.is_control {
+            if let Content::Marker(marker) = batch.producer_batch()?.content {
+                self.coordinator.replay_end(header.producer_id, marker.kind == MarkerKind::Commit);
+            }
+            return Ok(());
+        }
+        with_records(batch, decompress, |records| {
+            for record in records {
+                let record = record?;
+                let (key, value) = (record.key.unwrap_or_default(), record.value);
+                let offset = header.base_offset.saturating_add(record.offset_delta.into());
+                let _skipped = if header.is_transactional {
+                    self.coordinator.replay_staged(header.producer_id, key, value)
+                } else {
+                    self.coordinator.replay_at(offset, key, value)
+                };
+            }
+            Ok(())
+        })
+    }
+
+    /// The coordinator, for requests outside of transactions, metadata changes and timeouts. Leave
+    /// its loading, writes and outputs to this shard.
+    pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
+        &mut self.coordinator
+    }
+
+    /// `TxnOffsetCommit`. `admitted` is needed if the request has an
+    /// [admission](PartitionLog::offset_commit_admission); otherwise the log refuses the offsets.
+    pub fn stage_offsets(
+        &mut self,
+        request: RequestId,
+        producer: ProducerKey,
+        commit: &CommitOffsets<'_>,
+        admitted: Option<Admitted>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.commits.push((request, producer, admitted));
+        self.coordinator.stage_offsets(request, producer.into(), commit, env);
+    }
+
+    /// `WriteTxnMarkers`, for this partition. The response comes when the marker is committed.
+    pub fn write_marker(
+        &mut self,
+        request: RequestId,
+        marker: &TransactionMarker,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.markers.push((request, *marker));
+        self.coordinator.end_transaction(request, &(*marker).into(), env);
+    }
+
+    /// The next output; never an `Append`. Poll until there is none: after each call, and whenever
+    /// the log's high watermark or leader epoch has changed.
+    ///
+    /// It appends the coordinator's writes to `log`, which calls `store`, and completes those below
+    /// the high watermark. In another leader epoch it closes the coordinator.
+    pub fn poll(
+        &mut self,
+        log: &mut PartitionLog,
+        env: &mut GroupEnv<'_>,
+        mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<GroupOutput> {
+        if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
+            self.coordinator.close(env);
+        }
+        if self.leader_epoch.is_some() {
+            if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
+                self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
+            }
+            self.coordinator.committed(log.high_watermark(), env);
+        }
+        loop {
+            let output = self.coordinator.poll()?;
+            match &output {
+                GroupOutput::Append(write) => {
+                    let appended = self.append(write, log, &mut store);
+                    let result = appended.map(|it| it.offsets.start).map_err(|error| error.code());
+                    self.coordinator.appended(write.id(), result, env);
+                    continue;
+                }
+                GroupOutput::Respond { request, .. } => {
+                    self.commits.retain(|(id, ..)| id != request);
+                    self.markers.retain(|(id, _)| id != request);
+                }
+                _ => {}
+            }
+            return Some(output);
+        }
+    }
+
+    fn append(
+        &mut self,
+        write: &GroupWrite,
+        log: &mut PartitionLog,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        self.leader_epoch.ok_or(LogError::NotLeader)?;
+        let now = write.timestamp();
+        let mut header = BatchHeader { base_sequence: 0, ..BatchHeader::new(now) };
+        let mut admitted = None;
+        match write.kind() {
+            GroupWriteKind::Plain => {}
+            GroupWriteKind::Transactional { producer_id, producer_epoch } => {
+                let producer = ProducerKey::new(producer_id, producer_epoch);
+                let index = self.commits.iter().position(|it| it.1 == producer);
+                admitted = index.and_then(|index| self.commits.remove(index).2);
+                header =
+                    BatchHeader { is_transactional: true, producer_id, producer_epoch, ..header };
+            }
+            GroupWriteKind::Marker { producer_id, producer_epoch, commit, coordinator_epoch } => {
+                let producer = Producer { id: producer_id, epoch: producer_epoch };
+                let end = TransactionEnd { producer, is_committed: commit, coordinator_epoch };
+                let Some(index) = self.markers.iter().position(|it| end == it.1.into()) else {
+                    error!(producer_id, "marker refused: pass it to GroupShard::write_marker");
+                    return Err(LogError::invalid("a marker without its transaction version"));
+                };
+                return log.append_control(&self.markers.remove(index).1, now, store);
+            }
+        }
+        self.encoder.clear();
+        for (key, value) in write.records() {
+            self.encoder.push(key, value);
+        }
+        log.append_records(self.encoder.finish(header)?, Origin::Coordinator, admitted, now, store)
+    }
+}
+
+impl From<ProducerKey> for Producer {
+    fn from(ProducerKey { id, epoch }: ProducerKey) -> Self {
+        Self { id, epoch }
+    }
+}
+
+impl From<Producer> for ProducerKey {
+    fn from(Producer { id, epoch }: Producer) -> Self {
+        Self { id, epoch }
+    }
+}
+
+impl From<TransactionMarker> for TransactionEnd {
+    fn from(marker: TransactionMarker) -> Self {
+        let TransactionMarker { producer, commit, coordinator_epoch, .. } = marker;
+        Self { producer: producer.into(), is_committed: commit, coordinator_epoch }
+    }
+}

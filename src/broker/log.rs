@@ -1,0 +1,430 @@
+//! The state of a partition's log: its offsets, producers and aborted transactions.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+use thiserror::Error;
+
+use super::admission::Admitted;
+use super::batch::{LogBatch, LogError};
+use super::validation::ValidBatch;
+use crate::codec::{RecordBatch, RecordBatchError};
+use crate::error_code::ErrorCode;
+use crate::producer::{
+    Append, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig,
+    ProducerLoadError, ProducerStates, ProducerVerdict, SnapshotEntry, Verify, encode_marker,
+};
+use crate::time::Timestamp;
+use crate::topic::TopicPartition;
+use crate::transaction::{ProducerKey, TransactionMarker};
+
+/// The topics that only their coordinators write to.
+const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+
+/// Where a batch is in the log. Respond once the high watermark has reached the end of its offsets,
+/// or at once for `acks=1`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Appended {
+    /// The offsets of its records.
+    pub offsets: Range<i64>,
+    /// Its highest timestamp, which is the append time if the topic keeps that.
+    pub max_timestamp: Timestamp,
+    /// Whether the log had the batch already, so that nothing was stored.
+    pub is_duplicate: bool,
+}
+
+/// An entry of the transaction index: Kafka's `AbortedTxn`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the fields of Kafka's index")]
+pub struct AbortedTransaction {
+    /// The producer id.
+    pub producer_id: i64,
+    /// The offset of its first record.
+    pub first_offset: i64,
+    /// The offset of its marker.
+    pub last_offset: i64,
+    /// The last stable offset when it ended. No later entry starts below it.
+    pub last_stable_offset: i64,
+}
+
+/// What a consumer may see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "Kafka's two isolation levels")]
+pub enum IsolationLevel {
+    /// Records below the high watermark.
+    ReadUncommitted,
+    /// Records below the last stable offset, without those of aborted transactions.
+    ReadCommitted,
+}
+
+/// A partition's part of a `Fetch` response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
+pub struct Fetched<R> {
+    /// What the host has read.
+    pub records: R,
+    /// The transactions among these records that the consumer skips. `None` for
+    /// [`ReadUncommitted`](IsolationLevel::ReadUncommitted).
+    pub aborted_transactions: Option<Vec<AbortedTransaction>>,
+    /// The high watermark.
+    pub high_watermark: i64,
+    /// The last stable offset.
+    pub last_stable_offset: i64,
+    /// The log start offset.
+    pub log_start_offset: i64,
+}
+
+/// The state of a log up to an offset, which saves replaying the batches below it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "Kafka's producer snapshot and transaction index")]
+pub struct Checkpoint {
+    /// The log end offset at that time.
+    pub offset: i64,
+    /// The producer snapshot.
+    pub producers: Vec<SnapshotEntry>,
+    /// The transaction index, in the order of the markers.
+    pub aborted_transactions: Vec<AbortedTransaction>,
+}
+
+/// Why a [`Checkpoint`] cannot be restored. Use an older one, or replay the whole log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CheckpointError {
+    /// Markers in the checkpoint would count as replicated before they are.
+    #[error("the checkpoint at {offset} is above the high watermark {high_watermark}")]
+    AboveHighWatermark {
+        /// The offset of the checkpoint.
+        offset: i64,
+        /// The high watermark.
+        high_watermark: i64,
+    },
+    /// The producer snapshot is corrupt.
+    #[error(transparent)]
+    Producers(#[from] ProducerLoadError),
+}
+
+/// Everything of a partition's log but its bytes, on a leader or a follower: Kafka's `UnifiedLog`.
+///
+/// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it is
+/// in the leader's log, or in a queue that keeps its order. `Err` means that it never will be. If a
+/// queued batch is lost, [recover](Self::replay) the log. The batch is *committed* when the host
+/// [advances the high watermark](Self::advance_high_watermark) past it.
+#[derive(Debug)]
+pub struct PartitionLog {
+    partition: TopicPartition,
+    pub(super) producers: ProducerStates,
+    aborted: VecDeque<AbortedTransaction>,
+    leader_epoch: Option<i32>,
+    start_offset: i64,
+    end_offset: i64,
+    high_watermark: i64,
+}
+
+impl PartitionLog {
+    /// An empty log at offset 0, as a follower. Transactions are always verified, whatever the
+    /// config has.
+    pub fn new(partition: TopicPartition, config: ProducerConfig) -> Self {
+        Self {
+            partition,
+            producers: ProducerStates::new(config.with_verification(Verify::On)),
+            aborted: VecDeque::new(),
+            leader_epoch: None,
+            start_offset: 0,
+            end_offset: 0,
+            high_watermark: 0,
+        }
+    }
+
+    /// A follower's log as it was at a checkpoint, which must not be above the partition's high
+    /// watermark. O(producers and aborted transactions).
+    ///
+    /// After a restart or a truncation, replace the log by this one or a [new](Self::new) one, and
+    /// [replay](Self::replay) the stored batches from its [end](Self::end_offset) on. Then advance
+    /// the log start offset and the high watermark.
+    ///
+    /// # Errors
+    /// [`CheckpointError`].
+    pub fn restore(
+        partition: TopicPartition,
+        config: ProducerConfig,
+        checkpoint: Checkpoint,
+        high_watermark: i64,
+        now: Timestamp,
+    ) -> Result<Self, CheckpointError> {
+        let Checkpoint { offset, producers, aborted_transactions } = checkpoint;
+        if offset > high_watermark {
+            return Err(CheckpointError::AboveHighWatermark { offset, high_watermark });
+        }
+        let mut log = Self::new(partition, config);
+        log.producers.load_snapshot(offset, producers, now)?;
+        log.aborted.extend(aborted_transactions.into_iter().filter(|it| it.last_offset < offset));
+        (log.end_offset, log.high_watermark) = (offset, offset);
+        Ok(log)
+    }
+
+    /// The state up to the log end offset. O(producers and aborted transactions).
+    pub fn checkpoint(&self) -> Checkpoint {
+        let producers = self.producers.producers().map(|(id, entry)| SnapshotEntry::new(id, entry));
+        Checkpoint {
+            offset: self.end_offset,
+            producers: producers.collect(),
+            aborted_transactions: self.aborted.iter().copied().collect(),
+        }
+    }
+
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The producers, for `DescribeProducers` and metrics.
+    pub const fn producers(&self) -> &ProducerStates {
+        &self.producers
+    }
+
+    /// Removes producers that have expired, as [`ProducerStates::expire`] does.
+    pub fn expire_producers(&mut self, now: Timestamp) -> usize {
+        self.producers.expire(now)
+    }
+
+    /// The leader epoch, while this broker leads the partition.
+    pub const fn leader_epoch(&self) -> Option<i32> {
+        self.leader_epoch
+    }
+
+    /// This broker leads the partition in this epoch, or follows (`None`). Admissions of another
+    /// epoch are void, and its coordinator closes when it is polled.
+    pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
+        if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
+            self.producers.clear_verifications();
+        }
+    }
+
+    /// The log start offset.
+    pub const fn start_offset(&self) -> i64 {
+        self.start_offset
+    }
+
+    /// The log end offset.
+    pub const fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    /// The high watermark.
+    pub const fn high_watermark(&self) -> i64 {
+        self.high_watermark
+    }
+
+    /// The offset up to which a consumer may read, exclusive: the latest offset of `ListOffsets`.
+    pub fn latest_offset(&self, isolation: IsolationLevel) -> i64 {
+        match isolation {
+            IsolationLevel::ReadUncommitted => self.high_watermark,
+            IsolationLevel::ReadCommitted => {
+                self.producers.last_stable_offset(self.high_watermark, self.start_offset)
+            }
+        }
+    }
+
+    /// Raises the high watermark, at most to the log end offset, and with it the last stable
+    /// offset. Without replicas, pass the log end offset after each append.
+    pub fn advance_high_watermark(&mut self, offset: i64) {
+        self.high_watermark = self.high_watermark.max(offset.min(self.end_offset));
+        self.producers.on_high_watermark(self.high_watermark);
+    }
+
+    /// Raises the log start offset: the records below it are committed and deleted. Above the log
+    /// end offset it leaves an empty log there. O(aborted transactions that are dropped).
+    pub fn advance_start_offset(&mut self, offset: i64) {
+        self.start_offset = self.start_offset.max(offset);
+        self.end_offset = self.end_offset.max(offset);
+        self.advance_high_watermark(offset);
+        self.producers.on_log_start(self.start_offset);
+        self.aborted.drain(..self.aborted.partition_point(|it| it.last_offset < offset));
+    }
+
+    /// Serves a consumer's fetch. `read` gets the offsets that the consumer may see. It returns
+    /// whole batches that end within them, or their position, and the offset after the last one.
+    /// O(log n) in the aborted transactions, and O(1) for each that ends among the batches or
+    /// before a transaction among them does.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE`.
+    pub fn fetch<R>(
+        &self,
+        offset: i64,
+        isolation: IsolationLevel,
+        read: impl FnOnce(Range<i64>) -> (R, i64),
+    ) -> Result<Fetched<R>, ErrorCode> {
+        if !(self.start_offset..=self.end_offset).contains(&offset) {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        let (records, until) = read(offset..self.latest_offset(isolation).max(offset));
+        let is_filtered = isolation == IsolationLevel::ReadCommitted;
+        Ok(Fetched {
+            records,
+            aborted_transactions: is_filtered.then(|| self.aborted_between(offset, until)),
+            high_watermark: self.high_watermark,
+            last_stable_offset: self.latest_offset(IsolationLevel::ReadCommitted),
+            log_start_offset: self.start_offset,
+        })
+    }
+
+    fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
+        let first = self.aborted.partition_point(|it| it.last_offset < from);
+        let mut found = Vec::new();
+        for aborted in self.aborted.range(first..).take_while(|_| from < until) {
+            if aborted.first_offset < until {
+                found.push(*aborted);
+            }
+            if aborted.last_stable_offset >= until {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Appends a produced batch, unless the log has it already. `admitted` is needed if the batch
+    /// has an [admission](Self::admission). O(1), and allocates nothing for a known producer.
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub fn append(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        self.check_data_topic()?;
+        self.append_records(batch.batch, Origin::Client, admitted, now, store)
+    }
+
+    /// Appends a transaction's marker. Report its result to the coordinator once it is committed.
+    ///
+    /// # Errors
+    /// [`LogError`]. A marker for `__consumer_offsets` is refused: it belongs to
+    /// [`GroupShard::write_marker`](super::GroupShard::write_marker).
+    pub fn append_marker(
+        &mut self,
+        marker: &TransactionMarker,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        self.check_data_topic()?;
+        self.append_control(marker, now, store)
+    }
+
+    fn check_data_topic(&self) -> Result<(), LogError> {
+        if COORDINATOR_TOPICS.contains(&self.partition.topic.as_str()) {
+            let reason = "only its coordinator writes to this topic";
+            return Err(LogError::Invalid { code: ErrorCode::InvalidTopicException, reason });
+        }
+        Ok(())
+    }
+
+    pub(super) fn append_records(
+        &mut self,
+        batch: LogBatch<'_>,
+        origin: Origin,
+        admitted: Option<Admitted>,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        let header = &batch.header;
+        let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
+        let guard = admitted.and_then(|admitted| self.guard(&admitted, producer));
+        let content = Content::Data {
+            base_sequence: header.base_sequence,
+            max_timestamp: header.max_timestamp,
+            is_transactional: header.is_transactional,
+        };
+        let append = self.producers.begin(origin).with_guard(guard);
+        self.append_as_leader(append, batch, content, now, store)
+    }
+
+    pub(super) fn append_control(
+        &mut self,
+        marker: &TransactionMarker,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        let &TransactionMarker { producer, commit, coordinator_epoch, transaction_version } =
+            marker;
+        if producer.id < 0 {
+            return Err(LogError::invalid("a marker needs a producer id"));
+        }
+        let kind = if commit { MarkerKind::Commit } else { MarkerKind::Abort };
+        let end = EndMarker { kind, coordinator_epoch, timestamp: now };
+        let bytes = encode_marker(0, 0, producer.id, producer.epoch, end);
+        let batch = LogBatch::sealed(*RecordBatch::read(&bytes)?.header(), &bytes);
+        let append = self.producers.begin(Origin::Coordinator);
+        let append = append.with_transaction_version(transaction_version);
+        self.append_as_leader(append, batch, Content::Marker(end), now, store)
+    }
+
+    fn append_as_leader(
+        &mut self,
+        mut append: Append,
+        batch: LogBatch<'_>,
+        content: Content,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        let batch = batch.at(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        let header = &batch.header;
+        let pushed = ProducerBatch {
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            base_offset: header.base_offset,
+            last_offset: header.last_offset(),
+            content,
+            position: None,
+        };
+        if let ProducerVerdict::Duplicate(known) = self.producers.push(&mut append, &pushed)? {
+            let offsets = known.first_offset()..known.last_offset + 1;
+            return Ok(Appended { offsets, max_timestamp: known.timestamp, is_duplicate: true });
+        }
+        store(&batch).map_err(|code| LogError::Storage { code })?;
+        self.commit(append, now);
+        let max_timestamp = header.max_timestamp;
+        Ok(Appended { offsets: batch.offsets(), max_timestamp, is_duplicate: false })
+    }
+
+    /// Takes a batch that the host stores as it is: one that a follower has fetched, or one that
+    /// is read back for recovery. O(bytes).
+    ///
+    /// # Errors
+    /// [`LogError`], if the batch is corrupt or starts below the log end offset.
+    pub fn replay(&mut self, batch: &RecordBatch<'_>, now: Timestamp) -> Result<(), LogError> {
+        batch.check_checksum()?;
+        let header = batch.header();
+        if header.base_offset < self.end_offset {
+            let (base_offset, last_offset_delta) = (header.base_offset, header.last_offset_delta);
+            return Err(RecordBatchError::Offsets { base_offset, last_offset_delta }.into());
+        }
+        let mut append = self.producers.begin(Origin::Replication);
+        let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
+        debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
+        self.commit(append, now);
+        Ok(())
+    }
+
+    fn commit(&mut self, append: Append, now: Timestamp) {
+        self.end_offset = append.end_offset().unwrap_or(self.end_offset);
+        let committed = self.producers.commit(append, now);
+        debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");
+        while let Some((completed, last_stable_offset)) = self.producers.next_completed() {
+            if completed.is_aborted {
+                self.aborted.push_back(AbortedTransaction {
+                    producer_id: completed.producer_id,
+                    first_offset: completed.first_offset,
+                    last_offset: completed.last_offset,
+                    last_stable_offset,
+                });
+            }
+            self.producers.confirm_completed();
+        }
+    }
+}

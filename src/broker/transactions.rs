@@ -1,0 +1,133 @@
+//! A transaction coordinator on its partition of `__transaction_state`.
+
+use super::admission::Admission;
+use super::batch::{BatchEncoder, LogBatch, LogError};
+use super::log::PartitionLog;
+use super::validation::{Decompress, with_records};
+use crate::codec::{BatchHeader, RecordBatch};
+use crate::error_code::ErrorCode;
+use crate::producer::Origin;
+use crate::request_id::RequestId;
+use crate::transaction::{
+    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv, TransactionOutput,
+};
+
+/// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
+///
+/// [Replay](Self::replay) the stored batches, then [poll](Self::poll). Pass requests, the results
+/// of markers and timeouts to the [`coordinator`](Self::coordinator), and poll after each.
+#[derive(Debug)]
+pub struct TransactionShard {
+    coordinator: TransactionCoordinator,
+    /// `None` once the coordinator is closed.
+    leader_epoch: Option<i32>,
+    replayed_end_offset: i64,
+    encoder: BatchEncoder,
+}
+
+impl TransactionShard {
+    /// The coordinator of a log that this broker leads in this epoch.
+    pub fn new(config: TransactionConfig, leader_epoch: i32) -> Self {
+        let coordinator = TransactionCoordinator::new(config, leader_epoch);
+        Self {
+            coordinator,
+            leader_epoch: Some(leader_epoch),
+            replayed_end_offset: 0,
+            encoder: BatchEncoder::default(),
+        }
+    }
+
+    /// Replays the next stored batch. Requests get `COORDINATOR_LOAD_IN_PROGRESS` until the log is
+    /// replayed to its end and committed. Records that cannot be decoded are skipped, counted and
+    /// logged. O(bytes).
+    ///
+    /// # Errors
+    /// [`LogError`], if the batch is corrupt. Records before the damage are replayed.
+    pub fn replay(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        decompress: Decompress<'_>,
+    ) -> Result<(), LogError> {
+        self.replayed_end_offset = batch.header().last_offset() + 1;
+        if batch.header().is_control {
+            return Ok(());
+        }
+        with_records(batch, decompress, |records| {
+            for record in records {
+                let record = record?;
+                let _skipped =
+                    self.coordinator.replay(record.key.unwrap_or_default(), record.value);
+            }
+            Ok(())
+        })
+    }
+
+    /// The coordinator, for requests, results of markers and timeouts. Leave its loading, writes
+    /// and outputs to this shard.
+    pub const fn coordinator(&mut self) -> &mut TransactionCoordinator {
+        &mut self.coordinator
+    }
+
+    /// Adds the partition of an admission to the transaction or verifies it, as the client's
+    /// request demands. Returns the code for [`PartitionLog::admit`], or `None` if it comes later,
+    /// in the `AddPartitions` response to `request`.
+    #[must_use = "a verification has no other response"]
+    pub fn admit(
+        &mut self,
+        request: RequestId,
+        transactional_id: &str,
+        admission: &Admission,
+        env: &mut TransactionEnv<'_>,
+    ) -> Option<ErrorCode> {
+        admission.with_request(transactional_id, |add, verify_only| {
+            if verify_only {
+                let verified = self.coordinator.verify_one(add);
+                return Some(verified.map_or_else(|error| error.code(), |()| ErrorCode::None));
+            }
+            self.coordinator.add_partitions(request, add, env);
+            None
+        })
+    }
+
+    /// The next response or marker; never an `Append`. Poll until there is none: after each call,
+    /// and whenever the log's high watermark or leader epoch has changed.
+    ///
+    /// It appends the coordinator's writes to `log`, which calls `store`, and completes those below
+    /// the high watermark. In another leader epoch it closes the coordinator.
+    pub fn poll(
+        &mut self,
+        log: &mut PartitionLog,
+        env: &mut TransactionEnv<'_>,
+        mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<TransactionOutput> {
+        if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
+            self.coordinator.close();
+        }
+        if self.leader_epoch.is_some() {
+            if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
+                self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
+            }
+            self.coordinator.committed(log.high_watermark(), env);
+        }
+        loop {
+            match self.coordinator.poll_effect()? {
+                TransactionEffect::Append { write, timestamp } => {
+                    self.encoder.clear();
+                    self.coordinator.records(write, |key, value| self.encoder.push(key, value));
+                    let appended =
+                        self.encoder.finish(BatchHeader::new(timestamp)).and_then(|it| {
+                            log.append_records(it, Origin::Coordinator, None, timestamp, &mut store)
+                        });
+                    let result = appended.map(|it| it.offsets.start).map_err(|error| error.code());
+                    self.coordinator.appended_at(write, result, env);
+                }
+                TransactionEffect::Answer { request, answer } => {
+                    return Some(TransactionOutput::Respond { request, response: answer.into() });
+                }
+                TransactionEffect::Mark { mark, marker, partition } => {
+                    return Some(TransactionOutput::WriteMarker { mark, marker, partition });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! Three partitions, each with a leader of its own: the output, `__consumer_offsets` and
+//! `__transaction_state`. Everything between them and their clients is a [`Message`].
+
+use crate::replica::{NOW, Replica, valid};
+use kafka_coordination::broker::{Admission, Admitted, GroupShard, LogError, TransactionShard};
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
+    OffsetToFetch, OffsetsAnswer,
+};
+use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupResponse};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::transaction::{
+    AddPartitions, EndTransaction, InitProducerId, MarkId, MarkOutcome, ProducerKey,
+    TopicPartitions, TransactionConfig, TransactionEnv, TransactionMarker, TransactionOutput,
+    TransactionResponse,
+};
+use kafka_coordination::{
+    Clock as _, ErrorCode, ManualClock, RequestId, SeededRandom, TopicId, TopicName,
+    TransactionVersion,
+};
+use std::collections::HashMap;
+
+pub(crate) const OUTPUT: &str = "output";
+pub(crate) const OFFSETS: &str = "__consumer_offsets";
+pub(crate) const STATE: &str = "__transaction_state";
+const ID: &str = "transformer";
+
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    Init,
+    FetchOffset { require_stable: bool },
+    AddPartitions(ProducerKey),
+    Produce(Vec<u8>),
+    CommitOffset(ProducerKey, i64),
+    End(ProducerKey, bool),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reply {
+    Done,
+    Producer(ProducerKey),
+    Offset(i64),
+}
+
+pub(crate) type Response = Result<Reply, ErrorCode>;
+
+/// A marker with the epoch of its coordinator, which names the shard that gets the result.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SentMarker {
+    id: MarkId,
+    pub(crate) marker: TransactionMarker,
+    topic: &'static str,
+}
+
+#[derive(Debug)]
+pub(crate) enum Message {
+    /// A client's request, with its correlation id.
+    Request(u64, Request),
+    Response(u64, Response),
+    Admit(u64, Request, Admission),
+    Admitted(u64, Request, Admission, ErrorCode),
+    Marker(SentMarker),
+    Marked(SentMarker, MarkOutcome),
+}
+
+impl Message {
+    /// What the sender learns if this message is lost.
+    pub(crate) fn lost(self) -> Option<Self> {
+        match self {
+            Self::Request(..) | Self::Response(..) => None,
+            Self::Admit(id, request, admission) | Self::Admitted(id, request, admission, _) => {
+                Some(Self::Admitted(id, request, admission, ErrorCode::NetworkException))
+            }
+            Self::Marker(marker) | Self::Marked(marker, _) => {
+                Some(Self::Marked(marker, MarkOutcome::Lost))
+            }
+        }
+    }
+}
+
+/// What waits for a response.
+enum Waiter {
+    Client(u64),
+    Admission(u64, Request, Admission),
+    Marker(SentMarker),
+}
+
+impl Waiter {
+    fn respond(self, response: Response) -> Message {
+        let code = response.err().unwrap_or(ErrorCode::None);
+        match self {
+            Self::Client(id) => Message::Response(id, response),
+            Self::Admission(id, request, admission) => {
+                Message::Admitted(id, request, admission, code)
+            }
+            Self::Marker(marker) => Message::Marked(marker, MarkOutcome::Answered(code)),
+        }
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) output: Replica,
+    pub(crate) offsets: Replica,
+    pub(crate) state: Replica,
+    pub(crate) network: Vec<Message>,
+    pub(crate) clock: ManualClock,
+    pub(crate) version: TransactionVersion,
+    /// A planted fault: the output's leader responds before a batch is committed.
+    pub(crate) responds_early: bool,
+    groups: GroupShard,
+    transactions: TransactionShard,
+    waiters: HashMap<RequestId, Waiter>,
+    /// What waits for the output's high watermark to reach an offset.
+    purgatory: Vec<(i64, Waiter)>,
+    /// The last request id, producer id or leader epoch.
+    counter: u64,
+}
+
+impl Cluster {
+    pub(crate) fn new(version: TransactionVersion) -> Self {
+        let mut cluster = Self {
+            output: Replica::new(OUTPUT),
+            offsets: Replica::new(OFFSETS),
+            state: Replica::new(STATE),
+            network: Vec::new(),
+            clock: ManualClock::new(NOW),
+            version,
+            responds_early: false,
+            groups: GroupShard::new(GroupConfig::default(), 0),
+            transactions: TransactionShard::new(TransactionConfig::default(), 0),
+            waiters: HashMap::new(),
+            purgatory: Vec::new(),
+            counter: 0,
+        };
+        cluster.poll();
+        cluster
+    }
+
+    pub(crate) fn replica(&mut self, topic: &str) -> &mut Replica {
+        match topic {
+            OUTPUT => &mut self.output,
+            OFFSETS => &mut self.offsets,
+            _ => &mut self.state,
+        }
+    }
+
+    /// The versions of `Produce` and `TxnOffsetCommit`.
+    const fn api_versions(&self) -> (i16, i16) {
+        if self.version.raises_epoch() { (12, 5) } else { (10, 3) }
+    }
+
+    fn wait(&mut self, waiter: Waiter) -> RequestId {
+        self.counter += 1;
+        self.waiters.insert(RequestId(self.counter), waiter);
+        RequestId(self.counter)
+    }
+
+    fn respond(&mut self, request: RequestId, response: Response) {
+        self.network.push(self.waiters.remove(&request).unwrap().respond(response));
+    }
+
+    fn with_transactions<T>(
+        &mut self,
+        call: impl FnOnce(&mut TransactionShard, &mut Replica, &mut TransactionEnv<'_>) -> T,
+    ) -> T {
+        self.counter += 1;
+        let env = &mut TransactionEnv {
+            now: self.clock.monotonic(),
+            time: self.clock.timestamp(),
+            transaction_version: self.version,
+            producer_id: &mut Some(Ok(self.counter as i64)),
+        };
+        call(&mut self.transactions, &mut self.state, env)
+    }
+
+    fn with_groups<T>(
+        &mut self,
+        call: impl FnOnce(&mut GroupShard, &mut Replica, &mut GroupEnv<'_>) -> T,
+    ) -> T {
+        let env = &mut GroupEnv {
+            now: self.clock.monotonic(),
+            time: self.clock.timestamp(),
+            image: &ClusterImage::default(),
+            random: &mut SeededRandom::new(0),
+        };
+        call(&mut self.groups, &mut self.offsets, env)
+    }
+
+    pub(crate) fn deliver(&mut self, message: Message) {
+        match message {
+            Message::Request(id, request) => self.serve(id, request),
+            Message::Response(..) => panic!("responses go to the client"),
+            Message::Admit(id, request, admission) => {
+                self.counter += 1;
+                let key = RequestId(self.counter);
+                let code =
+                    self.with_transactions(|shard, _, env| shard.admit(key, ID, &admission, env));
+                match code {
+                    Some(code) => {
+                        self.network.push(Message::Admitted(id, request, admission, code));
+                    }
+                    None => {
+                        drop(self.waiters.insert(key, Waiter::Admission(id, request, admission)));
+                    }
+                }
+            }
+            Message::Admitted(id, request, admission, code) => {
+                let topic = if matches!(request, Request::Produce(_)) { OUTPUT } else { OFFSETS };
+                match self.replica(topic).log.admit(admission, code) {
+                    Ok(admitted) => self.write(id, &request, Some(admitted)),
+                    Err(error) => self.network.push(Message::Response(id, Err(error.code()))),
+                }
+            }
+            Message::Marker(it) if it.topic == OFFSETS => {
+                let request = self.wait(Waiter::Marker(it));
+                self.with_groups(|shard, _, env| shard.write_marker(request, &it.marker, env));
+            }
+            Message::Marker(it) => {
+                let Replica { log, disk } = &mut self.output;
+                let appended = log.append_marker(&it.marker, NOW, |batch| disk.store(batch));
+                self.await_commit(appended.map(|it| it.offsets.end), Waiter::Marker(it));
+            }
+            Message::Marked(SentMarker { id: mark, marker, topic }, outcome) => {
+                if self.state.log.leader_epoch() == Some(marker.coordinator_epoch) {
+                    self.with_transactions(|shard, _, env| {
+                        shard.coordinator().marked(mark, [(topic, 0, outcome)], env);
+                    });
+                }
+            }
+        }
+        self.poll();
+    }
+
+    fn serve(&mut self, id: u64, request: Request) {
+        let ((produce, offset_commit), client_version) = (self.api_versions(), self.version);
+        let admission = match &request {
+            Request::Produce(bytes) => self.output.log.admission(&valid(bytes, produce), NOW),
+            &Request::CommitOffset(producer, _) => {
+                self.offsets.log.offset_commit_admission(producer, offset_commit, NOW)
+            }
+            _ => return self.coordinate(id, &request, client_version),
+        };
+        match admission {
+            Ok(Some(admission)) => self.network.push(Message::Admit(id, request, admission)),
+            Ok(None) => self.write(id, &request, None),
+            Err(error) => self.network.push(Message::Response(id, Err(error.code()))),
+        }
+    }
+
+    fn coordinate(&mut self, id: u64, request: &Request, client_version: TransactionVersion) {
+        let (key, transactional_id) = (self.wait(Waiter::Client(id)), ID);
+        match *request {
+            Request::Init => {
+                let init = InitProducerId {
+                    transactional_id,
+                    timeout_ms: 10_000,
+                    enable_two_phase_commit: false,
+                    keep_prepared: false,
+                    expected: None,
+                };
+                self.with_transactions(|it, _, env| {
+                    it.coordinator().init_producer_id(key, &init, env);
+                });
+            }
+            Request::AddPartitions(producer) => {
+                let topics = [OUTPUT, OFFSETS].map(TopicName::from);
+                let partitions =
+                    &topics.each_ref().map(|topic| TopicPartitions { topic, partitions: &[0] });
+                let add = AddPartitions { transactional_id, producer, partitions, client_version };
+                self.with_transactions(|it, _, env| {
+                    it.coordinator().add_partitions(key, &add, env);
+                });
+            }
+            Request::End(producer, commit) => {
+                let end = EndTransaction { transactional_id, producer, commit, client_version };
+                self.with_transactions(|it, _, env| {
+                    it.coordinator().end_transaction(key, &end, env);
+                });
+            }
+            Request::FetchOffset { require_stable } => {
+                let partitions =
+                    &[OffsetToFetch { topic: "input", topic_id: TopicId::ZERO, partition: 0 }];
+                let fetch = FetchOffsets {
+                    group_id: ID,
+                    member_id: None,
+                    epoch: -1,
+                    require_stable,
+                    partitions: Some(partitions),
+                };
+                self.with_groups(|it, _, env| it.coordinator().fetch_offsets(key, &fetch, env));
+            }
+            Request::Produce(_) | Request::CommitOffset(..) => panic!("{request:?} is a write"),
+        }
+    }
+
+    pub(crate) fn write(&mut self, id: u64, request: &Request, admitted: Option<Admitted>) {
+        let (produce, version) = self.api_versions();
+        match *request {
+            Request::Produce(ref bytes) => {
+                let appended = self.output.append(&valid(bytes, produce), admitted);
+                self.await_commit(appended.map(|it| it.offsets.end), Waiter::Client(id));
+            }
+            Request::CommitOffset(producer, offset) => {
+                let key = self.wait(Waiter::Client(id));
+                let caller = Caller { version, member_id: "", instance_id: None, epoch: -1 };
+                let offsets = &[OffsetToCommit {
+                    topic: "input",
+                    topic_id: TopicId::ZERO,
+                    partition: 0,
+                    offset,
+                    leader_epoch: None,
+                    metadata: "",
+                }];
+                let commit = CommitOffsets { group_id: ID, caller, retention_ms: None, offsets };
+                self.with_groups(|it, _, env| {
+                    it.stage_offsets(key, producer, &commit, admitted, env);
+                });
+            }
+            _ => panic!("{request:?} is no write"),
+        }
+    }
+
+    fn await_commit(&mut self, end_offset: Result<i64, LogError>, waiter: Waiter) {
+        match end_offset {
+            Ok(end) => self.purgatory.push((if self.responds_early { 0 } else { end }, waiter)),
+            Err(error) => self.network.push(waiter.respond(Err(error.code()))),
+        }
+    }
+
+    /// Handles what is due, and sends what is ready.
+    pub(crate) fn poll(&mut self) {
+        self.with_transactions(|shard, _, env| shard.coordinator().handle_timeout(env));
+        self.with_groups(|shard, _, env| shard.coordinator().handle_timeout(env));
+        while let Some(output) = self.with_transactions(|shard, Replica { log, disk }, env| {
+            shard.poll(log, env, |batch| disk.store(batch))
+        }) {
+            match output {
+                TransactionOutput::Respond { request, response } => {
+                    let producer = match response {
+                        TransactionResponse::InitProducerId(result) => result.map(Some),
+                        TransactionResponse::AddPartitions(result) => result.map(|()| None),
+                        TransactionResponse::EndTransaction(result) => result,
+                        other => panic!("{other:?}"),
+                    };
+                    let reply = producer.map(|it| it.map_or(Reply::Done, Reply::Producer));
+                    self.respond(request, reply.map_err(|error| error.code()));
+                }
+                TransactionOutput::WriteMarker { mark, marker, partition } => {
+                    let topic = if partition.topic.as_str() == OUTPUT { OUTPUT } else { OFFSETS };
+                    self.network.push(Message::Marker(SentMarker { id: mark, marker, topic }));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        while let Some(output) = self.with_groups(|shard, Replica { log, disk }, env| {
+            shard.poll(log, env, |batch| disk.store(batch))
+        }) {
+            let GroupOutput::Respond { request, response: GroupResponse::Offsets(response) } =
+                output
+            else {
+                panic!("{output:?}");
+            };
+            self.respond(request, offsets_response(response));
+        }
+        let high_watermark = self.output.log.high_watermark();
+        let committed = self.purgatory.extract_if(.., |(end, _)| *end <= high_watermark);
+        self.network.extend(committed.map(|(_, waiter)| waiter.respond(Ok(Reply::Done))));
+    }
+
+    /// A partition gets a new leader, whose log ends at this offset.
+    pub(crate) fn fail_over(&mut self, topic: &str, end_offset: i64) {
+        self.counter += 1;
+        let epoch = self.counter as i32;
+        self.replica(topic).fail_over(end_offset, epoch);
+        if topic == OUTPUT {
+            let waiters = self.purgatory.drain(..);
+            self.network
+                .extend(waiters.map(|(_, it)| it.respond(Err(ErrorCode::NotLeaderOrFollower))));
+        }
+        // The old shard closes.
+        self.poll();
+        if topic == OFFSETS {
+            self.groups = GroupShard::new(GroupConfig::default(), epoch);
+            for batch in self.offsets.disk.read() {
+                self.groups.replay(&batch, &mut |_, _| None).unwrap();
+            }
+        } else if topic == STATE {
+            self.transactions = TransactionShard::new(TransactionConfig::default(), epoch);
+            for batch in self.state.disk.read() {
+                self.transactions.replay(&batch, &mut |_, _| None).unwrap();
+            }
+        }
+        self.poll();
+    }
+
+    /// Replicates and delivers everything. Returns the last response to a client.
+    pub(crate) fn settle(&mut self) -> Option<Response> {
+        let mut last = None;
+        loop {
+            // A decision without partitions is followed by its completion.
+            for topic in [OUTPUT, OFFSETS, STATE, STATE] {
+                self.poll();
+                self.replica(topic).replicate();
+            }
+            self.poll();
+            match self.network.pop() {
+                Some(Message::Response(_, response)) => last = Some(response),
+                Some(message) => self.deliver(message),
+                None => return last,
+            }
+        }
+    }
+
+    /// Serves one request without any failure.
+    pub(crate) fn call(&mut self, request: Request) -> Response {
+        self.network.push(Message::Request(0, request));
+        self.settle().unwrap()
+    }
+}
+
+fn offsets_response(response: OffsetsAnswer) -> Response {
+    match response {
+        OffsetsAnswer::Commit(result) => result.map(|_| Reply::Done).map_err(|error| error.code()),
+        OffsetsAnswer::EndTransaction(result) => result.map(|()| Reply::Done),
+        OffsetsAnswer::Fetch(Err(error)) => Err(error.code()),
+        OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) => match offsets[0] {
+            FetchedOffset::None => Ok(Reply::Offset(0)),
+            FetchedOffset::Unstable => Err(ErrorCode::UnstableOffsetCommit),
+            FetchedOffset::Committed { offset, .. } => Ok(Reply::Offset(offset)),
+        },
+        other => panic!("{other:?}"),
+    }
+}

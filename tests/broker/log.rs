@@ -1,0 +1,141 @@
+//! Validation, appends and replay of one partition's log.
+
+use crate::replica::{NOW, Replica, batch, valid};
+use kafka_coordination::broker::{IsolationLevel, LogError, LogValidator};
+use kafka_coordination::producer::{
+    BatchHeader, Compression, RecordBatch, TimestampType, encode_records,
+};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, Timestamp};
+
+const PRODUCER: ProducerKey = ProducerKey::new(7, 0);
+
+/// A batch with changed bytes, and their length and checksum.
+fn altered(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut bytes = batch(PRODUCER, 0, false, 0);
+    change(&mut bytes);
+    let (length, checksum) = (bytes.len() as u32 - 12, crc32c::crc32c(&bytes[21..]));
+    bytes[8..12].copy_from_slice(&length.to_be_bytes());
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+    bytes
+}
+
+/// The low byte of the attributes, and the first byte of the records.
+const ATTRIBUTES: usize = 22;
+const RECORDS: usize = 61;
+
+#[test]
+fn invalid_batches_get_kafka_s_errors() {
+    let good = batch(PRODUCER, 0, false, 0);
+    let at =
+        |ms| encode_records(BatchHeader::new(NOW.saturating_add(ms)), [(&[][..], None)]).unwrap();
+    let mut corrupt = good.clone();
+    corrupt[RECORDS + 6] ^= 1;
+    // A record without key and value, at offset delta 0.
+    let keyless = altered(|it| drop(it.splice(RECORDS.., [12, 0, 0, 0, 1, 1, 0])));
+    let mut validator = LogValidator::default();
+    (validator.is_compacted, validator.timestamp_before_max_ms, validator.max_message_bytes) =
+        (true, 5, 100);
+    for (bytes, expected) in [
+        (good.clone(), ErrorCode::None),
+        (at(3_600_000), ErrorCode::None),
+        (at(3_600_001), ErrorCode::InvalidTimestamp),
+        (at(-6), ErrorCode::InvalidTimestamp),
+        (Vec::new(), ErrorCode::InvalidRecord),
+        (good.repeat(2), ErrorCode::InvalidRecord),
+        (good[..70].to_vec(), ErrorCode::CorruptMessage),
+        (corrupt, ErrorCode::CorruptMessage),
+        (keyless, ErrorCode::InvalidRecord),
+        (altered(|it| it.resize(101, 0)), ErrorCode::MessageTooLarge),
+        (altered(|it| it.push(0)), ErrorCode::InvalidRecord),
+        (altered(|it| it[RECORDS + 3] = 2), ErrorCode::InvalidRecord),
+        (altered(|it| it[ATTRIBUTES] = 0x20), ErrorCode::InvalidRecord),
+        (altered(|it| it[ATTRIBUTES] = 1), ErrorCode::InvalidRecord),
+        (altered(|it| it[ATTRIBUTES] = 4), ErrorCode::UnsupportedCompressionType),
+        (batch(ProducerKey::new(-1, -1), -1, true, 0), ErrorCode::InvalidRecord),
+    ] {
+        let result = validator.validate(&bytes, 6, NOW, &mut |_, _| None);
+        assert_eq!(
+            result.map_or_else(|error| error.code(), |_| ErrorCode::None),
+            expected,
+            "{bytes:?}"
+        );
+    }
+}
+
+#[test]
+fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
+    let later = Timestamp::from_millis(NOW.as_millis() + 5);
+    // Its "compression" reverses the bytes, and it claims a wrong type and value of the timestamp.
+    let bytes = altered(|it| {
+        (it[ATTRIBUTES], it[42]) = (0x08 | 3, it[42] ^ 1);
+        it[RECORDS..].reverse();
+    });
+    let mut reverse = |compression, bytes: &[u8]| {
+        (compression == Compression::Lz4).then(|| bytes.iter().rev().copied().collect())
+    };
+    for (timestamp_type, timestamp) in
+        [(TimestampType::CreateTime, NOW), (TimestampType::LogAppendTime, later)]
+    {
+        let mut replica = Replica::new("orders");
+        replica.log.advance_start_offset(40);
+        replica.log.set_leader_epoch(Some(3));
+        let mut validator = LogValidator::default();
+        validator.timestamp_type = timestamp_type;
+        let batch = validator.validate(&bytes, 12, later, &mut reverse).unwrap();
+        assert_eq!(replica.append(&batch, None).unwrap().offsets, 40..41);
+        let stored = replica.disk.read().next().unwrap();
+        stored.check_checksum().unwrap();
+        let header = stored.header();
+        assert_eq!((header.base_offset, header.partition_leader_epoch), (40, 3));
+        assert_eq!((header.timestamp_type, header.max_timestamp), (timestamp_type, timestamp));
+        assert_eq!(stored.bytes()[RECORDS..], bytes[RECORDS..]);
+    }
+}
+
+#[test]
+fn a_retry_is_stored_once() {
+    let mut replica = Replica::new("orders");
+    let bytes = batch(PRODUCER, 0, false, 5);
+    replica.disk.is_refusing = true;
+    let refused = LogError::Storage { code: ErrorCode::NotEnoughReplicas };
+    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(refused));
+    replica.disk.is_refusing = false;
+    assert!(!replica.append(&valid(&bytes, 12), None).unwrap().is_duplicate);
+    replica.fail_over(1, 1);
+    let again = replica.append(&valid(&bytes, 12), None).unwrap();
+    assert_eq!((again.offsets, again.is_duplicate), (0..1, true));
+    assert_eq!(replica.consume(IsolationLevel::ReadUncommitted), Vec::<i64>::new());
+    replica.replicate();
+    assert_eq!(replica.consume(IsolationLevel::ReadUncommitted), [5]);
+}
+
+#[test]
+fn a_follower_takes_the_leader_s_batches_in_order_and_none_of_clients() {
+    let mut replica = Replica::new("orders");
+    replica.log.set_leader_epoch(None);
+    let bytes = batch(PRODUCER, 0, false, 5);
+    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(LogError::NotLeader));
+    let fetched = RecordBatch::read(&bytes).unwrap();
+    assert_eq!(replica.log.replay(&fetched, NOW), Ok(()));
+    assert!(replica.log.replay(&fetched, NOW).is_err());
+    replica.log.advance_high_watermark(9);
+    assert_eq!((replica.log.end_offset(), replica.log.high_watermark()), (1, 1));
+    let beyond = replica.log.fetch(2, IsolationLevel::ReadCommitted, |_| ((), 2));
+    assert_eq!(beyond, Err(ErrorCode::OffsetOutOfRange));
+}
+
+#[test]
+fn a_steady_produce_allocates_nothing() {
+    let mut log = Replica::new("orders").log;
+    let batches: Vec<_> = (0..100).map(|sequence| batch(PRODUCER, sequence, false, 0)).collect();
+    let mut produce = |bytes: &[u8]| {
+        let batch = valid(bytes, 12);
+        assert!(log.admission(&batch, NOW).unwrap().is_none());
+        let appended = log.append(&batch, None, NOW, |_| Ok(())).unwrap();
+        log.advance_high_watermark(appended.offsets.end);
+    };
+    produce(&batches[0]);
+    let counted = allocation_counter::measure(|| batches[1..].iter().for_each(|it| produce(it)));
+    assert_eq!((counted.count_total, log.high_watermark()), (0, 100));
+}

@@ -1,0 +1,116 @@
+//! A partition's log with its bytes in memory.
+
+use kafka_coordination::broker::{
+    Admitted, Appended, IsolationLevel, LogBatch, LogError, LogValidator, PartitionLog, ValidBatch,
+};
+use kafka_coordination::producer::{
+    BatchHeader, Content, MarkerKind, ProducerConfig, RecordBatch, encode_records,
+};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
+
+pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+
+/// A client's batch of one record.
+pub(crate) fn batch(
+    producer: ProducerKey,
+    sequence: i32,
+    is_transactional: bool,
+    value: i64,
+) -> Vec<u8> {
+    let header = BatchHeader {
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        base_sequence: sequence,
+        is_transactional,
+        ..BatchHeader::new(NOW)
+    };
+    encode_records(header, [(&b"key"[..], Some(&value.to_be_bytes()[..]))]).unwrap()
+}
+
+pub(crate) fn valid(bytes: &[u8], version: i16) -> ValidBatch<'_> {
+    LogValidator::default().validate(bytes, version, NOW, &mut |_, _| None).unwrap()
+}
+
+#[derive(Default)]
+pub(crate) struct Disk {
+    pub(crate) batches: Vec<Vec<u8>>,
+    pub(crate) is_refusing: bool,
+}
+
+impl Disk {
+    pub(crate) fn store(&mut self, batch: &LogBatch<'_>) -> Result<(), ErrorCode> {
+        if self.is_refusing {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+        self.batches.push(batch.parts().concat());
+        Ok(())
+    }
+
+    pub(crate) fn read(&self) -> impl Iterator<Item = RecordBatch<'_>> {
+        self.batches.iter().map(|bytes| RecordBatch::read(bytes).unwrap())
+    }
+}
+
+pub(crate) struct Replica {
+    pub(crate) log: PartitionLog,
+    pub(crate) disk: Disk,
+}
+
+impl Replica {
+    pub(crate) fn new(topic: &str) -> Self {
+        let mut log = PartitionLog::new(TopicPartition::new(topic, 0), ProducerConfig::default());
+        log.set_leader_epoch(Some(0));
+        Self { log, disk: Disk::default() }
+    }
+
+    pub(crate) fn append(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+    ) -> Result<Appended, LogError> {
+        self.log.append(batch, admitted, NOW, |batch| self.disk.store(batch))
+    }
+
+    pub(crate) fn replicate(&mut self) {
+        self.log.advance_high_watermark(self.log.end_offset());
+    }
+
+    /// A new leader takes over, which has the batches that start below this offset.
+    pub(crate) fn fail_over(&mut self, end_offset: i64, leader_epoch: i32) {
+        let kept = self.disk.read().filter(|it| it.header().base_offset < end_offset).count();
+        self.disk.batches.truncate(kept);
+        let high_watermark = self.log.high_watermark();
+        self.log = PartitionLog::new(self.log.partition().clone(), ProducerConfig::default());
+        for batch in self.disk.read() {
+            self.log.replay(&batch, NOW).unwrap();
+        }
+        self.log.advance_high_watermark(high_watermark);
+        self.log.set_leader_epoch(Some(leader_epoch));
+    }
+
+    /// The values that a consumer gets which fetches one batch at a time.
+    pub(crate) fn consume(&self, isolation: IsolationLevel) -> Vec<i64> {
+        let mut values = Vec::new();
+        for (offset, batch) in self.disk.read().map(|it| (it.header().base_offset, it)) {
+            let fetched = self.log.fetch(offset, isolation, |visible| {
+                (visible.contains(&offset), visible.end.min(offset + 1))
+            });
+            let Some(fetched) = fetched.ok().filter(|fetched| fetched.records) else { continue };
+            let producer_id = batch.header().producer_id;
+            let mut aborted = fetched.aborted_transactions.iter().flatten();
+            if !batch.header().is_control && !aborted.any(|it| it.producer_id == producer_id) {
+                let record = batch.records().unwrap().next().unwrap().unwrap();
+                values.push(i64::from_be_bytes(record.value.unwrap().try_into().unwrap()));
+            }
+        }
+        values
+    }
+
+    pub(crate) fn aborts(&self) -> usize {
+        let contents = self.disk.read().map(|batch| batch.producer_batch().unwrap().content);
+        contents
+            .filter(|it| matches!(it, Content::Marker(end) if end.kind == MarkerKind::Abort))
+            .count()
+    }
+}

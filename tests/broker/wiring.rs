@@ -1,0 +1,165 @@
+//! The mistakes of a host that would lose exactly-once, or stall it.
+//!
+//! | mistake | the layer |
+//! | --- | --- |
+//! | a duplicate is written | decides whether `store` is called: `log::a_retry_is_stored_once` |
+//! | a refused verification counts as consent | [`a_late_write_is_not_admitted`] |
+//! | the guard is used without a coordinator | the `compile_fail` example of `Admission` |
+//! | offsets or records are written unverified | [`a_write_without_consent_is_refused`] |
+//! | pending offsets are replayed as plain ones, or written so | has one `replay`, and encodes the batches: [`aborted_offsets_stay_aborted_after_a_load`] |
+//! | a fetch lacks aborted transactions, or reads open ones | has one `fetch`: [`consumers_see_committed_transactions_only`] |
+//! | the last stable offset misses the high watermark | has one call for both: the same test |
+//! | a marker bypasses the group coordinator | [`only_the_group_shard_writes_its_markers`] |
+
+use crate::cluster::{Cluster, Message, OFFSETS, OUTPUT, Reply, Request, STATE};
+use crate::replica::{NOW, Replica, batch, valid};
+use kafka_coordination::broker::IsolationLevel::{ReadCommitted, ReadUncommitted};
+use kafka_coordination::broker::{Checkpoint, CheckpointError, PartitionLog};
+use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, TransactionVersion};
+
+const POSITION: Request = Request::FetchOffset { require_stable: true };
+
+/// A cluster at transaction version 0, where each transaction has the same epoch.
+fn start() -> (Cluster, ProducerKey) {
+    let mut cluster = Cluster::new(TransactionVersion::V0);
+    let Ok(Reply::Producer(producer)) = cluster.call(Request::Init) else { panic!() };
+    (cluster, producer)
+}
+
+/// Writes `value` and commits the offset after it, in an open transaction.
+fn transform(cluster: &mut Cluster, producer: ProducerKey, value: i32) {
+    cluster.call(Request::AddPartitions(producer)).unwrap();
+    cluster.call(Request::Produce(batch(producer, value, true, value.into()))).unwrap();
+    cluster.call(Request::CommitOffset(producer, i64::from(value) + 1)).unwrap();
+}
+
+fn writes(producer: ProducerKey, sequence: i32) -> [Request; 2] {
+    [Request::Produce(batch(producer, sequence, true, 9)), Request::CommitOffset(producer, 9)]
+}
+
+#[test]
+fn a_late_write_is_not_admitted() {
+    let (mut cluster, producer) = start();
+    transform(&mut cluster, producer, 0);
+    cluster.call(Request::End(producer, false)).unwrap();
+    for write in writes(producer, 1) {
+        assert_eq!(cluster.call(write), Err(ErrorCode::InvalidTxnState));
+    }
+}
+
+#[test]
+fn consent_is_void_once_its_transaction_has_ended() {
+    let (mut cluster, producer) = start();
+    for write in writes(producer, 0) {
+        cluster.call(Request::AddPartitions(producer)).unwrap();
+        cluster.deliver(Message::Request(0, write));
+        let admit = cluster.network.pop().unwrap();
+        cluster.deliver(admit);
+        let consent = cluster.network.pop().unwrap();
+        assert!(matches!(consent, Message::Admitted(.., ErrorCode::None)));
+        cluster.call(Request::End(producer, false)).unwrap();
+        cluster.deliver(consent);
+        assert_eq!(cluster.settle(), Some(Err(ErrorCode::InvalidTxnState)));
+    }
+}
+
+#[test]
+fn consent_is_for_one_partition_and_leader_epoch() {
+    let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
+    let batch = valid(&bytes, 12);
+    for (topic, leader_epoch, is_taken) in [("a", 0, true), ("b", 0, false), ("a", 1, false)] {
+        let (mut asked, mut other) = (Replica::new("a"), Replica::new(topic));
+        other.log.set_leader_epoch(Some(leader_epoch));
+        let admission = asked.log.admission(&batch, NOW).unwrap().unwrap();
+        let _pending = other.log.admission(&batch, NOW).unwrap();
+        let admitted = asked.log.admit(admission, ErrorCode::None).unwrap();
+        assert_eq!(other.append(&batch, Some(admitted)).is_ok(), is_taken);
+    }
+}
+
+#[test]
+fn a_write_without_consent_is_refused() {
+    let (mut cluster, producer) = start();
+    for write in writes(producer, 0) {
+        cluster.write(0, &write, None);
+        assert_eq!(cluster.settle(), Some(Err(ErrorCode::InvalidTxnState)));
+    }
+    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(0)));
+}
+
+#[test]
+fn aborted_offsets_stay_aborted_after_a_load() {
+    let (mut cluster, producer) = start();
+    transform(&mut cluster, producer, 0);
+    cluster.call(Request::End(producer, true)).unwrap();
+    transform(&mut cluster, producer, 1);
+    cluster.fail_over(OFFSETS, i64::MAX);
+    cluster.fail_over(STATE, i64::MAX);
+    assert_eq!(cluster.call(POSITION), Err(ErrorCode::UnstableOffsetCommit));
+    cluster.call(Request::End(producer, false)).unwrap();
+    cluster.fail_over(OFFSETS, i64::MAX);
+    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(1)));
+}
+
+#[test]
+fn consumers_see_committed_transactions_only() {
+    let (mut cluster, producer) = start();
+    for (value, commit) in [(0, true), (1, false), (2, true)] {
+        transform(&mut cluster, producer, value);
+        cluster.call(Request::End(producer, commit)).unwrap();
+    }
+    transform(&mut cluster, producer, 3);
+    assert_eq!(cluster.output.consume(ReadUncommitted), [0, 1, 2, 3]);
+    assert_eq!(cluster.output.consume(ReadCommitted), [0, 2]);
+
+    let (checkpoint, partition) =
+        (cluster.output.log.checkpoint(), cluster.output.log.partition().clone());
+    let restore = |checkpoint: &Checkpoint, high_watermark| {
+        PartitionLog::restore(
+            partition.clone(),
+            ProducerConfig::default(),
+            checkpoint.clone(),
+            high_watermark,
+            NOW,
+        )
+    };
+    let too_new = CheckpointError::AboveHighWatermark { offset: 7, high_watermark: 6 };
+    assert_eq!(restore(&checkpoint, 6).unwrap_err(), too_new);
+    cluster.output.log = restore(&checkpoint, 7).unwrap();
+    assert_eq!(cluster.output.consume(ReadCommitted), [0, 2]);
+
+    // The aborted record is at offset 2, and its marker at 3.
+    cluster.output.log.advance_start_offset(2);
+    assert_eq!(cluster.output.consume(ReadCommitted), [2]);
+    cluster.output.log.advance_start_offset(4);
+    assert_eq!(cluster.output.log.checkpoint().aborted_transactions, []);
+
+    cluster.fail_over(OUTPUT, i64::MAX);
+    cluster.call(Request::End(producer, true)).unwrap();
+    assert_eq!(cluster.output.consume(ReadCommitted), [0, 2, 3]);
+}
+
+#[test]
+fn only_the_group_shard_writes_its_markers() {
+    let (mut cluster, producer) = start();
+    transform(&mut cluster, producer, 0);
+    cluster.deliver(Message::Request(0, Request::End(producer, true)));
+    cluster.state.replicate();
+    cluster.poll();
+    let Some(Message::Marker(sent)) = cluster.network.last() else { panic!() };
+    let refused = cluster.offsets.log.append_marker(&sent.marker, NOW, |_| panic!("stored"));
+    assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidTopicException);
+    cluster.settle();
+    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(1)));
+}
+
+#[test]
+fn a_follower_s_high_watermark_acknowledges_nothing() {
+    let (mut cluster, producer) = start();
+    cluster.deliver(Message::Request(0, Request::AddPartitions(producer)));
+    cluster.state.log.set_leader_epoch(None);
+    cluster.state.replicate();
+    assert_eq!(cluster.settle(), Some(Err(ErrorCode::NotCoordinator)));
+}
