@@ -192,7 +192,8 @@ impl<M> Coordinators<M> {
         elected.map(|elected| &mut elected.machine)
     }
 
-    /// The machines that are ready, by partition, each with its epoch: to merge lists and deadlines.
+    /// The machines that are ready, by partition, each with its epoch: to merge lists and
+    /// deadlines.
     pub fn ready(&mut self) -> impl Iterator<Item = (u32, i32, &mut M)> {
         let ready = self.elected.iter_mut().filter(|(_, elected)| !elected.is_loading);
         ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.machine))

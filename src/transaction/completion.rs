@@ -238,8 +238,8 @@ impl TransactionCoordinator {
         self.write(id, change, DeferredEvent::Completed(completion), None, env);
     }
 
-    /// The log refused the last record. Deviation: after an error that it does not expect, Kafka stops the thread that sends
-    /// markers, or blocks the id.
+    /// The log refused the last record. Deviation: after an error that it does not expect, Kafka
+    /// stops the thread that sends markers, or blocks the id.
     pub(super) fn not_completed(
         &mut self,
         completion: Key,
@@ -284,7 +284,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Does what a round of Kafka's sender does: it writes refused last records again, and sends markers whose backoff is over.
+    /// Does what a round of Kafka's sender does: it writes refused last records again, and sends
+    /// markers whose backoff is over.
     pub(super) fn retry_all(&mut self, env: &TransactionEnv<'_>) {
         let completions: Vec<Key> = self.completions.keys().collect();
         for completion in completions {

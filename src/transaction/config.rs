@@ -168,8 +168,9 @@ impl TransactionConfig {
     /// checks again.
     ///
     /// # Errors
-    /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`], [`TransactionError::TwoPhaseCommit`],
-    /// [`TransactionError::KeepPrepared`] and [`TransactionError::Timeout`], the first that applies.
+    /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`],
+    /// [`TransactionError::TwoPhaseCommit`], [`TransactionError::KeepPrepared`] and
+    /// [`TransactionError::Timeout`], the first that applies.
     pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
         let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
         if let Some(received) = expected

@@ -330,10 +330,11 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Whether each of these partitions is in the producer's transaction. A partition's leader asks this before it takes a
-    /// transactional batch, by `AddPartitionsToTxn` with `verifyOnly`.
+    /// Whether each of these partitions is in the producer's transaction. A partition's leader asks
+    /// this before it takes a transactional batch, by `AddPartitionsToTxn` with `verifyOnly`.
     ///
-    /// A partition that is being added counts when its record is committed. O(log partitions) for each.
+    /// A partition that is being added counts when its record is committed. O(log partitions) for
+    /// each.
     ///
     /// # Errors
     /// [`TransactionError`], for all partitions.

@@ -1,8 +1,9 @@
-//! The rules: what a request makes of one transactional id. They are functions of plain values, for hosts that keep entries as
-//! rows of their own.
+//! The rules: what a request makes of one transactional id. They are functions of plain values, for
+//! hosts that keep entries as rows of their own.
 //!
-//! A decision changes nothing. An [`EntryChange`] is written to the log first, and [applied](TransactionEntry::apply) when it
-//! is there. Until then the id is *pending*, and further requests are judged by its old values.
+//! A decision changes nothing. An [`EntryChange`] is written to the log first, and
+//! [applied](TransactionEntry::apply) when it is there. Until then the id is *pending*, and further
+//! requests are judged by its old values.
 
 use alloc::vec::Vec;
 
@@ -23,11 +24,13 @@ use crate::transaction_version::TransactionVersion;
 #[must_use = "a decision has no effect by itself"]
 #[allow(clippy::exhaustive_enums, reason = "all that the rules do")]
 pub enum TransactionDecision {
-    /// Write this change, apply it, then answer.
+    /// Write this change, apply it, then respond.
     Write(EntryChange),
-    /// Answer without an error, as nothing has to change. The producer is for the answer, if it has room for one.
+    /// Respond without an error, as nothing has to change. The producer is for the response, if it
+    /// has room for one.
     Answer(Option<ProducerKey>),
-    /// [Abort](decide_abort) the open transaction first. The client gets `CONCURRENT_TRANSACTIONS` and asks again.
+    /// [Abort](decide_abort) the open transaction first. The client gets `CONCURRENT_TRANSACTIONS`
+    /// and retries.
     Abort,
 }
 
@@ -43,8 +46,8 @@ const fn change(
 
 /// Decides on `InitProducerId`, for a known id or a [new](TransactionEntry::new) one. O(1).
 ///
-/// `is_pending` says whether a change of the entry is being written, or markers are missing. The request must have passed
-/// [`check`](super::TransactionConfig::check).
+/// `is_pending` tells whether a change of the entry is being written, or markers are missing. The
+/// request must have passed [`check`](super::TransactionConfig::check).
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -148,7 +151,8 @@ const fn initialized(
     }
 }
 
-/// Decides on `AddPartitionsToTxn` and `AddOffsetsToTxn`. O(n log partitions), with n partitions in the request.
+/// Decides on `AddPartitionsToTxn` and `AddOffsetsToTxn`. O(n log partitions), with n partitions in
+/// the request.
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -230,8 +234,8 @@ pub(super) fn check_producer(
     Ok(())
 }
 
-/// Decides on `EndTxn`. When the change is in the log, answer the client, send the markers, and then write what
-/// [`decide_completion`] returns. O(1).
+/// Decides on `EndTxn`. When the change is committed, respond to the client, send the markers, and
+/// then write what [`decide_completion`] returns. O(1).
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -272,7 +276,8 @@ pub fn decide_end(
     }
 }
 
-/// Decides on `EndTxn` from version 5 on (KIP-890): the client goes on with a higher epoch, or with a new producer id.
+/// Decides on `EndTxn` from version 5 on (KIP-890): the client goes on with a higher epoch, or with
+/// a new producer id.
 fn decide_end_with_new_epoch(
     entry: &TransactionEntry,
     is_pending: bool,
@@ -289,8 +294,8 @@ fn decide_end_with_new_epoch(
     }
     let received = request.producer;
     let (state, epoch) = (current.state, current.producer_epoch);
-    // A client that missed the answer repeats its request with the producer from before the end: the epoch has been raised
-    // since, or the producer id was replaced.
+    // A client that missed the response repeats its request with the producer from before the end:
+    // the epoch has been bumped since, or the producer id was replaced.
     let is_raised = received.epoch.checked_add(1) == Some(epoch);
     let is_renewed =
         received.id == current.previous_producer_id && received.epoch == FINAL_EPOCH && epoch == 0;
@@ -322,20 +327,20 @@ fn decide_end_with_new_epoch(
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
         (CompleteCommit, true) | (CompleteAbort, false) if is_repeated => {
-            // Deviation: Kafka answers with an epoch that cannot end a transaction.
+            // Deviation: Kafka returns an epoch that cannot end a transaction.
             if epoch > FINAL_EPOCH {
                 return Err(fenced);
             }
             Ok(TransactionDecision::Answer(Some(current.producer())))
         }
-        // The coordinator has aborted the transaction. Deviation: Kafka answers INVALID_TXN_STATE, which ends the client
-        // (KAFKA-20785).
+        // The coordinator has aborted the transaction. Deviation: Kafka returns INVALID_TXN_STATE,
+        // which is fatal for the client (KAFKA-20785).
         (CompleteAbort, true) if is_repeated => Err(fenced),
         _ => Err(TransactionError::State { state }),
     }
 }
 
-/// The values of a transaction whose end is decided, with a raised epoch.
+/// The values of a transaction whose end is decided, with a bumped epoch.
 fn ended(
     current: &TransactionValues,
     state: TransactionState,
@@ -353,10 +358,12 @@ fn ended(
     })
 }
 
-/// Decides how the coordinator aborts an open transaction, because its time is over or its producer starts again. O(1).
+/// Decides how the coordinator aborts an open transaction, because its time is over or its producer
+/// starts again. O(1).
 ///
-/// Below level 2 of `transaction.version` the producer is fenced before the write: set both epochs of the entry to those of the
-/// change, and keep them if the write fails. `has_failed` says that this has happened, so that the epoch is not raised twice.
+/// Below level 2 of `transaction.version` the producer is fenced before the write: set both epochs
+/// of the entry to those of the change, and keep them if the write fails. `has_failed` tells that
+/// this has happened, so that the epoch is not bumped twice.
 ///
 /// # Errors
 /// [`TransactionError::NoProducerId`].
@@ -386,8 +393,8 @@ pub fn decide_abort(
 
 /// The last change of a transaction, to be written when every partition has the marker. O(1).
 ///
-/// `now` is the time at which the decision was in the log. From version 5 of `EndTxn` on the client is answered with the producer
-/// of these values, before the markers go out.
+/// `now` is the time at which the decision was committed. From version 5 of `EndTxn` on the client
+/// gets the producer of these values, before the markers go out.
 #[inline]
 pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChange {
     let current = &entry.values;

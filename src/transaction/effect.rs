@@ -99,8 +99,9 @@ impl From<TransactionAnswer> for TransactionResponse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum TransactionEffect {
-    /// Write the [records](super::TransactionCoordinator::records) of this write to the coordinator's partition, in one batch.
-    /// Then call [`appended_at`](super::TransactionCoordinator::appended_at).
+    /// Write the [records](super::TransactionCoordinator::records) of this write to the
+    /// coordinator's partition, in one batch. Then call
+    /// [`appended_at`](super::TransactionCoordinator::appended_at).
     Append {
         /// The id of the write.
         write: WriteId,
@@ -111,14 +112,15 @@ pub enum TransactionEffect {
     Answer {
         /// The host's id of the request.
         request: RequestId,
-        /// The answer.
+        /// The response.
         answer: TransactionAnswer,
     },
-    /// Have the partition's leader write the marker, by `WriteTxnMarkers`, which takes many at once. Then call
-    /// [`marked`](super::TransactionCoordinator::marked), once for each response.
+    /// Have the partition's leader write the marker, by `WriteTxnMarkers`, which takes many at
+    /// once. Then call [`marked`](super::TransactionCoordinator::marked), once for each response.
     ///
-    /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 takes such a partition for a deleted one
-    /// (KAFKA-20734). Its part of the transaction stays undecided until the producer's next transaction decides it.
+    /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 takes such a
+    /// partition for a deleted one (KAFKA-20734). Its part of the transaction stays undecided until
+    /// the producer's next transaction decides it.
     Mark {
         /// The id of the transaction, for `marked`.
         mark: MarkId,
@@ -134,13 +136,14 @@ pub enum TransactionEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum TransactionAnswer {
-    /// To [`init_producer_id`](super::TransactionCoordinator::init_producer_id), with the producer that the client is from now
-    /// on.
-    InitProducerId(Result<ProducerKey, TransactionError>),
-    /// To [`add_partitions`](super::TransactionCoordinator::add_partitions), for all partitions alike.
-    AddPartitions(Result<(), TransactionError>),
-    /// To [`end_transaction`](super::TransactionCoordinator::end_transaction). From version 5 of `EndTxn` on it has the producer
+    /// To [`init_producer_id`](super::TransactionCoordinator::init_producer_id), with the producer
     /// that the client is from now on.
+    InitProducerId(Result<ProducerKey, TransactionError>),
+    /// To [`add_partitions`](super::TransactionCoordinator::add_partitions), for all partitions
+    /// alike.
+    AddPartitions(Result<(), TransactionError>),
+    /// To [`end_transaction`](super::TransactionCoordinator::end_transaction). From version 5 of
+    /// `EndTxn` on it has the producer that the client is from now on.
     EndTransaction(Result<Option<ProducerKey>, TransactionError>),
 }
 
@@ -154,7 +157,8 @@ pub struct TransactionMarker {
     pub commit: bool,
     /// The epoch of the coordinator.
     pub coordinator_epoch: i32,
-    /// The level of `transaction.version` at which the marker is written. `WriteTxnMarkers` has it from version 2 on.
+    /// The level of `transaction.version` at which the marker is written. `WriteTxnMarkers` has it
+    /// from version 2 on.
     pub transaction_version: TransactionVersion,
 }
 
@@ -174,9 +178,9 @@ impl TransactionMarker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "answered or not")]
 pub enum MarkOutcome {
-    /// The leader has answered with this code.
+    /// The leader has responded with this code.
     Answered(ErrorCode),
-    /// The connection was lost, or the answer did not come in time.
+    /// The connection was lost, or the response did not come in time.
     Lost,
     /// The partition was deleted. One without a leader still exists, and its marker has to wait.
     Deleted,

@@ -18,10 +18,11 @@ pub(super) const NO_EPOCH: i16 = -1;
 /// The highest epoch that a client gets. The one above is kept for fencing.
 pub(super) const FINAL_EPOCH: i16 = i16::MAX - 1;
 
-/// The time-out of transactions in a two-phase commit: they have none.
+/// The timeout of transactions in a two-phase commit: they have none.
 pub(super) const NO_TIMEOUT: i32 = i32::MAX;
 
-/// How far the transaction of an id has come. Numbers and names are Kafka's, on the wire and in the log.
+/// How far the transaction of an id has come. Numbers and names are Kafka's, on the wire and in the
+/// log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "the states of Kafka's log")]
@@ -40,9 +41,10 @@ pub enum TransactionState {
     CompleteCommit = 4,
     /// The transaction is aborted, and every partition has the marker.
     CompleteAbort = 5,
-    /// The id is about to be forgotten. No entry has this state; it is only ever pending.
+    /// The id is about to expire. No entry has this state; it is only ever pending.
     Dead = 6,
-    /// Kafka holds this state between two locks while it fences a producer. The coordinator never uses it.
+    /// Kafka holds this state between two locks while it fences a producer. The coordinator never
+    /// uses it.
     PrepareEpochFence = 7,
 }
 
@@ -73,7 +75,7 @@ impl TransactionState {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// The name of the state in the answers to `DescribeTransactions` and `ListTransactions`.
+    /// The name of the state in the responses to `DescribeTransactions` and `ListTransactions`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -133,15 +135,18 @@ impl ProducerKey {
 pub struct TransactionValues {
     /// The producer id.
     pub producer_id: i64,
-    /// The producer id before the last change. Most changes keep the producer id, and then both are the same.
+    /// The producer id before the last change. Most changes keep the producer id, and then both are
+    /// the same.
     pub previous_producer_id: i64,
-    /// The producer id that the client gets when the transaction is complete. -1 if it keeps the present one.
+    /// The producer id that the client gets when the transaction is complete. -1 if it keeps the
+    /// present one.
     pub next_producer_id: i64,
     /// The epoch; -1 until the first record of the id is written.
     pub producer_epoch: i16,
-    /// The epoch before, by which a repeated request is recognised. It is not in the log.
+    /// The epoch before, by which a repeated request is recognized. It is not in the log.
     pub last_producer_epoch: i16,
-    /// How long a transaction may stay open, in milliseconds. 2147483647 means without limit, for two-phase commit.
+    /// How long a transaction may stay open, in milliseconds. 2147483647 means without limit, for
+    /// two-phase commit.
     pub timeout_ms: i32,
     /// How far the transaction has come.
     pub state: TransactionState,
@@ -149,7 +154,7 @@ pub struct TransactionValues {
     pub started: Timestamp,
     /// When the entry last changed.
     pub updated: Timestamp,
-    /// What the client's last request supports: `V2` if each end of a transaction raises the epoch.
+    /// What the client's last request supports: `V2` if each end of a transaction bumps the epoch.
     pub client_version: TransactionVersion,
 }
 
@@ -187,8 +192,8 @@ impl TransactionValues {
         self.producer_epoch >= FINAL_EPOCH
     }
 
-    /// When the open transaction has to be aborted: one millisecond after its time-out. `None` without an open transaction or
-    /// a limit.
+    /// When the open transaction has to be aborted: one millisecond after its timeout. `None`
+    /// without an open transaction or a limit.
     pub(super) fn times_out(&self) -> Option<Timestamp> {
         let has_limit = self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT;
         has_limit.then(|| self.started.saturating_add(i64::from(self.timeout_ms) + 1))
@@ -205,8 +210,8 @@ impl TransactionValues {
 pub struct TransactionEntry {
     /// Everything except the partitions.
     pub values: TransactionValues,
-    /// The partitions of the transaction, ordered by topic and number, without duplicates. Once the end is decided, only those
-    /// that still lack the marker.
+    /// The partitions of the transaction, ordered by topic and index, without duplicates. Once the
+    /// end is decided, only those that still lack the marker.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -263,7 +268,8 @@ impl TransactionEntry {
 pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 
 impl ListPool {
-    /// Longer lists are given back to the allocator, so that a few large transactions do not hold memory for ever.
+    /// Longer lists are given back to the allocator, so that a few large transactions do not hold
+    /// memory for ever.
     const LONGEST: usize = 64;
     /// The most lists that are kept.
     const LISTS_MAX: usize = 1_024;
@@ -302,7 +308,8 @@ pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     }
 }
 
-/// Whether two names are the same. Names from the host's metadata share their string, which is seen without reading it.
+/// Whether two names are the same. Names from the host's metadata share their string, which is seen
+/// without reading it.
 pub(super) fn is_same(one: &TopicName, other: &TopicName) -> bool {
     ptr::eq(one.as_str(), other.as_str()) || one == other
 }
@@ -316,11 +323,13 @@ pub enum PartitionChange {
     Keep,
     /// All partitions are taken out.
     Clear,
-    /// These partitions come in, ordered by topic and number. None of them is in the transaction yet.
+    /// These partitions come in, ordered by topic and index. None of them is in the transaction
+    /// yet.
     Add(Vec<TopicPartition>),
 }
 
-/// A change of an entry. It is written to the log first, and [applied](TransactionEntry::apply) when it is there.
+/// A change of an entry. It is written to the log first, and [applied](TransactionEntry::apply)
+/// when it is there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a change takes effect when its record is written"]
 #[allow(clippy::exhaustive_structs, reason = "what a host that keeps its own rows stores")]

@@ -8,21 +8,23 @@ use super::entry::{ProducerKey, TransactionEntry, TransactionState};
 use super::request::{TransactionEnv, TransactionError};
 use crate::time::Timestamp;
 
-/// The filters of `ListTransactions`. An id is listed if it passes all of them; the default passes every id.
+/// The filters of `ListTransactions`. An id is listed if it passes all of them; the default passes
+/// every id.
 #[derive(Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListTransactionsRequest")]
 pub struct TransactionFilter<'a> {
     /// Lists only ids with one of these producer ids, unless it is empty.
     pub producer_ids: &'a [i64],
-    /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name); the response repeats those that
-    /// are unknown.
+    /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name);
+    /// the response repeats those that are unknown.
     pub states: Option<&'a [TransactionState]>,
-    /// Lists only transactions that began more than so many milliseconds ago and are open, or whose markers are missing.
+    /// Lists only transactions that began more than so many milliseconds ago and are open, or whose
+    /// markers are missing.
     ///
     /// Deviation: Kafka lists ids without such a transaction too.
     pub longer_than_ms: Option<i64>,
-    /// Lists only ids for which this function returns `true`. Clients send a regular expression in RE2's syntax, which Kafka
-    /// compiles with RE2J. Use an engine that does not backtrack.
+    /// Lists only ids for which this function returns `true`. Clients send a regular expression in
+    /// RE2's syntax, which Kafka compiles with RE2J. Use an engine that does not backtrack.
     pub matches: Option<&'a dyn Fn(&str) -> bool>,
 }
 
@@ -55,7 +57,8 @@ impl TransactionCoordinator {
     /// partitions the list is updated in steps, and up to 1 in 32 of them may have the marker.
     ///
     /// # Errors
-    /// [`TransactionError::NoId`], [`TransactionError::UnknownId`], or the coordinator does not serve requests.
+    /// [`TransactionError::NoId`], [`TransactionError::UnknownId`], or the coordinator does not
+    /// serve requests.
     pub fn describe(&self, transactional_id: &str) -> Result<&TransactionEntry, TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::NoId);
@@ -66,8 +69,8 @@ impl TransactionCoordinator {
         metadata.map(|metadata| &metadata.entry).ok_or(TransactionError::UnknownId)
     }
 
-    /// `ListTransactions`: the ids that pass the filter, each with its producer and state. O(ids), and
-    /// O(log n) for each if the filter has n producer ids.
+    /// `ListTransactions`: the ids that pass the filter, each with its producer and state. O(ids),
+    /// and O(log n) for each if the filter has n producer ids.
     ///
     /// # Errors
     /// The coordinator does not serve requests.
@@ -123,12 +126,12 @@ impl Inspect<'_> {
         }
     }
 
-    /// Forgets ids that are not used.
+    /// Expires ids that are not used.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
         while !self.0.expire(env) {}
     }
 
-    /// Writes again what was refused, and sends markers whose pause is over.
+    /// Writes again what was refused, and sends markers whose backoff is over.
     pub fn retry(&mut self, env: &TransactionEnv<'_>) {
         self.0.retry_all(env);
     }

@@ -1,16 +1,20 @@
-//! The transactions of producers (KIP-98, KIP-890): which transaction a producer is in, how it ends, and which partitions still
-//! lack its marker.
+//! The transactions of producers (KIP-98, KIP-890): which transaction a producer is in, how it
+//! ends, and which partitions still lack its marker.
 //!
-//! Start at [`TransactionCoordinator`]. A producer names itself with a *transactional id*. The coordinator of that id
+//! Start at [`TransactionCoordinator`]. A producer names itself with a *transactional id*. The
+//! coordinator of that id
 //!
-//! 1. gives the producer an id and an epoch, which fence the producers that used the transactional id before,
+//! 1. gives the producer an id and an epoch, which fence the producers that used the transactional
+//!    id before,
 //! 2. remembers which partitions belong to the open transaction,
-//! 3. ends the transaction: it logs the decision, then has a marker written to each of those partitions,
-//! 4. aborts transactions that stay open for too long, and expires transactional ids that are no longer used.
+//! 3. ends the transaction: it logs the decision, then has a marker written to each of those
+//!    partitions,
+//! 4. aborts transactions that stay open for too long, and expires transactional ids that are no
+//!    longer used.
 //!
-//! All of this is stored in the topic `__transaction_state`. Each partition of that topic has a coordinator of its own, on the
-//! broker that leads the partition. How the log of a partition treats transactional batches and markers is decided by
-//! [`producer`](crate::producer).
+//! All of this is stored in the topic `__transaction_state`. Each partition of that topic has a
+//! coordinator of its own, on the broker that leads the partition. How the log of a partition
+//! treats transactional batches and markers is decided by [`producer`](crate::producer).
 //!
 //! # Vocabulary
 //!
@@ -23,12 +27,12 @@
 //! | marker | the control record that ends a transaction in the log of one partition |
 //! | completion | the last record of a transaction, written when every partition has the marker |
 //! | pending | a change of the id is being written, or markers are missing. Most requests get `CONCURRENT_TRANSACTIONS` until then |
-//! | transaction version | the level of the cluster's feature `transaction.version`. From level 2 on each end of a transaction raises the epoch |
+//! | transaction version | the level of the cluster's feature `transaction.version`. From level 2 on each end of a transaction bumps the epoch |
 //!
 //! # From the election to a committed transaction
 //!
-//! The coordinator does no I/O. Calls return at once, and what has to be done comes as [outputs](TransactionOutput). The host
-//! executes them in order and reports the results.
+//! The coordinator does no I/O. Calls return at once, and what has to be done comes as
+//! [outputs](TransactionOutput). The host executes them in order and reports the results.
 //!
 //! ```
 //! use kafka_coordination::transaction::{
@@ -128,7 +132,8 @@
 //! assert_eq!(log.len(), 4);
 //! ```
 //!
-//! `examples/transaction.rs` loses the coordinator after each of these steps, and the transaction is committed all the same.
+//! `examples/transaction.rs` loses the coordinator after each of these steps, and the transaction
+//! is committed all the same.
 //!
 //! # What the host does
 //!
@@ -143,31 +148,39 @@
 //! | [`next_deadline`](TransactionCoordinator::next_deadline) has come | call [`handle_timeout`](TransactionCoordinator::handle_timeout) |
 //! | another broker is elected, or this one in a later epoch | call [`close`](TransactionCoordinator::close), execute the last outputs, and drop the coordinator |
 //!
-//! With the feature `wire`, the module `wire::transaction` converts the messages of the crate `kafka-protocol`.
+//! With the feature `wire`, the module `wire::transaction` converts the messages of the crate
+//! `kafka-protocol`.
 //!
-//! A host that keeps transactional ids as rows of its own needs no coordinator. [`decide_init`], [`decide_add`], [`decide_end`],
-//! [`decide_abort`] and [`decide_completion`] decide on one [`TransactionEntry`].
+//! A host that keeps transactional ids as rows of its own needs no coordinator. [`decide_init`],
+//! [`decide_add`], [`decide_end`], [`decide_abort`] and [`decide_completion`] decide on one
+//! [`TransactionEntry`].
 //!
 //! # Invariants
 //!
-//! - TX-1: the records in the log give the entries of the coordinator, except for what is in memory only.
+//! - TX-1: the records in the log give the entries of the coordinator, except for what is in memory
+//!   only.
 //! - TX-2: at most one record of an id is being written.
 //! - TX-3: an id is pending exactly while a record is being written, or its end is not complete.
-//! - TX-4: a producer that starts gets a pair of id and epoch that was never returned before, unless it repeats a request.
+//! - TX-4: a producer that starts gets a pair of id and epoch that was never returned before,
+//!   unless it repeats a request.
 //! - TX-5: the pairs that are returned for an id only grow: a higher epoch, or a new producer id.
 //! - TX-6: no client gets an epoch above 32766.
 //! - TX-7: all markers of a transaction have the same outcome, under every coordinator.
 //! - TX-8: each partition that was added gets the marker, unless it was deleted.
 //! - TX-9: when `EndTxn` succeeds, its decision is committed.
-//! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have different epochs.
+//! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have
+//!   different epochs.
 //! - TX-11: once a producer has started, requests of earlier ones get an error.
-//! - TX-12: a refused request changes nothing that another request can see, except for what [`TransactionError`] names.
+//! - TX-12: a refused request changes nothing that another request can see, except for what
+//!   [`TransactionError`] names.
 //! - TX-13: results of writes and markers of another coordinator change nothing.
 //! - TX-14: every request gets exactly one response.
 //! - TX-15: when nothing fails any more, every transaction whose end is decided becomes complete.
 //! - TX-16: states follow one another as in Kafka.
-//! - TX-17: an id with an open transaction does not expire; a transaction is aborted when its time is over.
-//! - TX-18: the previous producer id in a record is that of the entry before it, unless a new producer has taken over.
+//! - TX-17: an id with an open transaction does not expire; a transaction is aborted when its time
+//!   is over.
+//! - TX-18: the previous producer id in a record is that of the entry before it, unless a new
+//!   producer has taken over.
 //! - TX-19: encoding and decoding a record undo each other.
 //! - TX-20: equal inputs give equal outputs, in the same order.
 

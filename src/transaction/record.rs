@@ -44,7 +44,7 @@ pub enum TransactionRecordError {
         /// The field that is cut off.
         field: &'static str,
     },
-    /// A text is not UTF-8.
+    /// A string is not UTF-8.
     #[error("{field} is not UTF-8")]
     NotUtf8 {
         /// The field.
@@ -92,8 +92,9 @@ pub fn decode_transaction_key(key: &[u8]) -> Result<&str, TransactionRecordError
 
 /// Appends to `out` the value of the record for a change of an entry. O(partitions).
 ///
-/// `version` is the cluster's level of `transaction.version`, which decides the format. At level 0 the format lacks some fields,
-/// which are left out. Deviation: Kafka fails to write an entry that uses them, and its id is blocked for good.
+/// `version` is the cluster's level of `transaction.version`, which decides the format. At level 0
+/// the format lacks some fields, which are left out. Deviation: Kafka fails to write an entry that
+/// uses them, and its id is blocked for good.
 pub fn encode_transaction_value(
     entry: &TransactionEntry,
     change: &EntryChange,
@@ -165,7 +166,7 @@ fn put_partitions<const FLEXIBLE: bool>(
     mut added: &[TopicPartition],
     out: &mut Vec<u8>,
 ) {
-    // The number of topics stands in front of them, and is known behind them.
+    // The number of topics precedes them, and is known only afterwards.
     let (start, mut topics) = (out.len(), 0);
     put_length::<FLEXIBLE>(topics, out);
     let first = out.len();
@@ -178,7 +179,7 @@ fn put_partitions<const FLEXIBLE: bool>(
         }
         let (kept, added) = (split_topic(&mut kept, topic), split_topic(&mut added, topic));
         put_length::<FLEXIBLE>(kept.len() + added.len(), out);
-        put_numbers(kept, added, out);
+        put_indexes(kept, added, out);
         if FLEXIBLE {
             // No tagged fields.
             put_uvarint(0, out);
@@ -220,8 +221,8 @@ fn split_topic<'a>(list: &mut &'a [TopicPartition], topic: &TopicName) -> &'a [T
     of_topic
 }
 
-/// Writes the numbers of two ordered lists of one topic as one.
-fn put_numbers(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &mut Vec<u8>) {
+/// Writes the partition indexes of two ordered lists of one topic as one.
+fn put_indexes(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &mut Vec<u8>) {
     while let ([one, kept_rest @ ..], [other, added_rest @ ..]) = (kept, added) {
         let next = if one.partition < other.partition {
             kept = kept_rest;
@@ -240,9 +241,9 @@ fn put_numbers(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &
 
 /// The entry that a value holds.
 ///
-/// As in Kafka, bytes behind the last field and unknown tagged fields are ignored, and partitions may come in any order. The memory
-/// for the entry is a fixed multiple of the bytes, whatever lengths they claim. O(bytes), or O(n log n) if partitions are not in
-/// order.
+/// As in Kafka, bytes behind the last field and unknown tagged fields are ignored, and partitions
+/// may come in any order. The memory for the entry is a fixed multiple of the bytes, whatever
+/// lengths they claim. O(bytes), or O(n log n) if partitions are not in order.
 ///
 /// # Errors
 /// [`TransactionRecordError`].

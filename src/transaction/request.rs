@@ -10,9 +10,10 @@ use crate::transaction_version::TransactionVersion;
 
 /// The next producer id, or the reason why there is none.
 ///
-/// Before each call the host fills an empty slot, or one with an error, from a source that never returns an id twice, such as
-/// [`ProducerIds`](crate::producer::ProducerIds). A call takes at most one id, and most calls take none. If a call needs an id and
-/// the slot is empty, the client gets `COORDINATOR_LOAD_IN_PROGRESS` and asks again.
+/// Before each call the host fills an empty slot, or one with an error, from a source that never
+/// returns an id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call takes at most
+/// one id, and most calls take none. If a call needs an id and the slot is empty, the client gets
+/// `COORDINATOR_LOAD_IN_PROGRESS` and retries.
 pub type ProducerIdSlot = Option<Result<i64, ErrorCode>>;
 
 /// What a decision depends on besides the state of the coordinator.
@@ -46,7 +47,7 @@ pub struct InitProducerId<'a> {
     pub transactional_id: &'a str,
     /// How long a transaction may stay open, in milliseconds.
     pub timeout_ms: i32,
-    /// Whether the transactions belong to a two-phase commit and have no time-out.
+    /// Whether the transactions belong to a two-phase commit and have no timeout.
     pub enable_two_phase_commit: bool,
     /// Whether to keep a prepared transaction. Such a request is refused, as in Kafka 4.4.
     pub keep_prepared: bool,
@@ -55,7 +56,7 @@ pub struct InitProducerId<'a> {
 }
 
 impl InitProducerId<'_> {
-    /// The time-out of the client's transactions, in milliseconds.
+    /// The timeout of the client's transactions, in milliseconds.
     pub(super) const fn timeout(&self) -> i32 {
         if self.enable_two_phase_commit { NO_TIMEOUT } else { self.timeout_ms }
     }
@@ -65,15 +66,16 @@ impl InitProducerId<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "a topic and its partitions")]
 pub struct TopicPartitions<'a> {
-    /// The topic's name from the host's metadata. The coordinator shares the text with it.
+    /// The topic's name from the host's metadata. The coordinator shares the string with it.
     pub topic: &'a TopicName,
-    /// The numbers of the partitions.
+    /// The partition indexes.
     pub partitions: &'a [i32],
 }
 
 /// The fields of `AddPartitionsToTxn` for one transactional id.
 ///
-/// `AddOffsetsToTxn` is the same request for one partition: that of the group in `__consumer_offsets`.
+/// `AddOffsetsToTxn` is the same request for one partition: that of the group in
+/// `__consumer_offsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of AddPartitionsToTxnTransaction")]
 pub struct AddPartitions<'a> {
@@ -103,8 +105,8 @@ pub struct EndTransaction<'a> {
 
 /// Why a request is refused.
 ///
-/// A refused request changes nothing, with one exception: below
-/// level 2 of `transaction.version` a producer stays fenced if the abort of its transaction cannot be written.
+/// A refused request changes nothing, with one exception: below level 2 of `transaction.version` a
+/// producer stays fenced if the abort of its transaction cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -123,12 +125,12 @@ pub enum TransactionError {
     /// The client wants to keep a prepared transaction, which Kafka 4.4 does not support (KIP-939).
     #[error("prepared transactions cannot be kept")]
     KeepPrepared,
-    /// The client's time-out for transactions is not positive, or too long.
-    #[error("a transaction time-out of {timeout_ms} ms, not in 1..={max_ms}")]
+    /// The client's timeout for transactions is not positive, or too long.
+    #[error("a transaction timeout of {timeout_ms} ms, not in 1..={max_ms}")]
     Timeout {
-        /// The time-out in the request, in milliseconds.
+        /// The timeout in the request, in milliseconds.
         timeout_ms: i32,
-        /// The longest time-out that is allowed, in milliseconds.
+        /// The longest timeout that is allowed, in milliseconds.
         max_ms: i32,
     },
     /// The transactional id is unknown, or belongs to another producer id.
@@ -145,7 +147,7 @@ pub enum TransactionError {
         /// The producer that has the transactional id.
         current: ProducerKey,
     },
-    /// The last transaction, or the last change of the id, is still under way. The client asks again.
+    /// The last transaction, or the last change of the id, is still under way. The client retries.
     #[error("a change of the transactional id is under way")]
     Concurrent,
     /// The state of the transaction does not allow the request.

@@ -21,10 +21,12 @@ pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 /// The most ids that one call checks for expiration.
 const EXPIRATION_CHUNK: usize = 4_096;
 
-/// The most bytes of a tombstone without its id: versions, lengths, offset, attributes, and neither value nor headers.
+/// The most bytes of a tombstone without its id: versions, lengths, offset, attributes, and neither
+/// value nor headers.
 const TOMBSTONE: usize = 28;
 
-/// How long after a time-out the coordinator looks again for a producer id that it needs for the abort, in milliseconds.
+/// How long after a timeout the coordinator looks again for a producer id that it needs for the
+/// abort, in milliseconds.
 const PRODUCER_ID_MS: i64 = 1_000;
 
 /// What is due.
@@ -101,7 +103,8 @@ impl Deadlines {
         self.retries.pop_first().map(|(_, completion)| completion)
     }
 
-    /// Sets the deadline of an id. `is_valid` returns whether an id still has a deadline that was set before.
+    /// Sets the deadline of an id. `is_valid` returns whether an id still has a deadline that was
+    /// set before.
     fn set_timeout(
         &mut self,
         at: Monotonic,
@@ -110,7 +113,7 @@ impl Deadlines {
         is_valid: impl Fn(u32, Monotonic) -> bool,
     ) {
         self.replaced += usize::from(is_replacing);
-        // A client that shortens its time-out again and again must not fill the memory.
+        // A client that shortens its timeout again and again must not fill the memory.
         if self.replaced > self.timeouts.len() / 2 + 16 {
             self.timeouts.retain(|&Reverse((at, id))| is_valid(id, at));
             self.replaced = 0;
@@ -121,7 +124,8 @@ impl Deadlines {
 
 /// Ids by the time of their last change, in steps of some minutes.
 ///
-/// An id moves to its step when a sweep checks it, not whenever it is used. Until then it is in an earlier one.
+/// An id moves to its step when a sweep checks it, not whenever it is used. Until then it is in an
+/// earlier one.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
     /// A step has 2^`width` milliseconds.
@@ -227,8 +231,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Aborts a transaction if it has timed out. While the id has a pending change nothing happens: a transaction that is open
-    /// afterwards gets a new deadline.
+    /// Aborts a transaction if it has timed out. While the id has a pending change nothing happens:
+    /// a transaction that is open afterwards gets a new deadline.
     pub(super) fn abort_if_timed_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.timeout = NEVER;
