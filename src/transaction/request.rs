@@ -171,6 +171,18 @@ pub enum TransactionError {
         /// The number of known ids.
         ids: usize,
     },
+    /// `DescribeTransactions` names an id that is unknown.
+    #[error("no such transactional id")]
+    UnknownId,
+    /// The coordinator is still being loaded.
+    #[error("the coordinator is being loaded")]
+    Loading,
+    /// The log did not take the record, or the coordinator is closed.
+    #[error("not written: {code}")]
+    NotWritten {
+        /// The code for the client.
+        code: ErrorCode,
+    },
     /// The request would take the coordinator beyond its
     /// [limit on bytes](super::TransactionConfig::with_bytes_max).
     #[error("the coordinator holds {bytes} bytes, and has no room for more")]
@@ -193,18 +205,6 @@ pub enum TransactionError {
         bytes: usize,
         /// The size limit of a batch.
         max: usize,
-    },
-    /// `DescribeTransactions` names an id that is unknown.
-    #[error("no such transactional id")]
-    UnknownId,
-    /// The coordinator is still being loaded.
-    #[error("the coordinator is being loaded")]
-    Loading,
-    /// The log did not take the record, or the coordinator is closed.
-    #[error("not written: {code}")]
-    NotWritten {
-        /// The code for the client.
-        code: ErrorCode,
     },
 }
 
