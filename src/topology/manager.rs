@@ -131,8 +131,8 @@ impl TopologyManager {
     /// id any more. O(1).
     ///
     /// Call it whenever a streams group appears or disappears, gets its first member or loses its
-    /// last one, or when its [`Belief`] changes: after every write, and when records are replayed
-    /// or rolled back.
+    /// last one, or when its [`Belief`](super::Belief) changes: after every write, and when records
+    /// are replayed or rolled back.
     pub fn observe(&mut self, group_id: &str, latest: Option<&StreamsGroup>) {
         if !self.is_active() {
             return;
