@@ -1,11 +1,13 @@
 //! Decoding of requests and responses from an untrusted peer.
 
+use super::encode::malformed;
 use super::fields::settle;
 use super::{WireError, guard};
 use bytes::Bytes;
 use core::fmt::Display;
 use kafka_protocol::messages::{
-    ApiKey, FetchResponse, RequestHeader, RequestKind, ResponseHeader, ResponseKind,
+    ApiKey, DescribeAclsRequest, FetchResponse, RequestHeader, RequestKind, ResponseHeader,
+    ResponseKind,
 };
 use kafka_protocol::protocol::Decodable;
 
@@ -106,7 +108,23 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), Wi
         |bytes, version| RequestKind::decode(key, bytes, version),
     )?;
     settle(&mut body);
+    if let RequestKind::DescribeAcls(filter) = &body
+        && has_unknown_element(filter)
+    {
+        return Err(malformed(api_key, version)("the filter has an UNKNOWN element"));
+    }
     Ok((header, body))
+}
+
+/// Whether an enum of the filter has the code 0, `UNKNOWN`. Kafka refuses that as it parses.
+fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
+    [
+        filter.resource_type_filter,
+        filter.pattern_type_filter,
+        filter.operation,
+        filter.permission_type,
+    ]
+    .contains(&0)
 }
 
 /// Decodes a response to a fetch request of this version, header and body, under the same checks

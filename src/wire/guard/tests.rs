@@ -119,6 +119,8 @@ impl Sparse {
 
     fn value(&mut self, kind: &'static Kind) {
         match kind {
+            // As an enum's code, 0 is `UNKNOWN`, which `DescribeAcls` may not have.
+            Kind::Fixed(1) => self.bytes.push(1),
             Kind::Fixed(size) => self.bytes.extend(vec![0; *size]),
             Kind::Boolean => self.bytes.push(0),
             Kind::Option(_) => self.bytes.push(u8::MAX),

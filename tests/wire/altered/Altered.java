@@ -53,6 +53,7 @@ public final class Altered {
         ApiKeys.OFFSET_FOR_LEADER_EPOCH, ApiKeys.ALTER_PARTITION,
         ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DELETE_RECORDS, ApiKeys.DESCRIBE_CONFIGS, ApiKeys.ALTER_CONFIGS,
         ApiKeys.DESCRIBE_LOG_DIRS, ApiKeys.INCREMENTAL_ALTER_CONFIGS, ApiKeys.DESCRIBE_TOPIC_PARTITIONS,
+        ApiKeys.DESCRIBE_ACLS,
     };
     private static final ApiKeys[] MORE_RESPONSES = {
         ApiKeys.ALTER_PARTITION,

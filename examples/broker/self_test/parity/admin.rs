@@ -19,8 +19,12 @@ use kafka_protocol::messages::{
 #[tokio::test]
 async fn describe_acls_reports_that_security_is_disabled() {
     let mut client = start().await;
+    let any = DescribeAclsRequest::default()
+        .with_resource_type_filter(1)
+        .with_operation(1)
+        .with_permission_type(1);
     for version in 1..=3 {
-        let response = client.call(version, &DescribeAclsRequest::default()).await.unwrap();
+        let response = client.call(version, &any).await.unwrap();
         assert_eq!((response.error_code, response.resources.len()), (54, 0));
     }
 }
