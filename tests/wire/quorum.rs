@@ -146,7 +146,7 @@ fn an_answer_has_a_message_only_if_it_is_an_error() {
     assert_eq!((removed.error_code, removed.error_message), (0, None));
     let refused = kraft::add_voter_response(&Err(ChangeError::ChangePending));
     assert_eq!(refused.error_code, ErrorCode::RequestTimedOut.code());
-    assert_eq!(refused.error_message.as_deref(), Some("another change of voters is under way"));
+    assert_eq!(refused.error_message.as_deref(), Some("another change of voters is in progress"));
 }
 
 #[test]
