@@ -270,7 +270,7 @@ mod inline_text;
 mod journal;
 mod limits;
 mod member_id;
-mod moves;
+mod migration;
 mod name_order;
 mod racks;
 mod regex;

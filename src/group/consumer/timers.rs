@@ -8,7 +8,7 @@ use super::group::{ConsumerGroup, Member, MemberTimers};
 use super::leave::Removal;
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Then, TimerKey};
 use crate::group::journal::WriteFailure;
-use crate::group::moves::ClassicMemberThen;
+use crate::group::migration::ClassicMemberThen;
 use crate::group::timers::{Timer, Timers};
 use crate::time::Monotonic;
 
