@@ -222,6 +222,34 @@ fn no_machine_knows_another_or_the_wire() {
     }
 }
 
+/// The parts of `group` that serve several group types import none of them, and classic groups
+/// do not import what is built on them.
+#[test]
+fn the_lower_parts_of_group_import_no_higher_one() {
+    const GROUP_TYPES: &[&str] = &["classic", "consumer", "migration", "coordinator"];
+    let rules = [
+        ("group/journal", GROUP_TYPES),
+        ("group/timers", GROUP_TYPES),
+        ("group/write", GROUP_TYPES),
+        ("group/offsets", GROUP_TYPES),
+        ("group/assignor", GROUP_TYPES),
+        ("group/classic", &["consumer", "migration"]),
+    ];
+    let source = source();
+    for (part, forbidden) in rules {
+        let files = source.iter().filter(|(path, _)| path.with_extension("").starts_with(part));
+        assert!(files.clone().next().is_some(), "there is no src/{part}");
+        for (path, text) in files {
+            for (number, line) in library_lines(text) {
+                let import = forbidden
+                    .iter()
+                    .find(|it| has_word(line, it) && line.contains(&format!("{it}::")));
+                assert_eq!(import, None, "src/{}:{number}", path.display());
+            }
+        }
+    }
+}
+
 /// The compiler checks the examples with their hidden lines, as doc tests.
 #[test]
 fn examples_show_all_that_they_need() {

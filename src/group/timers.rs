@@ -65,7 +65,6 @@ impl<K: Copy> Timers<K> {
         }
     }
 
-    #[inline(never)]
     fn queue_anew(&mut self, timer: &mut Option<Timer>, key: K, due: Due) {
         self.cancel(timer);
         self.queue.insert(due, key);

@@ -87,7 +87,7 @@ impl Turn<'_> {
     }
 
     /// Starts a rebalance, and logs why.
-    pub(super) fn rebalance(&mut self, reason: &'static str) {
+    pub(in crate::group) fn rebalance(&mut self, reason: &'static str) {
         info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
         self.prepare();
     }

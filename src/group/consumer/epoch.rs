@@ -1,98 +1,76 @@
 //! When a group needs a new assignment: its epoch, and the hash of what it subscribes to.
 
 use super::group::{Change, ConsumerGroup, Member};
+use super::handle::ConsumerGroupMut;
 use super::request::ConsumerGroupError;
-use crate::group::coordinator::{GroupCoordinator, GroupEnv};
+use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind};
 use crate::group::topic_hash::MetadataHash;
 use crate::metadata::{ImageChanges, MetadataImage};
-use crate::time::Monotonic;
 use alloc::vec::Vec;
+use tracing::info;
 
-impl GroupCoordinator {
-    /// Raises the epoch of a group whose members have asked for other topics or another assignor (`bumps`), or whose topics are others in
-    /// the cluster than when that was last compared.
+impl ConsumerGroupMut<'_> {
+    /// Bumps the group epoch if the request has a reason for it, or if a metadata refresh is due
+    /// and finds one.
     ///
     /// # Errors
-    /// `Failed`, if there is no epoch after the present one. Deviation: Kafka goes on with a negative one, and never assigns anything
-    /// again.
+    /// `Failed`, if there is no next epoch. Deviation: Kafka goes on with a negative one, and never
+    /// computes a target again.
     pub(in crate::group) fn raise_epoch(
         &mut self,
-        number: u32,
-        bumps: bool,
-        env: &GroupEnv<'_>,
+        reason: Option<&'static str>,
     ) -> Result<(), ConsumerGroupError> {
-        let Some(group) = self.consumer_group(number) else { return Ok(()) };
-        if !bumps && !group.metadata.has_expired(env.now) {
+        if reason.is_none() && !self.group.metadata.has_expired(self.now) {
             return Ok(());
         }
-        let bumps = bumps || group.has_stale_target(env.image);
-        let hash = self.hash_of_topics(number, env);
-        self.bump(number, bumps, hash)?;
-        let Some(group) = self.consumer_group_mut(number) else { return Ok(()) };
-        group.metadata.refreshed(env.now);
-        if group.has_legacy_record() {
-            self.write(number, Change::Legacy(false));
+        self.bump(reason)?;
+        self.group.metadata.refreshed(self.now);
+        if self.group.has_legacy_record() {
+            self.write(Change::Legacy(false));
         }
         Ok(())
     }
 
-    /// The same after expressions were resolved. The time of the next comparison stays if nothing has changed.
+    /// The same after a resolution of regexes. The refresh deadline stays if nothing has changed.
     pub(super) fn refresh_after_resolution(
         &mut self,
-        number: u32,
-        bumps: bool,
-        env: &GroupEnv<'_>,
+        has_other_topics: bool,
     ) -> Result<(), ConsumerGroupError> {
-        let is_stale = |group: &ConsumerGroup| group.has_stale_target(env.image);
-        let bumps = bumps || self.consumer_group(number).is_some_and(is_stale);
-        let hash = self.hash_of_topics(number, env);
-        if self.bump(number, bumps, hash)?
-            && let Some(group) = self.consumer_group_mut(number)
-        {
-            group.metadata.refreshed(env.now);
+        if self.bump(has_other_topics.then_some("regex matches other topics"))? {
+            self.group.metadata.refreshed(self.now);
         }
         Ok(())
     }
 
-    /// Raises the epoch because members have gone: always, even if they subscribed to nothing. Returns the new one.
-    pub(super) fn bump_after_farewell(
+    /// Writes a new group epoch if the caller has a reason, or the metadata hash or the target is
+    /// out of date. Returns whether it did.
+    pub(super) fn bump(
         &mut self,
-        number: u32,
-        env: &GroupEnv<'_>,
-    ) -> Result<(), ConsumerGroupError> {
-        let hash = self.hash_of_topics(number, env);
-        self.bump(number, true, hash).map(drop)
-    }
-
-    /// Writes a new epoch if there is a reason. Returns whether there is.
-    fn bump(
-        &mut self,
-        number: u32,
-        bumps: bool,
-        hash: MetadataHash,
+        reason: Option<&'static str>,
     ) -> Result<bool, ConsumerGroupError> {
-        let Some(group) = self.consumer_group(number) else { return Ok(false) };
-        let bumps = bumps || hash != group.metadata.metadata_hash();
-        if bumps {
-            let epoch = group.next_epoch()?;
-            self.write(number, Change::Epoch(Some((epoch, hash))));
-            self.stats.epochs += 1;
-        }
-        Ok(bumps)
+        let hash = self.metadata_hash();
+        let reason = match reason {
+            Some(reason) => reason,
+            None if hash != self.group.metadata.metadata_hash() => "topic metadata changed",
+            None if self.group.has_stale_target(self.image) => "regex matches other topics",
+            None => return Ok(false),
+        };
+        let epoch = self.group.next_epoch()?;
+        self.write(Change::Epoch(Some((epoch, hash))));
+        self.stats.epochs += 1;
+        info!(group = self.id, epoch, reason, "rebalance");
+        Ok(true)
     }
 
-    pub(in crate::group) fn hash_of_topics(
-        &mut self,
-        number: u32,
-        env: &GroupEnv<'_>,
-    ) -> MetadataHash {
-        self.follow_topics(number);
-        let Self { groups, subscriptions, stats, .. } = self;
-        stats.comparisons += 1;
-        let group = groups.get(number);
-        group.map_or(MetadataHash::NONE, |group| subscriptions.metadata_hash(&group.id, env.image))
+    /// The hash of the topics that the group subscribes to now.
+    pub(in crate::group) fn metadata_hash(&mut self) -> MetadataHash {
+        self.sync_subscription();
+        self.stats.comparisons += 1;
+        self.subscriptions.metadata_hash(self.id, self.image)
     }
+}
 
+impl GroupCoordinator {
     /// The cluster's topics have changed; `env` has the image after the change. Consumer groups that subscribe to any of them find out
     /// with their next heartbeats whether they need a new assignment. To be called for each change. O(changed topics and the groups
     /// on them).
@@ -102,7 +80,7 @@ impl GroupCoordinator {
         let concerned = self.subscriptions.on_image_changes(changes, env.image);
         let concerned: Vec<u32> = concerned.filter_map(|id| self.groups.find(id)).collect();
         for number in concerned {
-            if let Some(group) = self.consumer_group_mut(number) {
+            if let Some(Group { kind: Kind::Consumer(group), .. }) = self.groups.get_mut(number) {
                 group.metadata.request_refresh();
             }
         }
@@ -139,10 +117,5 @@ impl ConsumerGroup {
         self.used_expressions() > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
-    }
-
-    /// Whether there is nothing to find out for the group: what its topics are, what its expressions match, who shall own what.
-    pub(super) fn is_steady(&self, now: Monotonic) -> bool {
-        !self.needs_target() && self.used_expressions() == 0 && !self.metadata.has_expired(now)
     }
 }

@@ -43,9 +43,8 @@ struct Subscribers {
 
 /// Counts over the members of a group. Each depends on what members and expressions are now, and not on how they came to be that.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(super) struct Index {
-    /// How many expressions members use. Each heartbeat reads it.
+    /// How many expressions members use.
     pub(super) used_expressions: usize,
     /// Members by instance id.
     pub(super) instances: BTreeMap<Box<str>, u32>,

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::assignment::CurrentAssignment;
 use super::describe::ConsumerGroupDescription;
 use super::group::{ConsumerGroup, Member};
+use super::timers::Lapse;
 use crate::group::coordinator::{GroupAnswer, InspectGroups, Then};
 use crate::group::timers::Timer;
 use crate::metadata::MetadataImage;
@@ -76,11 +77,7 @@ impl InspectGroups<'_> {
 
 impl InspectedConsumerMember {
     fn new(member: &Member) -> Self {
-        let at = |timer: Option<&Timer>| timer.map(Timer::at);
-        let timers = &member.timers;
-        let [join, sync] = [0, 1].map(|place| {
-            at(timers.classic.as_ref().and_then(|timers| timers.get(place)?.as_ref()))
-        });
+        let at = |lapse| member.timers.get(lapse).map(Timer::at);
         let metadata = member.metadata();
         Self {
             member_id: member.id().into(),
@@ -94,10 +91,10 @@ impl InspectedConsumerMember {
                 let names = classic.protocols.iter().map(|protocol| (&*protocol.name).into());
                 (classic.session_timeout_ms, names.collect())
             }),
-            session: at(timers.session.as_ref()),
-            rebalance: at(timers.rebalance.as_ref()),
-            join,
-            sync,
+            session: at(Lapse::Session),
+            rebalance: at(Lapse::Rebalance),
+            join: at(Lapse::Join),
+            sync: at(Lapse::Sync),
         }
     }
 }

@@ -1,13 +1,18 @@
-//! Members that leave, for good or for a while, and those that are removed.
+//! Members that leave, for good or temporarily, and members that are fenced.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use tracing::info;
 
 use super::assignment::{CurrentAssignment, OwnedPartition};
-use super::group::{AWAY, Change, ConsumerGroup};
+use super::group::{AWAY, Change, ConsumerGroup, MemberKey};
+use super::handle::ConsumerGroupMut;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, LEAVE};
+use super::timers::Lapse;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::shared_list::SharedList;
+use crate::group::write::Records;
+use crate::sort::sort;
 use crate::time::Timestamp;
 
 /// Why members are removed from a group.
@@ -15,73 +20,71 @@ use crate::time::Timestamp;
 pub(in crate::group) enum Removal {
     /// The member has sent a heartbeat with epoch -1.
     Left,
-    /// A timeout or `LeaveGroup` removes them.
-    Fenced,
+    LeaveGroup,
+    Timeout(Lapse),
+}
+
+impl Removal {
+    pub(in crate::group) const fn reason(self) -> &'static str {
+        match self {
+            Self::Left => "member left",
+            Self::LeaveGroup => "LeaveGroup request",
+            Self::Timeout(Lapse::Session) => "session timeout",
+            Self::Timeout(Lapse::Rebalance) => "rebalance timeout",
+            Self::Timeout(Lapse::Join) => "join timeout",
+            Self::Timeout(Lapse::Sync) => "sync timeout",
+        }
+    }
 }
 
 impl ConsumerGroup {
-    /// Who leaves, or is to be removed.
+    /// The member with this id, which must own the instance id if one is given.
     ///
     /// # Errors
     /// `NoMember`, `Fenced`.
-    pub(in crate::group) fn leaver(
+    pub(in crate::group) fn validate_member(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<u32, ConsumerGroupError> {
+    ) -> Result<MemberKey, ConsumerGroupError> {
         let Some(instance_id) = instance_id else {
             return self.find(member_id).ok_or(ConsumerGroupError::NoMember);
         };
-        let member = self.find_instance(instance_id).ok_or(ConsumerGroupError::NoMember)?;
-        let is_it = self.member(member).is_some_and(|member| member.id() == member_id);
-        if is_it { Ok(member) } else { Err(ConsumerGroupError::Fenced) }
+        let key = self.find_instance(instance_id).ok_or(ConsumerGroupError::NoMember)?;
+        let is_owner = self.member(key).is_some_and(|member| member.id() == member_id);
+        if is_owner { Ok(key) } else { Err(ConsumerGroupError::Fenced) }
+    }
+
+    /// Adds the tombstones of all records of the group, without applying them: the caller removes
+    /// or replaces the group as a whole.
+    pub(in crate::group) fn put_tombstones(&self, id: &str, records: &mut Records) {
+        let members = || self.members().map(|(_, member)| member.id());
+        let resolved = self.expressions().filter(|(_, regex)| regex.resolution.is_some());
+        { members().map(|member| Change::Assignment(member, None)) }
+            .chain(members().map(|member| Change::Target(member, None)))
+            .chain([Change::Assigned(None)])
+            .chain(members().map(|member| Change::Metadata(member, None)))
+            .chain(resolved.map(|(regex, _)| Change::Expression(regex, None)))
+            .chain([Change::Legacy(false), Change::Epoch(None)])
+            .for_each(|tombstone| tombstone.put(id, records));
     }
 }
 
 impl GroupCoordinator {
-    /// `LeaveGroup`, by which an administrator removes members: each by its id, or by its instance id with an empty or its own id.
-    /// Those that are found go together. Returns a result for each of them, in their order.
-    ///
-    /// # Errors
-    /// `Failed`, if the group has come to its last epoch. Nothing changed.
-    pub(in crate::group) fn dismiss(
-        &mut self,
-        number: u32,
-        members: &[(&str, Option<&str>)],
-        env: &GroupEnv<'_>,
-    ) -> Result<Vec<Result<(), ConsumerGroupError>>, ConsumerGroupError> {
-        let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
-        let found = members.iter().map(|&(member_id, instance_id)| {
-            let by_instance = instance_id.and_then(|instance_id| group.find_instance(instance_id));
-            match by_instance {
-                Some(member) if member_id.is_empty() => Ok(member),
-                _ => group.leaver(member_id, instance_id),
-            }
-        });
-        let found: Vec<Result<u32, ConsumerGroupError>> = found.collect();
-        let mut leavers: Vec<u32> = found.iter().filter_map(|found| found.ok()).collect();
-        leavers.sort_unstable();
-        leavers.dedup();
-        if !leavers.is_empty() {
-            self.remove_members(number, &leavers, Removal::Fenced, env)?;
-        }
-        Ok(found.into_iter().map(|found| found.map(drop)).collect())
-    }
-
-    /// A member leaves.
-    pub(super) fn hear_farewell(
+    /// A heartbeat with epoch -1 or -2.
+    pub(super) fn handle_leave(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
-        env: &mut GroupEnv<'_>,
+        env: &GroupEnv<'_>,
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
-        let number = self.groups.find(heartbeat.group_id);
-        let number = number.ok_or(ConsumerGroupError::NoGroup)?;
-        let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
-        let member = group.leaver(heartbeat.member_id, heartbeat.instance_id)?;
+        let handle = self.find_consumer(heartbeat.group_id, env);
+        let mut handle = handle.ok_or(ConsumerGroupError::NoGroup)?;
+        let member = handle.group.validate_member(heartbeat.member_id, heartbeat.instance_id)?;
         if heartbeat.member_epoch == LEAVE {
+            let number = handle.key.number;
             self.remove_members(number, &[member], Removal::Left, env)?;
         } else {
-            self.step_aside(number, member);
+            handle.leave_temporarily(member);
         }
         Ok(ConsumerHeartbeatAnswer {
             new_member_id: None,
@@ -91,11 +94,42 @@ impl GroupCoordinator {
         })
     }
 
-    /// A static member leaves for a while. It keeps what it may use, and its session goes on; what it had to give up is free.
-    fn step_aside(&mut self, number: u32, member: u32) {
-        let group = self.consumer_group(number);
-        let Some(entry) = group.and_then(|group| group.member(member)) else { return };
-        let before = entry.assignment();
+    /// Removes members, whose keys are sorted and distinct. If only classic members remain, the
+    /// group is downgraded.
+    ///
+    /// # Errors
+    /// `Failed`, if the group has reached its last epoch. Nothing changed.
+    pub(in crate::group) fn remove_members(
+        &mut self,
+        number: u32,
+        members: &[MemberKey],
+        removal: Removal,
+        env: &GroupEnv<'_>,
+    ) -> Result<(), ConsumerGroupError> {
+        let mut handle = self.consumer(number, env).ok_or(ConsumerGroupError::NoGroup)?;
+        for member in members.iter().filter_map(|&key| handle.group.member(key)) {
+            let (group, member, reason) = (handle.id, member.id(), removal.reason());
+            match removal {
+                Removal::Timeout(_) => info!(group, member, reason, "member fenced"),
+                Removal::Left | Removal::LeaveGroup => info!(group, member, reason, "member left"),
+            }
+        }
+        let Some(classic) = handle.downgrade_without(members, removal) else {
+            return handle.remove_members(members, removal);
+        };
+        if let Some(mut classic) = self.finish_downgrade(number, classic, env) {
+            classic.rebalance("the group was downgraded");
+        }
+        Ok(())
+    }
+}
+
+impl ConsumerGroupMut<'_> {
+    /// A static member leaves with epoch -2. It keeps its assigned partitions, and its session goes
+    /// on. The partitions that it had to revoke are free.
+    fn leave_temporarily(&mut self, key: MemberKey) {
+        let Some(member) = self.group.member(key) else { return };
+        let before = member.assignment();
         let assigned = before.assigned.iter().map(|owned| OwnedPartition { epoch: 0, ..*owned });
         let assignment = CurrentAssignment {
             state: before.state,
@@ -104,62 +138,39 @@ impl GroupCoordinator {
             assigned: assigned.collect(),
             pending: SharedList::EMPTY,
         };
-        let id = Box::<str>::from(entry.id());
-        self.write(number, Change::Assignment(&id, Some(assignment)));
+        let id = Box::<str>::from(member.id());
+        self.write(Change::Assignment(&id, Some(assignment)));
     }
 
-    /// Removes members, by their numbers in order and each once. What they had is free, and the others get it with the next assignment,
-    /// which their next heartbeat brings about. If only members of the classic protocol are left, the group becomes a classic one.
-    ///
-    /// # Errors
-    /// `Failed`, if the group has come to its last epoch. Nothing changed.
-    pub(in crate::group) fn remove_members(
+    /// Frees the members' partitions, and bumps the group epoch even if they subscribed to nothing.
+    fn remove_members(
         &mut self,
-        number: u32,
-        members: &[u32],
+        members: &[MemberKey],
         removal: Removal,
-        env: &GroupEnv<'_>,
     ) -> Result<(), ConsumerGroupError> {
-        if self.downgrade_without(number, members, removal, env) {
-            return Ok(());
+        let epoch = self.group.next_epoch()?;
+        let (mut ids, mut regexes): (Vec<Box<str>>, Vec<Box<str>>) = (Vec::new(), Vec::new());
+        for &key in members {
+            // A rollback derives these anew. The timers of the classic protocol follow from no
+            // record, so they stay set and come back with the member.
+            self.cancel_timer(key, Lapse::Session);
+            self.cancel_timer(key, Lapse::Rebalance);
+            if let Some(member) = self.group.member(key) {
+                ids.push(member.id().into());
+                regexes.extend(member.metadata().expression().map(Box::from));
+            }
         }
-        let Some(group) = self.consumer_group(number) else { return Ok(()) };
-        let epoch = group.next_epoch()?;
-        let leavers = members.iter().filter_map(|&member| {
-            let entry = group.member(member)?;
-            let expression = entry.metadata().expression().map(Box::<str>::from);
-            Some((Box::<str>::from(entry.id()), member, expression))
-        });
-        let mut leavers: Vec<_> = leavers.collect();
-        leavers.sort_unstable();
-        for (id, member, _) in &leavers {
-            self.cancel_timers(number, *member);
-            self.bury_member(number, id);
+        sort(&mut ids);
+        for id in &ids {
+            self.delete_member(id);
         }
-        let expressions = leavers.into_iter().filter_map(|(_, _, expression)| expression);
-        let mut expressions: Vec<_> = expressions.collect();
-        expressions.sort_unstable();
-        expressions.dedup();
-        self.bury_unused_expressions(number, expressions);
-        self.bump_after_farewell(number, env)?;
-        if self.consumer_group(number).is_some_and(ConsumerGroup::is_empty) {
-            self.write(number, Change::Assigned(Some((epoch, Timestamp::default()))));
+        sort(&mut regexes);
+        regexes.dedup();
+        self.delete_unused_regexes(regexes);
+        self.bump(Some(removal.reason()))?;
+        if self.group.is_empty() {
+            self.write(Change::Assigned(Some((epoch, Timestamp::default()))));
         }
         Ok(())
-    }
-
-    /// Forgets a consumer group without members, and writes so.
-    pub(in crate::group) fn bury_consumer_group(&mut self, number: u32) {
-        let Some(group) = self.consumer_group(number) else { return };
-        let resolved = group.resolved_expressions();
-        self.write(number, Change::Assigned(None));
-        for expression in &resolved {
-            self.write(number, Change::Expression(expression, None));
-        }
-        self.write(number, Change::Legacy(false));
-        self.write(number, Change::Epoch(None));
-        if let Some(undo) = self.remove_group(number) {
-            self.journal.changed(undo);
-        }
     }
 }

@@ -1,59 +1,41 @@
-//! Who a request is from, and what it changes of what the member has said.
+//! Which member a request is from, and what it changes in that member's metadata.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use tracing::info;
 
 use super::assignment::{CurrentAssignment, OwnedReport, find};
-use super::group::{Change, ConsumerGroup, Member, MemberMetadata};
+use super::group::{Change, ConsumerGroup, Member, MemberKey, MemberMetadata};
+use super::handle::ConsumerGroupMut;
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat};
 use crate::codec::SHORT_TEXT_MAX;
-use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
 use crate::topic::TopicName;
 
-/// Who a request is from.
+/// The member that a request is from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum Sender {
-    /// The member with this number.
-    Member(u32),
+    Member(MemberKey),
     /// A member that the group does not know yet.
     New,
-    /// A static member that comes back under a new id, in place of the one with this number.
-    Replaces(u32),
+    /// A static member that rejoins, and replaces this one.
+    Replaces(MemberKey),
 }
 
-/// What a request has changed of its member.
-#[derive(Clone, Copy, Debug, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+/// What a request has changed in its member.
+#[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Update {
-    pub(in crate::group) member: u32,
+    pub(in crate::group) member: MemberKey,
     /// The request has added it to the group.
-    pub(in crate::group) is_new: bool,
-    /// Its topics or its regular expression are others than before.
+    pub(super) is_new: bool,
+    /// Its topics or its regex have changed.
     pub(in crate::group) has_new_subscription: bool,
-    /// Nobody in the group had its regular expression.
-    pub(in crate::group) has_new_expression: bool,
-    /// The group needs a new assignment.
-    pub(in crate::group) bumps: bool,
-    pub(in crate::group) replaced: Replaced,
-}
-
-/// What was found when a static member took the place of its former self.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::group) struct Replaced {
-    /// Its new id was another member of the group, which is gone now.
-    takes_two_places: bool,
-    /// Its former self had no target, as opposed to an empty one.
-    lacked_target: bool,
-}
-
-impl Update {
-    /// The member, if the empty target that was written for it stands for none.
-    pub(in crate::group) fn without_target(&self) -> Option<u32> {
-        self.replaced.lacked_target.then_some(self.member)
-    }
+    /// The reason for a new group epoch, if there is one.
+    pub(in crate::group) bump: Option<&'static str>,
+    /// It replaces a member without a target, so the empty target that it was given stands for none.
+    pub(super) lacks_target: bool,
 }
 
 impl ConsumerGroup {
@@ -105,8 +87,8 @@ impl ConsumerGroup {
     /// `Full`.
     pub(in crate::group) const fn check_size(
         &self,
-        by_id: Option<u32>,
-        by_instance: Option<u32>,
+        by_id: Option<MemberKey>,
+        by_instance: Option<MemberKey>,
         max_size: usize,
     ) -> Result<(), ConsumerGroupError> {
         if by_id.is_none() && by_instance.is_none() && self.len() >= max_size {
@@ -126,7 +108,7 @@ impl ConsumerGroup {
     /// `Epoch`.
     pub(super) fn check_epoch(
         &self,
-        member: u32,
+        member: MemberKey,
         received: i32,
         owned: Option<OwnedReport<'_>>,
     ) -> Result<(), ConsumerGroupError> {
@@ -151,48 +133,33 @@ impl ConsumerGroup {
     }
 }
 
-/// Whether a request says another text than the one that is known.
-fn differs(known: Option<&str>, said: Option<&str>) -> bool {
-    said.is_some_and(|said| Some(said) != known)
+/// Whether a request has a value, and another one than the member.
+fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
+    sent.is_some_and(|sent| Some(sent) != known)
 }
 
-/// Whether these are other topics than a member has, which are in order.
-fn are_others(known: &[TopicName], said: &[&str]) -> bool {
-    let is_same = known.len() == said.len()
-        && known.iter().zip(said).all(|(known, said)| known.as_str() == *said);
-    if is_same {
+/// Whether a request names other topics than the member's sorted ones. It may name them in any
+/// order, and more than once. Allocates only for more than 16,384 topics that are out of order.
+fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
+    if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
         return false;
     }
-    // A client may name them in any order, and more than once. Each has a bit; only more than 16,384 take memory.
-    let (mut few, mut many, words) = ([0_u64; 256], Vec::new(), known.len().div_ceil(64));
-    let is_said = few.get_mut(..words).unwrap_or_else(|| {
-        many.resize(words, 0);
+    let (mut few, mut many) = ([false; 16_384], Vec::new());
+    let is_sent = few.get_mut(..known.len()).unwrap_or_else(|| {
+        many.resize(known.len(), false);
         &mut many
     });
-    for name in said {
-        let Ok(place) = known.binary_search_by(|known| compare_names(known, name)) else {
+    for name in sent {
+        let index = known.binary_search_by(|known| compare_names(known, name));
+        let Some(is_sent) = index.ok().and_then(|index| is_sent.get_mut(index)) else {
             return true;
         };
-        if let Some(word) = is_said.get_mut(place / 64) {
-            *word |= 1 << (place % 64);
-        }
+        *is_sent = true;
     }
-    is_said.iter().map(|word| word.count_ones() as usize).sum::<usize>() < known.len()
+    is_sent.contains(&false)
 }
 
 impl MemberMetadata {
-    /// Whether a request says nothing new about its client. Topics, expression and assignor are not compared.
-    #[inline(always)]
-    pub(super) fn has_client_of(&self, heartbeat: &ConsumerHeartbeat<'_>) -> bool {
-        let timeout_ms = heartbeat.rebalance_timeout_ms;
-        *self.client_id == *heartbeat.client_id
-            && *self.client_host == *heartbeat.client_host
-            && self.classic.is_none()
-            && !differs(self.instance_id.as_deref(), heartbeat.instance_id)
-            && !differs(self.rack_id.as_deref(), heartbeat.rack_id)
-            && (timeout_ms == -1 || timeout_ms == self.rebalance_timeout_ms)
-    }
-
     /// Whether Kafka can read its record. It takes no longer text in a value than in a key.
     fn fits_record(&self) -> bool {
         let texts = [&self.instance_id, &self.rack_id, &self.assignor];
@@ -211,7 +178,12 @@ impl MemberMetadata {
         let expression = heartbeat.expression.map(|expression| expression.text);
         let topics = heartbeat.topics.filter(|topics| are_others(&self.topics, topics));
         let is_same = topics.is_none()
-            && self.has_client_of(heartbeat)
+            && *self.client_id == *heartbeat.client_id
+            && *self.client_host == *heartbeat.client_host
+            && self.classic.is_none()
+            && !differs(self.instance_id.as_deref(), instance_id)
+            && !differs(self.rack_id.as_deref(), rack_id)
+            && [-1, self.rebalance_timeout_ms].contains(&rebalance_timeout_ms)
             && !differs(self.expression.as_deref(), expression)
             && !differs(self.assignor.as_deref(), assignor);
         if is_same {
@@ -242,132 +214,108 @@ impl MemberMetadata {
     }
 }
 
-impl GroupCoordinator {
-    /// Takes over what a heartbeat says of its member, who is made or takes the place of another if need be.
+impl ConsumerGroupMut<'_> {
+    /// Applies the fields of a heartbeat to its member, which is created or replaced if need be.
     pub(super) fn update_member(
         &mut self,
         request: RequestId,
-        number: u32,
         sender: Sender,
         member_id: &str,
         heartbeat: &ConsumerHeartbeat<'_>,
-        env: &mut GroupEnv<'_>,
     ) -> Result<Update, ConsumerGroupError> {
-        let replaced = match sender {
-            Sender::Replaces(former) => self.replace_member(number, former, member_id),
-            Sender::Member(_) | Sender::New => Replaced::default(),
-        };
-        let group = self.consumer_group(number).ok_or(ConsumerGroupError::NoGroup)?;
-        let member = match sender {
-            Sender::Member(member) => Some(member),
-            Sender::New => None,
-            Sender::Replaces(_) => group.find(member_id),
-        };
-        let entry = member.and_then(|member| group.member(member));
-        let unknown;
-        let before = if let Some(entry) = entry {
-            entry.metadata()
-        } else {
-            unknown = MemberMetadata::new();
-            &unknown
-        };
-        let metadata = before.updated(heartbeat);
-        if let (Some(member), None, false) = (member, &metadata, replaced.takes_two_places)
-            && group.used_expressions() == 0
-        {
-            return Ok(Update { member, replaced, ..Update::default() });
-        }
-        let compiles = heartbeat.expression.is_none_or(|expression| expression.compiles);
-        let update = self.change_metadata(request, number, member_id, metadata, compiles, env)?;
-        Ok(Update { bumps: update.bumps || replaced.takes_two_places, replaced, ..update })
+        let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
+        self.update_metadata(request, sender, member_id, compiles, |before| match before {
+            Some(before) => before.updated(heartbeat),
+            None => MemberMetadata::new().updated(heartbeat),
+        })
     }
 
-    /// Writes what a member has said, if that is new, and all that follows for the regular expressions of its group.
-    pub(in crate::group) fn change_metadata(
+    /// Replaces a static member that rejoins, and writes what `updated` makes of the member's
+    /// metadata unless that is `None`. Asks for a resolution of the group's regexes if one is due.
+    pub(in crate::group) fn update_metadata(
         &mut self,
         request: RequestId,
-        number: u32,
+        sender: Sender,
         member_id: &str,
-        metadata: Option<MemberMetadata>,
         compiles: bool,
-        env: &GroupEnv<'_>,
+        updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
     ) -> Result<Update, ConsumerGroupError> {
-        let no_group = ConsumerGroupError::NoGroup;
-        let group = self.consumer_group(number).ok_or(no_group)?;
-        let expressions = group.expressions_now();
-        let mut update = Update::default();
-        if let Some(metadata) = metadata {
+        let (key, lacks_target, mut bump) = match sender {
+            Sender::Member(key) => (Some(key), false, None),
+            Sender::New => (None, false, None),
+            Sender::Replaces(former) => {
+                let lacks_target =
+                    self.group.member(former).is_some_and(|it| it.target_record().is_none());
+                let bump = self.replace_member(former, member_id).then_some("member replaced");
+                (self.group.find(member_id), lacks_target, bump)
+            }
+        };
+        let mut regexes = self.group.regexes();
+        let before = key.and_then(|key| self.group.member(key)).map(Member::metadata);
+        let mut has_new_subscription = false;
+        if let Some(metadata) = updated(before) {
             if !metadata.fits_record() {
                 return Err(ConsumerGroupError::Failed);
             }
-            let growth = group.metadata_growth(member_id, &metadata);
-            self.quota().check(growth)?;
-            update.is_new = growth.members > 0;
-            let before = group.find(member_id).and_then(|member| group.member(member));
-            let unknown = MemberMetadata::new();
-            let before = before.map_or(&unknown, Member::metadata);
+            self.quota().check(self.group.metadata_growth(member_id, &metadata))?;
+            let blank = MemberMetadata::new();
+            let before = before.unwrap_or(&blank);
             let has_other_topics = before.topics != metadata.topics;
-            let has_other_expression = before.expression != metadata.expression;
-            let former_expression = before.expression().map(Box::<str>::from);
-            let assignor = self.preferred_assignor(number);
-            self.write(number, Change::Metadata(member_id, Some(Box::new(metadata))));
-            update.has_new_subscription = has_other_topics || has_other_expression;
-            update.bumps = has_other_topics || assignor != self.preferred_assignor(number);
-            if has_other_expression {
-                let change = self.follow_expression(
-                    number,
-                    member_id,
-                    former_expression.as_deref(),
-                    compiles,
-                )?;
-                update.has_new_expression = change.is_new;
-                update.bumps |= change.has_other_topics;
+            let regex_change = (before.expression != metadata.expression)
+                .then(|| [before, &metadata].map(|it| it.expression().map(Box::<str>::from)));
+            has_new_subscription = has_other_topics || regex_change.is_some();
+            let assignor = self.config.consumer.preferred_place(self.group);
+            self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
+            if assignor != self.config.consumer.preferred_place(self.group) {
+                bump = Some("assignor changed");
             }
-            self.follow_topics(number);
+            let mut has_other_matches = false;
+            if let Some([former, regex]) = regex_change {
+                (regexes.has_new, has_other_matches) =
+                    self.change_regex(former.as_deref(), regex.as_deref(), compiles)?;
+            }
+            if has_other_topics || has_other_matches {
+                bump = Some(if key.is_some() { "subscription changed" } else { "member joined" });
+            }
+            self.sync_subscription();
         }
-        let group = self.consumer_group(number).ok_or(no_group)?;
-        update.member = group.find(member_id).ok_or(ConsumerGroupError::NoMember)?;
-        self.resolve_if_due(request, number, expressions, update.has_new_expression, env);
-        Ok(update)
+        let member = key.or_else(|| self.group.find(member_id));
+        let member = member.ok_or(ConsumerGroupError::NoMember)?;
+        self.resolve_if_due(request, regexes);
+        Ok(Update { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
     }
 
-    /// Puts a static member that comes back in the place of its former self, with all that it had.
+    /// Gives a static member that rejoins all that its former id had. Returns whether its new id
+    /// belonged to another member.
     ///
-    /// Deviation: if the new id was another member of the group, that one goes. Kafka makes one member of the two, with the target of
-    /// the absent one. What the other had belongs to nobody until the next assignment.
-    pub(in crate::group) fn replace_member(
-        &mut self,
-        number: u32,
-        former: u32,
-        member_id: &str,
-    ) -> Replaced {
-        let Some(group) = self.consumer_group(number) else { return Replaced::default() };
-        let Some(entry) = group.member(former) else { return Replaced::default() };
-        let former_id = Box::<str>::from(entry.id());
-        let metadata = entry.metadata().clone();
-        let target = entry.target_record().cloned();
-        let lacked_target = target.is_none();
+    /// Deviation: that other member is removed. Kafka merges the two and keeps the static member's
+    /// target, so the other's partitions have no consumer until the next assignment.
+    fn replace_member(&mut self, former: MemberKey, member_id: &str) -> bool {
+        let Some(member) = self.group.member(former) else { return false };
+        let former_id = Box::<str>::from(member.id());
+        let metadata = member.metadata().clone();
+        let target = member.target_record().cloned().unwrap_or_default();
         let assignment =
-            CurrentAssignment { epoch: 0, former_epoch: 0, ..entry.assignment().clone() };
-        let other = group.find(member_id).filter(|&other| other != former);
-        if let Some(other) = other {
-            let expression = group.member(other).and_then(|other| other.metadata().expression());
-            let expression = expression.map(Box::<str>::from);
-            // Its timers go with it, and come back with it if the request is refused.
-            self.bury_member(number, member_id);
-            self.bury_unused_expressions(number, expression);
+            CurrentAssignment { epoch: 0, former_epoch: 0, ..member.assignment().clone() };
+        info!(group = self.id, member = member_id, former = &*former_id, "static member replaced");
+        let other = self.group.find(member_id).filter(|&other| other != former);
+        if let Some(other) = other.and_then(|other| self.group.member(other)) {
+            let regex = other.metadata().expression().map(Box::<str>::from);
+            // Its timers go with it, and come back with it in a rollback.
+            self.delete_member(member_id);
+            self.delete_unused_regexes(regex);
         }
-        self.bury_member(number, &former_id);
-        self.write(number, Change::Metadata(member_id, Some(Box::new(metadata))));
-        self.write(number, Change::Target(member_id, Some(target.unwrap_or_default())));
-        self.write(number, Change::Assignment(member_id, Some(assignment)));
-        Replaced { takes_two_places: other.is_some(), lacked_target }
+        self.delete_member(&former_id);
+        self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
+        self.write(Change::Target(member_id, Some(target)));
+        self.write(Change::Assignment(member_id, Some(assignment)));
+        other.is_some()
     }
 
-    /// Writes that a member is gone.
-    pub(super) fn bury_member(&mut self, number: u32, member_id: &str) {
-        self.write(number, Change::Assignment(member_id, None));
-        self.write(number, Change::Target(member_id, None));
-        self.write(number, Change::Metadata(member_id, None));
+    /// Writes the tombstones of a member.
+    pub(super) fn delete_member(&mut self, member_id: &str) {
+        self.write(Change::Assignment(member_id, None));
+        self.write(Change::Target(member_id, None));
+        self.write(Change::Metadata(member_id, None));
     }
 }

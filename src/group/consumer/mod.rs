@@ -1,6 +1,5 @@
 //! Consumer groups: the protocol of KIP-848.
 
-mod apply;
 mod assignment;
 mod commit;
 mod config;
@@ -8,6 +7,7 @@ mod describe;
 mod epoch;
 mod expressions;
 mod group;
+mod handle;
 mod heartbeat;
 mod index;
 mod inspect;
@@ -16,6 +16,7 @@ mod members;
 mod reconcile;
 mod records;
 mod request;
+mod rollback;
 mod target;
 mod timers;
 mod usage;
@@ -33,12 +34,15 @@ pub use request::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, TopicExpression,
 };
 
-pub(super) use apply::{ConsumerUndo, TakenBack};
 pub(super) use config::ConsumerConfig;
-pub(super) use group::{Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberMetadata};
+pub(super) use group::{
+    Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberKey, MemberMetadata,
+};
+pub(super) use handle::ConsumerGroupMut;
 pub(super) use heartbeat::draw_member_id;
 pub(super) use leave::Removal;
-pub(super) use members::{Replaced, Sender, Update};
+pub(super) use members::Sender;
 pub(super) use records::sorted_topics;
-pub(super) use timers::{ConsumerThen, DroppedTimers, Lapse, MemberTimer};
+pub(super) use rollback::{ConsumerUndo, DroppedTimers, TakenBack};
+pub(super) use timers::{ConsumerThen, Lapse, MemberTimer};
 pub(super) use usage::PARTITION_BYTES;

@@ -171,7 +171,6 @@ impl ConsumerHeartbeat<'_> {
     ///
     /// # Errors
     /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for texts that no record can hold.
-    #[inline(always)]
     pub(super) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;

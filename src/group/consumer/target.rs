@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::group::{Change, ConsumerGroup, Member};
+use super::handle::ConsumerGroupMut;
 use super::members::Update;
 use super::request::ConsumerGroupError;
 use super::usage::PARTITION_BYTES;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };
-use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::limits::Usage;
 use crate::group::shared_list::SharedList;
 use crate::group::write::RecordsSize;
@@ -30,12 +30,7 @@ fn record_size(ids: usize, target: &[TopicIdPartition]) -> RecordsSize {
     RecordsSize::record(32 + ids + 22 * topics + 4 * target.len())
 }
 
-impl GroupCoordinator {
-    /// The place of the assignor that most members vote for.
-    pub(super) fn preferred_assignor(&self, number: u32) -> Option<usize> {
-        self.config.consumer.preferred_place(self.consumer_group(number)?)
-    }
-
+impl ConsumerGroupMut<'_> {
     /// Makes the target assignment of a group anew if it is out of date, and old enough. Only targets that change are written, and that
     /// of a member that `update` has left without one.
     ///
@@ -46,54 +41,51 @@ impl GroupCoordinator {
     /// `Limit`; `Failed`, if the assignor fails.
     pub(in crate::group) fn assign(
         &mut self,
-        number: u32,
-        update: &Update,
-        env: &GroupEnv<'_>,
+        update: Option<&Update>,
     ) -> Result<(), ConsumerGroupError> {
-        let Some(group) = self.consumer_group(number) else { return Ok(()) };
-        if !group.needs_target() || self.is_assigned_recently(number, env.time) {
+        let group = &*self.group;
+        if !group.needs_target()
+            || self.is_assigned_recently()
+            || self.backoff.may_rebalance(self.now).is_err()
+        {
             return Ok(());
         }
-        if self.groups.get(number).is_some_and(|it| it.backoff.may_rebalance(env.now).is_err()) {
-            return Ok(());
-        }
-        let (epoch, without_target) = (group.epoch(), update.without_target());
+        let epoch = group.epoch();
+        let without_target = update.filter(|it| it.lacks_target).map(|it| it.member);
         let assignor = self.config.consumer.preferred(group).ok_or(ConsumerGroupError::Failed)?;
-        let input = Input::new(group, env.image);
+        let input = Input::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.peak_partitions());
         let mut growth = Usage::bytes(added.saturating_mul(PARTITION_BYTES));
         let mut quota = self.quota();
-        if update.is_new {
+        if update.is_some_and(|it| it.is_new) {
             // A new member may not use the reserve. It is counted already.
             (growth.members, quota.used.members) = (1, quota.used.members - 1);
         }
         if let Err(limit) = quota.check(growth) {
-            if update.is_new || update.has_new_subscription {
+            if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
                 return Err(limit.into());
             }
-            if let Some(group) = self.groups.get_mut(number) {
-                warn!(group = &*group.id, %limit, "a consumer group keeps its old assignment");
-                group.backoff.rebalance_failed(env.now, false);
-            }
+            warn!(group = self.id, %limit, "a consumer group keeps its old assignment");
+            self.backoff.rebalance_failed(self.now, false);
             return Ok(());
         }
         let assignment = input.assign(&**assignor).map_err(|error| {
-            warn!(assignor = assignor.name(), %error, "a consumer group cannot be assigned");
+            warn!(group = self.id, assignor = assignor.name(), %error, "a consumer group cannot be assigned");
             ConsumerGroupError::Failed
         })?;
         let changed: Vec<(Box<str>, Target)> = { group.members() }
             .enumerate()
-            .filter_map(|(place, (seat, member))| {
+            .filter_map(|(place, (key, member))| {
                 let now = || input.partitions(&assignment, place);
-                let is_same = { member.target_record().filter(|_| without_target != Some(seat)) }
+                let is_same = { member.target_record().filter(|_| without_target != Some(key)) }
                     .is_some_and(|before| before.iter().copied().eq(now()));
                 (!is_same).then(|| (member.id().into(), now().collect()))
             })
             .collect();
-        self.write_targets(number, changed);
-        self.write(number, Change::Assigned(Some((epoch, env.time))));
+        self.write_targets(changed);
+        self.write(Change::Assigned(Some((epoch, self.time))));
         self.journal.split_point();
         Ok(())
     }
@@ -104,12 +96,13 @@ impl GroupCoordinator {
     /// again. A log that ends in between is safe to load. The epoch of the assignment comes last, so
     /// the group is assigned anew. And members first lose partitions and only then gain others, so
     /// no partition is in two targets.
-    fn write_targets(&mut self, number: u32, mut targets: Vec<(Box<str>, Target)>) {
-        let group_id = self.groups.get(number).map_or(0, |group| group.id.len());
+    fn write_targets(&mut self, mut targets: Vec<(Box<str>, Target)>) {
+        let group_id = self.id.len();
         let sizes = targets.iter().map(|(id, target)| record_size(group_id + id.len(), target));
         let size = sizes.fold(record_size(group_id, &[]), RecordsSize::plus);
         let is_split = !self.journal.fits_batch(size);
-        if is_split && let Some(group) = self.consumer_group(number) {
+        if is_split {
+            let group = &*self.group;
             let reduced = targets.iter().filter_map(|(id, target)| {
                 let before = group.member(group.find(id)?)?.target();
                 let kept = before.iter().filter(|it| target.binary_search(it).is_ok());
@@ -122,7 +115,7 @@ impl GroupCoordinator {
         }
         self.journal.split_point();
         for (id, target) in targets {
-            self.write(number, Change::Target(&id, Some(target)));
+            self.write(Change::Target(&id, Some(target)));
             if is_split {
                 self.journal.split_point();
             }
@@ -133,14 +126,10 @@ impl GroupCoordinator {
     ///
     /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock was set back is not assigned until
     /// the clock has come so far again.
-    fn is_assigned_recently(&self, number: u32, now: Timestamp) -> bool {
-        let Some(group) = self.groups.get(number) else { return false };
-        let interval = self.settings(&group.id).assignment_interval_ms;
-        let made = self.consumer_group(number).map(ConsumerGroup::assignment_time);
-        made.is_some_and(|made| {
-            let until = made.saturating_add(interval.into());
-            made != Timestamp::default() && made <= now && now < until
-        })
+    fn is_assigned_recently(&self) -> bool {
+        let made = self.group.assignment_time();
+        let until = made.saturating_add(self.settings.assignment_interval_ms.into());
+        made != Timestamp::default() && (made..until).contains(&self.time)
     }
 }
 

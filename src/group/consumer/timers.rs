@@ -1,85 +1,65 @@
-//! Members that have been silent, or have kept others waiting, for too long.
+//! The timers of a consumer group's members, and the fencing of a member whose timer fires.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use super::assignment::MemberState;
-use super::group::{ConsumerGroup, Member, MemberTimers};
+use super::group::{ConsumerGroup, MemberKey, MemberTimers};
+use super::handle::ConsumerGroupMut;
 use super::leave::Removal;
-use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Then, TimerKey};
+use crate::group::coordinator::{GroupCoordinator, GroupEnv, Then, TimerKey};
 use crate::group::journal::WriteFailure;
 use crate::group::migration::ClassicMemberThen;
 use crate::group::timers::{Timer, Timers};
-use crate::time::Monotonic;
 
-/// After how many milliseconds a member is removed again whose removal was not written.
-const RETRY_MS: i64 = 500;
+/// The back-off before a removal whose write was refused is tried again, in milliseconds.
+const RETRY_MS: i32 = 500;
 
-/// What has taken too long.
+/// The timeouts of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum Lapse {
-    /// The member has said nothing.
+    /// It has sent no heartbeat.
     Session,
-    /// The member has kept partitions that it was told to give up.
+    /// It has not revoked its partitions.
     Rebalance,
-    /// The member speaks the classic protocol, and has not joined again.
+    /// It uses the classic protocol, and has not joined again.
     Join,
-    /// The member speaks the classic protocol, and has joined without asking what to do.
+    /// It uses the classic protocol, and has joined without sending a `SyncGroup`.
     Sync,
 }
 
 /// A timer of a member of a consumer group.
 ///
-/// Deviation: timers of either protocol go with their group. In Kafka they may hit a later group of the same id.
+/// Deviation: timers of either protocol go with their group. In Kafka they may hit a later group of
+/// the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct MemberTimer {
     pub(in crate::group) group: u32,
-    pub(in crate::group) member: u32,
+    pub(in crate::group) member: MemberKey,
     pub(in crate::group) lapse: Lapse,
 }
 
-/// A timer that has ended. It names its member as the log does: others may have got the numbers since then.
+/// A timer that has fired. It has ids, since the keys may be reused before its write fails.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct EndedTimer {
+pub(in crate::group) struct FiredTimer {
     group: Box<str>,
     member: Box<str>,
     lapse: Lapse,
     epoch: i32,
 }
 
-/// The timers of a member whose join was rolled back. They belong to the member id: if the rollback
-/// restores an earlier member with that id, its last heartbeat still counts.
-#[derive(Clone, Debug)]
-pub(in crate::group) struct DroppedTimers {
-    group: Box<str>,
-    member: Box<str>,
-    timers: MemberTimers,
-}
-
-impl DroppedTimers {
-    /// `None` for a member of the classic protocol, whose timers start when its join is committed.
-    pub(super) fn of(group_id: &str, member: &Member) -> Option<Self> {
-        member.metadata().classic.is_none().then(|| Self {
-            group: group_id.into(),
-            member: member.id().into(),
-            timers: member.timers.clone(),
-        })
-    }
-}
-
-/// What follows on a decision on a consumer group when all that was written up to it is replicated, or when that has failed.
+/// What follows an operation on a consumer group when its write is committed, or has failed.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ConsumerThen {
-    /// A timer has ended. If its member was not removed, it is set again.
-    TimerEnded(EndedTimer),
-    /// The answer to a heartbeat is to tell a member of the classic protocol to join again, and its time for that has begun.
-    ToldToJoin { group: Box<str>, member: Box<str> },
-    /// A member of the classic protocol gets its answer.
+    /// The timer is set again if the removal of its member is rolled back.
+    TimerFired(FiredTimer),
+    /// A heartbeat has started the join timer of a classic member.
+    JoinRequested { group: Box<str>, member: Box<str> },
+    /// A classic member gets its response.
     Classic(Box<ClassicMemberThen>),
 }
 
 impl MemberTimers {
-    fn of(&mut self, lapse: Lapse) -> &mut Option<Timer> {
+    pub(in crate::group) fn of(&mut self, lapse: Lapse) -> &mut Option<Timer> {
         match lapse {
             Lapse::Session => &mut self.session,
             Lapse::Rebalance => &mut self.rebalance,
@@ -90,253 +70,196 @@ impl MemberTimers {
         }
     }
 
-    /// Those that are set, and maybe others.
-    fn lapses(&self) -> impl Iterator<Item = Lapse> + use<> {
+    pub(in crate::group) fn get(&self, lapse: Lapse) -> Option<&Timer> {
+        let [join, sync] = self.classic.as_deref().unwrap_or(&[None, None]);
+        match lapse {
+            Lapse::Session => self.session.as_ref(),
+            Lapse::Rebalance => self.rebalance.as_ref(),
+            Lapse::Join => join.as_ref(),
+            Lapse::Sync => sync.as_ref(),
+        }
+    }
+
+    /// The kinds of timers that may be set.
+    fn kinds(&self) -> impl Iterator<Item = Lapse> + use<> {
         let classic = self.classic.as_ref().map(|_| [Lapse::Join, Lapse::Sync]);
         [Lapse::Session, Lapse::Rebalance].into_iter().chain(classic.into_iter().flatten())
     }
 
     pub(super) fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
-        for lapse in self.lapses() {
+        for lapse in self.kinds() {
             timers.cancel(self.of(lapse));
         }
     }
 
-    /// Takes the timers of a member up that is back. Those that would have ended in the meantime end a little later.
-    pub(super) fn resume(&mut self, group: u32, member: u32, timers: &mut Timers<TimerKey>) {
-        for lapse in self.lapses() {
-            timers.resume(self.of(lapse), MemberTimer { group, member, lapse }.into());
+    /// Queues the timers of a member that a rollback has restored. Overdue ones fire next.
+    pub(super) fn resume(&mut self, group: u32, member: MemberKey, timers: &mut Timers<TimerKey>) {
+        for lapse in self.kinds() {
+            timers.resume(self.of(lapse), TimerKey::Consumer(MemberTimer { group, member, lapse }));
         }
     }
 }
 
 impl ConsumerGroup {
-    /// Where the timer of a member is held.
+    /// Where a timer is held. `None` if its member is gone.
     pub(in crate::group) fn timer(&mut self, timer: MemberTimer) -> Option<&mut Option<Timer>> {
-        self.timers_mut(timer.member).map(|timers| timers.of(timer.lapse))
+        self.member_mut(timer.member).map(|member| member.timers.of(timer.lapse))
     }
 
-    /// Takes the timers of a group up that is back.
+    /// Queues the timers of a group that a rollback has restored.
     pub(in crate::group) fn resume_timers(&mut self, number: u32, timers: &mut Timers<TimerKey>) {
-        let members: Vec<u32> = self.members().map(|(member, _)| member).collect();
-        for member in members {
-            if let Some(held) = self.timers_mut(member) {
-                held.resume(number, member, timers);
+        for key in self.member_keys() {
+            if let Some(member) = self.member_mut(key) {
+                member.timers.resume(number, key, timers);
             }
         }
     }
 }
 
-impl From<MemberTimer> for TimerKey {
-    fn from(timer: MemberTimer) -> Self {
-        Self::Consumer(timer)
+impl ConsumerGroupMut<'_> {
+    /// Lets a timer fire in `ms` milliseconds.
+    pub(in crate::group) fn set_timer(&mut self, member: MemberKey, lapse: Lapse, ms: i32) {
+        let timer = MemberTimer { group: self.key.number, member, lapse };
+        let held = self.group.timer(timer);
+        debug_assert!(held.is_some(), "only members have timers");
+        if let Some(held) = held {
+            self.timers.set(held, TimerKey::Consumer(timer), self.now.saturating_add(ms.into()));
+        }
+    }
+
+    pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, lapse: Lapse) {
+        if let Some(member) = self.group.member_mut(member) {
+            self.timers.cancel(member.timers.of(lapse));
+        }
+    }
+
+    /// Gives a member a whole session.
+    ///
+    /// Deviation: a classic member always has its own session timeout. After a load Kafka gives it
+    /// that of the group.
+    pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
+        let classic = self.group.member(key).and_then(|it| it.metadata().classic.as_ref());
+        let ms = classic.map_or(self.settings.session_timeout_ms, |it| it.session_timeout_ms);
+        self.set_timer(key, Lapse::Session, ms);
+    }
+
+    /// Derives a member's timers from its state: it has a session, and a rebalance timer exactly
+    /// while it revokes partitions. Timers that fit the state keep their deadlines.
+    ///
+    /// Deviation: this also runs after a rollback. Kafka leaves timers as the refused change has
+    /// set them, so that members stay forever or are fenced for nothing.
+    pub(in crate::group) fn sync_timers(&mut self, key: MemberKey) {
+        if self.group.member(key).is_some_and(|member| member.timers.session.is_none()) {
+            self.renew_session(key);
+        }
+        self.sync_revocation_timer(key, false);
+    }
+
+    /// The rebalance timer's part of [`sync_timers`](Self::sync_timers). `restarts` gives a member
+    /// the whole timeout for a new revocation.
+    ///
+    /// Deviation: a static member that has left temporarily gets none. After a load Kafka may fence
+    /// it long before its session ends.
+    pub(super) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
+        let Some(member) = self.group.member(key).filter(|it| !it.is_away()) else { return };
+        let (timers, assignment) = (&member.timers, member.assignment());
+        let is_running = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch;
+        if assignment.state != MemberState::Unrevoked {
+            self.cancel_timer(key, Lapse::Rebalance);
+        } else if (restarts || !is_running) && member.metadata().classic.is_none() {
+            // A classic member has a join timer instead.
+            self.start_revocation_timer(
+                key,
+                assignment.epoch,
+                member.metadata().rebalance_timeout_ms,
+            );
+        }
+    }
+
+    fn start_revocation_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
+        self.set_timer(key, Lapse::Rebalance, ms);
+        if let Some(member) = self.group.member_mut(key) {
+            member.timers.rebalance_epoch = epoch;
+        }
+    }
+
+    /// Starts the timers of all members. A load has lost the join timers, so a classic member that
+    /// revokes partitions gets a rebalance timer too.
+    pub(super) fn start_timers_after_load(&mut self) {
+        for key in self.group.member_keys() {
+            self.sync_timers(key);
+            if let Some(member) = self.group.member(key)
+                && member.metadata().classic.is_some()
+                && member.assignment().state == MemberState::Unrevoked
+                && !member.is_away()
+            {
+                let ms = member.metadata().rebalance_timeout_ms;
+                self.start_revocation_timer(key, member.assignment().epoch, ms);
+            }
+        }
     }
 }
 
 impl GroupCoordinator {
-    pub(in crate::group) fn set_timer(&mut self, timer: MemberTimer, at: Monotonic) {
-        let Self { groups, timers, .. } = self;
-        if let Some(group) = groups.get_mut(timer.group)
-            && let Kind::Consumer(group) = &mut group.kind
-            && let Some(held) = group.timer(timer)
-        {
-            timers.set(held, timer.into(), at);
-        }
-    }
-
-    /// A member goes. If the log refuses that, it [gets](Self::mend_timers) these timers anew. Those of the classic protocol follow
-    /// from no record: they stay set, go with the member and come back with it.
-    pub(super) fn cancel_timers(&mut self, group: u32, member: u32) {
-        for lapse in [Lapse::Session, Lapse::Rebalance] {
-            self.cancel_timer(MemberTimer { group, member, lapse });
-        }
-    }
-
-    pub(in crate::group) fn cancel_timer(&mut self, timer: MemberTimer) {
-        let Self { groups, timers, .. } = self;
-        if let Some(group) = groups.get_mut(timer.group)
-            && let Kind::Consumer(group) = &mut group.kind
-            && let Some(held) = group.timer(timer)
-        {
-            timers.cancel(held);
-        }
-    }
-
-    /// A member lives for another session.
-    ///
-    /// Deviation: a member of the classic protocol always has its own time-out. After a load Kafka gives it that of the group.
-    pub(in crate::group) fn renew_session(&mut self, group: u32, member: u32, now: Monotonic) {
-        let Some(Group { id, kind: Kind::Consumer(entry), .. }) = self.groups.get(group) else {
-            return;
-        };
-        let timeout = match entry.member(member).and_then(|it| it.metadata().classic.as_ref()) {
-            Some(classic) => classic.session_timeout_ms,
-            None => self.settings(id).session_timeout_ms,
-        };
-        let timer = MemberTimer { group, member, lapse: Lapse::Session };
-        self.set_timer(timer, now.saturating_add(timeout.into()));
-    }
-
-    /// A member lives for a session, unless it does so already.
-    pub(in crate::group) fn begin_session(&mut self, group: u32, member: u32, now: Monotonic) {
-        let entry = self.consumer_group(group).and_then(|group| group.member(member));
-        if entry.is_some_and(|member| member.timers.session.is_none()) {
-            self.renew_session(group, member, now);
-        }
-    }
-
-    /// Gives the members of a group that was loaded their time-outs, from now on.
-    ///
-    /// Deviation: a static member that is away has none but that of its session. In Kafka it may be removed long before that ends.
-    pub(super) fn watch_loaded(&mut self, group: u32, now: Monotonic) {
-        let Some(entry) = self.consumer_group(group) else { return };
-        let members: Vec<u32> = entry.members().map(|(number, _)| number).collect();
-        for member in members {
-            self.renew_session(group, member, now);
-            let entry = self.consumer_group(group).and_then(|group| group.member(member));
-            if entry
-                .is_some_and(|it| it.assignment().state == MemberState::Unrevoked && !it.is_away())
-            {
-                self.expect_revocation(group, member, now);
-            }
-        }
-    }
-
-    /// A member has its time-out from now on to give up what it was told to, or has nothing to give up.
-    pub(in crate::group) fn watch_revocation(&mut self, group: u32, member: u32, now: Monotonic) {
-        let timer = MemberTimer { group, member, lapse: Lapse::Rebalance };
-        let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member)) else {
-            return;
-        };
-        // A member of the classic protocol has to join again within that time instead. It keeps the time-out that a load gave it.
-        if entry.assignment().state != MemberState::Unrevoked {
-            self.cancel_timer(timer);
-        } else if entry.metadata().classic.is_none() {
-            self.expect_revocation(group, member, now);
-        }
-    }
-
-    fn expect_revocation(&mut self, group: u32, member: u32, now: Monotonic) {
-        let timer = MemberTimer { group, member, lapse: Lapse::Rebalance };
-        let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member)) else {
-            return;
-        };
-        let (epoch, timeout) = (entry.assignment().epoch, entry.metadata().rebalance_timeout_ms);
-        self.set_timer(timer, now.saturating_add(timeout.into()));
-        if let Some(timers) =
-            { self.consumer_group_mut(group) }.and_then(|group| group.timers_mut(member))
-        {
-            timers.rebalance_epoch = epoch;
-        }
-    }
-
-    /// A member has been silent, or has kept others waiting, for too long. It is removed.
+    /// Fences the member whose timer is due.
     pub(in crate::group) fn member_timed_out(
         &mut self,
         timer: MemberTimer,
         env: &mut GroupEnv<'_>,
     ) {
-        let MemberTimer { group: number, member, lapse } = timer;
+        let MemberTimer { group: number, member: key, lapse } = timer;
+        let Some(mut handle) = self.consumer(number, env) else { return };
         match lapse {
-            Lapse::Session | Lapse::Rebalance => self.cancel_timer(timer),
-            // For a refusal that comes when the removal has timed out.
-            Lapse::Join | Lapse::Sync => self.set_timer(timer, env.now.saturating_add(RETRY_MS)),
+            Lapse::Session | Lapse::Rebalance => handle.cancel_timer(key, lapse),
+            // For a refusal that comes after the removal's write has timed out.
+            Lapse::Join | Lapse::Sync => handle.set_timer(key, lapse, RETRY_MS),
         }
-        let Some(group) = self.consumer_group(number) else { return };
-        let Some(entry) = group.member(member) else { return };
-        let epoch = match lapse {
-            Lapse::Rebalance => entry.timers.rebalance_epoch,
-            Lapse::Session | Lapse::Join | Lapse::Sync => entry.assignment().epoch,
-        };
-        let group_id =
-            self.groups.get(number).map(|group| Box::<str>::from(&*group.id)).unwrap_or_default();
-        let ended = EndedTimer { group: group_id, member: entry.id().into(), lapse, epoch };
-        if entry.assignment().epoch == epoch
-            && self.remove_members(number, &[member], Removal::Fenced, env).is_err()
+        let Some(member) = handle.group.member(key) else { return };
+        let current = member.assignment().epoch;
+        let epoch = if lapse == Lapse::Rebalance { member.timers.rebalance_epoch } else { current };
+        let fired =
+            FiredTimer { group: handle.id.into(), member: member.id().into(), lapse, epoch };
+        if epoch == current
+            && self.remove_members(number, &[key], Removal::Timeout(lapse), env).is_err()
         {
-            // The group has come to its last epoch.
+            // The group has reached its last epoch.
             self.abandon();
-            return self.set_again(&ended, env.now);
+            return self.retry_timer(&fired, env);
         }
-        self.decided(Some(Then::Consumer(ConsumerThen::TimerEnded(ended))), env);
+        self.decided(Some(Then::Consumer(ConsumerThen::TimerFired(fired))), env);
     }
 
-    /// Gives restored members the timers that their ids had last. `dropped` has the newest first.
-    pub(in crate::group) fn inherit_timers(&mut self, dropped: Vec<DroppedTimers>) {
-        for DroppedTimers { group, member, timers: last } in dropped.into_iter().rev() {
-            if let Some((number, Group { kind: Kind::Consumer(group), .. })) =
-                self.groups.find_mut(&group)
-                && let Some((member, Member { timers, .. })) = group.find_mut(&member)
-            {
-                let classic = timers.classic.clone();
-                timers.cancel(&mut self.timers);
-                *timers = MemberTimers { classic, ..last };
-                timers.resume(number, member, &mut self.timers);
+    /// Sets a timer again that has not removed its member.
+    fn retry_timer(&mut self, fired: &FiredTimer, env: &GroupEnv<'_>) {
+        let Some(mut handle) = self.find_consumer(&fired.group, env) else { return };
+        match (handle.group.find(&fired.member), fired.lapse) {
+            (Some(key), Lapse::Rebalance) => {
+                handle.start_revocation_timer(key, fired.epoch, RETRY_MS)
             }
+            (Some(key), lapse) => handle.set_timer(key, lapse, RETRY_MS),
+            (None, _) => {}
         }
     }
 
-    /// Sets a timer again that has ended in vain.
-    pub(in crate::group) fn set_again(&mut self, ended: &EndedTimer, now: Monotonic) {
-        let EndedTimer { group, member, lapse, epoch } = ended;
-        let Some(group) = self.groups.find(group) else { return };
-        let Some(member) = self.consumer_group(group).and_then(|group| group.find(member)) else {
-            return;
-        };
-        self.set_timer(MemberTimer { group, member, lapse: *lapse }, now.saturating_add(RETRY_MS));
-        if *lapse == Lapse::Rebalance
-            && let Some(timers) =
-                self.consumer_group_mut(group).and_then(|group| group.timers_mut(member))
-        {
-            timers.rebalance_epoch = *epoch;
-        }
-    }
-
-    /// Goes on with a decision on a consumer group.
+    /// Completes an operation on a consumer group.
     pub(in crate::group) fn follow_consumer(
         &mut self,
         then: ConsumerThen,
         result: Result<(), WriteFailure>,
-        env: &mut GroupEnv<'_>,
+        env: &GroupEnv<'_>,
     ) {
-        // After a time-out nothing is taken back. A member that was removed is still gone: one that has its id has joined again.
+        // A timeout rolls nothing back: a member with the id of a removed one has joined again.
         let is_refused =
-            matches!(result, Err(WriteFailure::Refused(_) | WriteFailure::RefusedWithOthers));
+            !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
         match then {
-            ConsumerThen::TimerEnded(ended) if is_refused => self.set_again(&ended, env.now),
-            ConsumerThen::ToldToJoin { group, member } if is_refused => {
-                self.excuse_join(&group, &member);
+            ConsumerThen::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
+            ConsumerThen::JoinRequested { group, member } if is_refused => {
+                if let Some(mut group) = self.find_consumer(&group, env) {
+                    group.excuse_join(&member);
+                }
             }
-            ConsumerThen::TimerEnded(_) | ConsumerThen::ToldToJoin { .. } => {}
+            ConsumerThen::TimerFired(_) | ConsumerThen::JoinRequested { .. } => {}
             ConsumerThen::Classic(then) => self.follow_classic_member(*then, result, env),
-        }
-    }
-
-    /// Sets the timers of members right that a refused write has put back: each has a session, and those that must give something up
-    /// have a time-out for that. Members whose records were not in the write have their timers still.
-    ///
-    /// Deviation: Kafka leaves timers as the refused change has set them. Members may then stay for ever, or be removed for nothing.
-    pub(super) fn mend_timers(&mut self, group: u32, mut members: Vec<u32>, now: Monotonic) {
-        let Some(entry) = self.consumer_group(group) else { return };
-        members.retain(|&member| entry.member(member).is_some_and(Member::is_member));
-        members.sort_by_key(|&member| entry.member(member).map(Member::id));
-        members.dedup();
-        for member in members {
-            self.mend_member(group, member, now);
-        }
-    }
-
-    /// Gives a member the timers that it lacks, and takes a time-out away that it does not need.
-    fn mend_member(&mut self, group: u32, member: u32, now: Monotonic) {
-        let Some(entry) = self.consumer_group(group).and_then(|group| group.member(member)) else {
-            return;
-        };
-        let (timers, assignment) = (&entry.timers, entry.assignment());
-        let is_watched = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch;
-        let (is_away, state) = (entry.is_away(), assignment.state);
-        self.begin_session(group, member, now);
-        if !is_away && (state != MemberState::Unrevoked || !is_watched) {
-            self.watch_revocation(group, member, now);
         }
     }
 }

@@ -171,7 +171,7 @@ impl GroupCoordinator {
     pub(in crate::group) fn bury(&mut self, number: u32) {
         let Some(Group { id, kind, .. }) = self.groups.get(number) else { return };
         match kind {
-            Kind::Consumer(_) => return self.bury_consumer_group(number),
+            Kind::Consumer(group) => group.put_tombstones(id, self.journal.records()),
             Kind::Classic(_) => {
                 let record = GroupRecord::GroupMetadata { group_id: (&**id).into(), value: None };
                 self.journal.records().put_record(&record).unwrap_or_default();

@@ -75,7 +75,9 @@ impl InspectGroups<'_> {
                 let is_joining = group.state == ClassicGroupState::PreparingRebalance;
                 (if is_joining { "join" } else { "sync" }, "")
             }
-            (TimerKey::Consumer(MemberTimer { member, lapse, .. }), Kind::Consumer(group)) => {
+            (TimerKey::Consumer(MemberTimer { member, lapse, .. }), Kind::Consumer(group))
+                if group.is_member(member) =>
+            {
                 let kind = match lapse {
                     Lapse::Join => "join",
                     Lapse::Rebalance => "rebalance",

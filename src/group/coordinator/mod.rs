@@ -31,7 +31,7 @@ pub use output::{GroupOutput, GroupResponse};
 pub(super) use replicated::ReplicatedGroup;
 pub use stats::GroupStats;
 
-use backoff::Backoff;
+pub(super) use backoff::Backoff;
 use load::Loading;
 use table::GroupTable;
 
@@ -54,9 +54,8 @@ use crate::request_id::RequestId;
 use crate::slab::Named;
 use crate::time::Monotonic;
 
-/// A group, whatever its kind. What a heartbeat reads of it lies together, right in the table: the id, and the start of `kind`.
+/// A group, whatever its kind.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(super) struct Group {
     pub(super) id: InlineText<40>,
     /// Tells it from a later group of the same name: results of writes are for the one that asked for them.
@@ -80,7 +79,6 @@ impl Named for Group {
 
 /// What kind of group it is.
 #[derive(Clone, Debug)]
-#[repr(u8)]
 pub(super) enum Kind {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
@@ -350,7 +348,7 @@ impl GroupCoordinator {
         self.back_off(wasted, refusal.is_oversized, env.now);
         self.follow_failures(env);
         self.lost.clear();
-        self.mend_groups(changed, write <= self.last_write_before_image, env.now);
+        self.mend_groups(changed, write <= self.last_write_before_image, env);
     }
 
     /// The partition is committed up to this offset, exclusive: its high watermark. Responses wait
@@ -384,7 +382,6 @@ impl GroupCoordinator {
     }
 
     /// Ends a decision whose records are in a batch of this kind. Returns also until when a request may wait for it.
-    #[inline(always)]
     fn end_decision(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Operation, Due) {
         if !self.vacated.is_empty() {
             self.watch_vacated(env);
@@ -419,7 +416,6 @@ impl GroupCoordinator {
     }
 
     /// Answers a request when all that was written so far is replicated.
-    #[inline(always)]
     pub(super) fn reply_when_replicated(
         &mut self,
         request: RequestId,
@@ -434,7 +430,6 @@ impl GroupCoordinator {
     }
 
     /// Answers a request at once.
-    #[inline(always)]
     pub(super) fn reply(&mut self, request: RequestId, answer: GroupAnswer) {
         self.effects.push_back(GroupEffect::Answer { request, answer });
     }
@@ -458,7 +453,6 @@ impl GroupCoordinator {
         }
     }
 
-    #[inline(never)]
     fn handle_earliest(&mut self, env: &mut GroupEnv<'_>) {
         let first = self.timers.first_due(env.now, &mut self.groups, timer_of);
         let waiting = self.journal.next_due().filter(|due| due.at() <= env.now);

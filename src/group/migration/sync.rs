@@ -9,7 +9,8 @@ use crate::group::classic::{
     ClassicGroupError, Heartbeat, LeaveAnswer, LeaveGroup, SyncAnswer, SyncGroup, rebalance_timeout,
 };
 use crate::group::consumer::{
-    ConsumerGroupError, ConsumerThen, Lapse, MemberState, MemberTimer, Update,
+    ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerThen, Lapse, MemberKey,
+    MemberState, MemberTimer, Removal,
 };
 use crate::group::coordinator::{
     GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Kind, Then, Undo,
@@ -35,30 +36,122 @@ impl From<ClassicMemberThen> for Then {
     }
 }
 
-impl GroupCoordinator {
-    /// The member of the classic protocol that a request is from.
+/// The classic protocol's form of an error of [`ConsumerGroup::validate_member`].
+const fn member_error(error: ConsumerGroupError) -> ClassicGroupError {
+    match error {
+        ConsumerGroupError::Fenced => ClassicGroupError::FencedInstance,
+        _ => ClassicGroupError::UnknownMember,
+    }
+}
+
+impl ConsumerGroup {
+    /// The classic member that a request is from.
     fn classic_member(
         &self,
-        number: u32,
-        (member_id, instance_id): (&str, Option<&str>),
+        member_id: &str,
+        instance_id: Option<&str>,
         generation: i32,
-    ) -> Result<u32, ClassicGroupError> {
-        let unknown = ClassicGroupError::UnknownMember;
-        let group = self.consumer_group(number).ok_or(unknown)?;
-        let member = group.leaver(member_id, instance_id).map_err(|error| match error {
-            ConsumerGroupError::Fenced => ClassicGroupError::FencedInstance,
-            _ => unknown,
-        })?;
-        let entry = group.member(member).filter(|member| member.metadata().classic.is_some());
-        let current = entry.ok_or(unknown)?.assignment().epoch;
+    ) -> Result<MemberKey, ClassicGroupError> {
+        let key = self.validate_member(member_id, instance_id).map_err(member_error)?;
+        let member = self.member(key).filter(|member| member.metadata().classic.is_some());
+        let current = member.ok_or(ClassicGroupError::UnknownMember)?.assignment().epoch;
         if generation == current {
-            Ok(member)
+            Ok(key)
         } else {
             Err(ClassicGroupError::Generation { received: generation, current })
         }
     }
 
-    /// `SyncGroup`: the member hears what it may read. Nobody assigns but the coordinator.
+    /// Whether a classic member would get another assignment, or has to report a revocation.
+    fn must_rejoin(&self, key: MemberKey) -> bool {
+        let Some(member) = self.member(key) else { return false };
+        let assignment = member.assignment();
+        let is_assigned = |partition| {
+            assignment.assigned.binary_search_by(|owned| owned.partition.cmp(partition)).is_ok()
+        };
+        match assignment.state {
+            _ if assignment.epoch < self.assignment_epoch() => true,
+            MemberState::Unrevoked => true,
+            MemberState::Unreleased => {
+                let mut missing = member.target().iter().filter(|it| !is_assigned(it));
+                missing.all(|&partition| self.is_free(partition))
+            }
+            MemberState::Stable | MemberState::Unknown => false,
+        }
+    }
+}
+
+impl ConsumerGroupMut<'_> {
+    fn sync_classic_member(
+        &mut self,
+        request: RequestId,
+        sync: &SyncGroup<'_>,
+    ) -> Result<Then, ClassicGroupError> {
+        let (group, unknown) = (&*self.group, ClassicGroupError::UnknownMember);
+        let key = group.classic_member(sync.member_id, sync.instance_id, sync.generation)?;
+        let member = group.member(key).ok_or(unknown)?;
+        let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
+        let first = classic.protocols.first().ok_or(unknown)?;
+        // Deviation: a member that joined before the upgrade names the protocol that its classic
+        // group had selected. Kafka accepts only its first one, and responds with a fatal error.
+        let has_joined_here = member.timers.get(Lapse::Sync).is_some();
+        let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
+        let is_accepted =
+            |name| classic.protocols.iter().take(accepted).any(|it| &*it.name == name);
+        if sync.protocol_type.is_some_and(|it| it != CONSUMER)
+            || !sync.protocol.is_none_or(is_accepted)
+        {
+            return Err(ClassicGroupError::Protocols);
+        }
+        let assignment = member.assignment();
+        if group.assignment_epoch() > assignment.epoch && assignment.state != MemberState::Unrevoked
+        {
+            self.start_join_timer(key);
+            return Err(ClassicGroupError::Rebalancing);
+        }
+        let assigned = assignment.assigned.iter().map(|owned| owned.partition);
+        let response = SyncAnswer {
+            protocol_type: sync.protocol_type.map(Arc::from),
+            protocol: sync.protocol.map(Arc::from),
+            assignment: assignment_bytes(&first.metadata, assigned, self.image),
+        };
+        let then = ClassicMemberThen {
+            request,
+            group: self.key,
+            member_id: member.id().into(),
+            session_ms: classic.session_timeout_ms,
+            sync_ms: None,
+            answer: GroupAnswer::Sync(Ok(response)),
+        };
+        Ok(then.into())
+    }
+
+    /// Gives a member its rebalance timeout to join again, unless that runs. Returns whether it did.
+    fn start_join_timer(&mut self, key: MemberKey) -> bool {
+        let member = self.group.member(key).filter(|it| it.timers.get(Lapse::Join).is_none());
+        let Some(metadata) = member.map(crate::group::consumer::Member::metadata) else {
+            return false;
+        };
+        let Some(classic) = &metadata.classic else { return false };
+        let ms = rebalance_timeout(metadata.rebalance_timeout_ms, classic.session_timeout_ms);
+        self.set_timer(key, Lapse::Join, ms);
+        true
+    }
+
+    /// Cancels the join timer of a member whose heartbeat failed with a refused write, if that
+    /// write was the reason to join. O(target of the member).
+    ///
+    /// Deviation: Kafka fences the member when the timer fires.
+    pub(in crate::group) fn excuse_join(&mut self, member_id: &str) {
+        if let Some(key) = self.group.find(member_id).filter(|&key| !self.group.must_rejoin(key)) {
+            self.cancel_timer(key, Lapse::Join);
+        }
+    }
+}
+
+impl GroupCoordinator {
+    /// `SyncGroup`: the member receives its assigned partitions. The request's own assignments are
+    /// ignored.
     pub(in crate::group) fn sync_with_consumer_group(
         &mut self,
         request: RequestId,
@@ -66,142 +159,44 @@ impl GroupCoordinator {
         sync: &SyncGroup<'_>,
         env: &mut GroupEnv<'_>,
     ) {
-        match self.sync_classic_member(request, number, sync, env) {
+        let group = self.consumer(number, env).ok_or(ClassicGroupError::UnknownMember);
+        match group.and_then(|mut group| group.sync_classic_member(request, sync)) {
             Ok(then) => self.decided(Some(then), env),
             Err(error) => self.reply(request, GroupAnswer::Sync(Err(error))),
         }
     }
 
-    fn sync_classic_member(
-        &mut self,
-        request: RequestId,
-        number: u32,
-        sync: &SyncGroup<'_>,
-        env: &GroupEnv<'_>,
-    ) -> Result<Then, ClassicGroupError> {
-        let unknown = ClassicGroupError::UnknownMember;
-        let ids = (sync.member_id, sync.instance_id);
-        let member = self.classic_member(number, ids, sync.generation)?;
-        let born = self.groups.get(number).map(|group| group.born).ok_or(unknown)?;
-        let group = self.consumer_group(number).ok_or(unknown)?;
-        let entry = group.member(member).ok_or(unknown)?;
-        let about = entry.metadata().classic.as_ref().ok_or(unknown)?;
-        let own = about.protocols.first().ok_or(unknown)?;
-        // Deviation: a member that joined before the upgrade names the protocol that its classic
-        // group had selected. Kafka accepts only its first one, and responds with a fatal error.
-        let has_joined_here =
-            entry.timers.classic.as_deref().is_some_and(|[_, sync]| sync.is_some());
-        let accepted = if has_joined_here { 1 } else { about.protocols.len() };
-        let is_accepted = |name| about.protocols.iter().take(accepted).any(|it| &*it.name == name);
-        if sync.protocol_type.is_some_and(|it| it != CONSUMER)
-            || !sync.protocol.is_none_or(is_accepted)
-        {
-            return Err(ClassicGroupError::Protocols);
-        }
-        let assignment = entry.assignment();
-        if group.assignment_epoch() > assignment.epoch && assignment.state != MemberState::Unrevoked
-        {
-            self.expect_join(number, member, env);
-            return Err(ClassicGroupError::Rebalancing);
-        }
-        let assigned = assignment.assigned.iter().map(|owned| owned.partition);
-        let answer = SyncAnswer {
-            protocol_type: sync.protocol_type.map(Arc::from),
-            protocol: sync.protocol.map(Arc::from),
-            assignment: assignment_bytes(&own.metadata, assigned, env.image),
-        };
-        let then = ClassicMemberThen {
-            request,
-            group: GroupKey { number, born },
-            member_id: entry.id().into(),
-            session_ms: about.session_timeout_ms,
-            sync_ms: None,
-            answer: GroupAnswer::Sync(Ok(answer)),
-        };
-        Ok(then.into())
-    }
-
-    /// `Heartbeat`: the member hears whether it has to join again.
+    /// `Heartbeat`: renews the member's session, and returns whether it has to join again.
     pub(in crate::group) fn hear_classic_member(
         &mut self,
         number: u32,
         heartbeat: &Heartbeat<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<(), ClassicGroupError> {
-        let ids = (heartbeat.member_id, heartbeat.instance_id);
-        let member = self.classic_member(number, ids, heartbeat.generation)?;
-        self.renew_session(number, member, env.now);
-        // Deviation: in Kafka members of the classic protocol never bring about a new assignment. If no other member is there, what
-        // has changed waits until one joins.
-        let is_alone = self.consumer_group(number).is_some_and(|it| !it.has_consumer_member());
-        if is_alone {
-            let made = { self.raise_epoch(number, false, env) }
-                .and_then(|()| self.assign(number, &Update::default(), env));
-            if made.is_err() {
-                self.abandon();
-            }
+        let Heartbeat { group_id, member_id, instance_id, generation } = *heartbeat;
+        let mut handle = self.consumer(number, env).ok_or(ClassicGroupError::UnknownMember)?;
+        let key = handle.group.classic_member(member_id, instance_id, generation)?;
+        handle.renew_session(key);
+        // Deviation: in Kafka the heartbeat of a classic member never computes a target. Without
+        // another member, a change waits until one joins.
+        if !handle.group.has_consumer_member()
+            && handle.raise_epoch(None).and_then(|()| handle.assign(None)).is_err()
+        {
+            self.abandon();
+            handle = self.consumer(number, env).ok_or(ClassicGroupError::UnknownMember)?;
         }
-        if self.has_news(number, member) {
-            if self.expect_join(number, member, env) && !self.journal.is_idle() {
-                let (group, member) = (heartbeat.group_id.into(), heartbeat.member_id.into());
-                self.note(Some(Then::Consumer(ConsumerThen::ToldToJoin { group, member })), env);
-            }
-            return Err(ClassicGroupError::Rebalancing);
+        if !handle.group.must_rejoin(key) {
+            return Ok(());
         }
-        Ok(())
+        if handle.start_join_timer(key) && !self.journal.is_idle() {
+            let (group, member) = (group_id.into(), member_id.into());
+            self.note(Some(Then::Consumer(ConsumerThen::JoinRequested { group, member })), env);
+        }
+        Err(ClassicGroupError::Rebalancing)
     }
 
-    /// Whether a member would get another assignment, or has to say what it has given up.
-    fn has_news(&self, number: u32, member: u32) -> bool {
-        let Some(group) = self.consumer_group(number) else { return false };
-        let Some(entry) = group.member(member) else { return false };
-        let assignment = entry.assignment();
-        let is_assigned = |partition| {
-            let place =
-                assignment.assigned.binary_search_by(|owned| owned.partition.cmp(partition));
-            place.is_ok()
-        };
-        match assignment.state {
-            _ if assignment.epoch < group.assignment_epoch() => true,
-            MemberState::Unrevoked => true,
-            MemberState::Unreleased => {
-                let mut missing = entry.target().iter().filter(|it| !is_assigned(it));
-                missing.all(|&partition| group.is_free(partition))
-            }
-            MemberState::Stable | MemberState::Unknown => false,
-        }
-    }
-
-    /// A member was told to join again, and has its rebalance time-out for that. Returns whether that time begins now.
-    fn expect_join(&mut self, group: u32, member: u32, env: &GroupEnv<'_>) -> bool {
-        let entry = self.consumer_group(group).and_then(|group| group.member(member));
-        let Some(entry) = entry else { return false };
-        let is_expected = entry
-            .timers
-            .classic
-            .as_ref()
-            .is_some_and(|timers| timers.first().is_some_and(Option::is_some));
-        let metadata = entry.metadata();
-        let Some(about) = metadata.classic.as_ref().filter(|_| !is_expected) else { return false };
-        let timeout = rebalance_timeout(metadata.rebalance_timeout_ms, about.session_timeout_ms);
-        let timer = MemberTimer { group, member, lapse: Lapse::Join };
-        self.set_timer(timer, env.now.saturating_add(timeout.into()));
-        true
-    }
-
-    /// A member has not heard that it is to join again, because the log has refused what was written before its heartbeat. If that was
-    /// the reason, it need not. O(target of the member).
-    ///
-    /// Deviation: Kafka removes it when the time to join is over.
-    pub(in crate::group) fn excuse_join(&mut self, group_id: &str, member_id: &str) {
-        let Some(group) = self.groups.find(group_id) else { return };
-        let member = self.consumer_group(group).and_then(|group| group.find(member_id));
-        if let Some(member) = member.filter(|&member| !self.has_news(group, member)) {
-            self.cancel_timer(MemberTimer { group, member, lapse: Lapse::Join });
-        }
-    }
-
-    /// Ends a timer in a group that a downgrade has replaced, in case the log refuses that. O(changes that are not replicated).
+    /// Cancels a timer in a group that a downgrade has replaced, in case that is rolled back.
+    /// O(uncommitted changes).
     fn cancel_displaced_timer(&mut self, key: GroupKey, member_id: &str, lapse: Lapse) {
         let displaced = self.journal.changes_mut().find_map(|undo| match undo {
             Undo::Group { before: Some(group), .. } if group.born == key.born => {
@@ -217,59 +212,65 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers a member of the classic protocol, if what it was told is replicated.
+    /// Responds to a classic member once all that the response rests on is committed.
     pub(in crate::group) fn follow_classic_member(
         &mut self,
         then: ClassicMemberThen,
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let ClassicMemberThen { request, group: key, member_id, session_ms, sync_ms, answer } =
-            then;
-        let is_same = self.groups.get(key.number).is_some_and(|group| group.born == key.born);
-        let group = self.consumer_group(key.number).filter(|_| is_same);
-        let member = group.and_then(|group| group.find(&member_id));
-        if let Err(failure) = result {
-            if let Some(member) = member.filter(|_| failure == WriteFailure::TimedOut) {
-                // Deviation: what it was to hear may still count, and then it is a member. Kafka gives it no session.
-                self.begin_session(key.number, member, env.now);
-            }
-            return self.reply(request, answer.refused(failure));
-        }
+        let ClassicMemberThen { request, group, member_id, session_ms, sync_ms, answer } = then;
         let ended = if sync_ms.is_some() { Lapse::Join } else { Lapse::Sync };
-        if !is_same {
-            self.cancel_displaced_timer(key, &member_id, ended);
-        } else if let Some(member) = member {
-            let timer = |lapse| MemberTimer { group: key.number, member, lapse };
-            self.cancel_timer(timer(ended));
-            self.set_timer(timer(Lapse::Session), env.now.saturating_add(session_ms.into()));
-            if let Some(sync_ms) = sync_ms {
-                self.set_timer(timer(Lapse::Sync), env.now.saturating_add(sync_ms.into()));
-            }
+        match self.consumer(group.number, env).filter(|handle| handle.key == group) {
+            Some(mut handle) => match (handle.group.find(&member_id), result) {
+                (Some(key), Ok(())) => {
+                    handle.cancel_timer(key, ended);
+                    handle.set_timer(key, Lapse::Session, session_ms);
+                    if let Some(sync_ms) = sync_ms {
+                        handle.set_timer(key, Lapse::Sync, sync_ms);
+                    }
+                }
+                // Deviation: the join may still be committed. Kafka gives the member no session.
+                (Some(key), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
+                _ => {}
+            },
+            None if result.is_ok() => self.cancel_displaced_timer(group, &member_id, ended),
+            None => {}
         }
-        self.reply(request, answer);
+        match result {
+            Ok(()) => self.reply(request, answer),
+            Err(failure) => self.reply(request, answer.refused(failure)),
+        }
     }
 
-    /// `LeaveGroup`: members of either protocol leave, or are removed.
+    /// `LeaveGroup`: members of either protocol are removed together. An administrator may name a
+    /// static member by its instance id alone.
     pub(in crate::group) fn leave_consumer_group(
         &mut self,
         number: u32,
         leave: &LeaveGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<Vec<LeaveAnswer>, ClassicGroupError> {
-        let members = leave.members.iter().map(|member| (member.member_id, member.instance_id));
-        let members: Vec<_> = members.collect();
-        let results = self
-            .dismiss(number, &members, env)
-            .map_err(|error| ClassicGroupError::Coordinator { code: error.code() })?;
-        let answers = results.into_iter().zip(leave.members).map(|(result, member)| LeaveAnswer {
-            member_id: member.member_id.into(),
-            instance_id: member.instance_id.map(Into::into),
-            result: result.map_err(|error| match error {
-                ConsumerGroupError::Fenced => ClassicGroupError::FencedInstance,
-                _ => ClassicGroupError::UnknownMember,
-            }),
+        let group = self.consumer_group(number).ok_or(ClassicGroupError::UnknownMember)?;
+        let mut leavers = Vec::new();
+        let responses = leave.members.iter().map(|member| {
+            let found = match member.instance_id.and_then(|id| group.find_instance(id)) {
+                Some(key) if member.member_id.is_empty() => Ok(key),
+                _ => group.validate_member(member.member_id, member.instance_id),
+            };
+            LeaveAnswer {
+                member_id: member.member_id.into(),
+                instance_id: member.instance_id.map(Into::into),
+                result: found.map(|key| leavers.push(key)).map_err(member_error),
+            }
         });
-        Ok(answers.collect())
+        let responses = responses.collect();
+        crate::sort::sort(&mut leavers);
+        leavers.dedup();
+        if !leavers.is_empty() {
+            self.remove_members(number, &leavers, Removal::LeaveGroup, env)
+                .map_err(|error| ClassicGroupError::Coordinator { code: error.code() })?;
+        }
+        Ok(responses)
     }
 }

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use tracing::info;
 
 use super::embedded::{CONSUMER, known_partitions};
 use crate::error_code::ErrorCode;
@@ -53,18 +54,10 @@ impl Claim {
     }
 }
 
-/// What a member that joins a classic group has to know of it.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct Upgraded {
-    /// The consumer group.
-    pub(in crate::group) number: u32,
-    /// A rebalance was under way, or not every partition had a reader: the group needs a new assignment, whoever joins.
-    pub(in crate::group) is_unfinished: bool,
-}
-
 impl GroupCoordinator {
     /// Makes a consumer group of a classic group, with all its members, for a member of the consumer protocol that joins. If that is
-    /// refused later, the classic group is back as it was.
+    /// refused later, the classic group is back as it was. Returns whether the group needs a new
+    /// target: a rebalance was under way, or a partition had no consumer.
     ///
     /// Deviation: Kafka fails, and ends the new consumer for good, during the first rebalance of a group, if a member does not support
     /// the protocol of the last generation, and if the leader has given a partition to two members.
@@ -76,7 +69,7 @@ impl GroupCoordinator {
         &mut self,
         number: u32,
         env: &GroupEnv<'_>,
-    ) -> Result<Upgraded, ConsumerGroupError> {
+    ) -> Result<bool, ConsumerGroupError> {
         let refused = ConsumerGroupError::NoGroup;
         let group = self.groups.get(number).ok_or(refused)?;
         let Kind::Classic(classic) = &group.kind else { return Err(refused) };
@@ -107,17 +100,19 @@ impl GroupCoordinator {
 
         let id = group.id.clone();
         let number = self.replace_classic_group(&id);
+        let mut handle = self.consumer(number, env).ok_or(refused)?;
+        info!(group = handle.id, epoch, members = members.len(), "upgrade to a consumer group");
         for member in &members {
             let metadata = Some(Box::new(member.metadata.clone()));
-            self.write(number, Change::Metadata(&member.id, metadata));
+            handle.write(Change::Metadata(&member.id, metadata));
         }
-        let hash = self.hash_of_topics(number, env);
-        self.write(number, Change::Epoch(Some((epoch, hash))));
+        let hash = handle.metadata_hash();
+        handle.write(Change::Epoch(Some((epoch, hash))));
         for member in &members {
             let target = member.owned.iter().copied().collect();
-            self.write(number, Change::Target(&member.id, Some(target)));
+            handle.write(Change::Target(&member.id, Some(target)));
         }
-        self.write(number, Change::Assigned(Some((epoch, Timestamp::default()))));
+        handle.write(Change::Assigned(Some((epoch, Timestamp::default()))));
         for member in &members {
             let owned = member.owned.iter();
             let assignment = CurrentAssignment {
@@ -127,14 +122,12 @@ impl GroupCoordinator {
                 assigned: owned.map(|&partition| OwnedPartition { partition, epoch }).collect(),
                 pending: SharedList::EMPTY,
             };
-            self.write(number, Change::Assignment(&member.id, Some(assignment)));
-            if let Some(member) = self.consumer_group(number).and_then(|it| it.find(&member.id)) {
-                self.renew_session(number, member, env.now);
+            handle.write(Change::Assignment(&member.id, Some(assignment)));
+            if let Some(member) = handle.group.find(&member.id) {
+                handle.sync_timers(member);
             }
         }
-        let is_covered = self.consumer_group(number).is_some_and(|it| is_covered(it, env.image));
-        let is_unfinished = !was_settled || !is_covered;
-        Ok(Upgraded { number, is_unfinished })
+        Ok(!was_settled || !is_covered(handle.group, env.image))
     }
 
     /// Puts an empty consumer group in the place of a classic one, and writes that the classic one is gone.

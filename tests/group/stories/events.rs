@@ -1,9 +1,9 @@
 //! What an operator learns from `tracing` events.
 
-use super::host::{GROUP, Host, SESSION_MS};
+use super::host::{GROUP, Host, SESSION_MS, joining};
 use super::requests::offset;
 use crate::events::events;
-use kafka_coordination::group::GroupConfig;
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
 /// Each expected event is there, in this order. `*` stands for any string.
 fn assert_events(events: &[String], expected: &[&str]) {
@@ -67,6 +67,33 @@ fn a_refused_write_and_a_skipped_record_are_warnings() {
     let expected = [
         "WARN the log has refused a write",
         "WARN skipped a record of __consumer_offsets offset=1 error=key type 99",
+    ];
+    assert_events(&events, &expected);
+}
+
+#[test]
+fn a_consumer_group_logs_its_rebalances_fenced_members_and_migrations() {
+    let mut host = Host::new(GroupConfig::default());
+    let events = events(|| {
+        host.join("i", &["a"], &[]);
+        host.beat(&joining("m", &["a"]));
+        host.beat(&ConsumerHeartbeat { member_epoch: 9, ..joining("m", &["a"]) });
+        host.add_partition();
+        host.beat(&joining("m", &["a"]));
+        host.pass(SESSION_MS);
+        host.join("i", &["a"], &[]);
+        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+    });
+    let expected = [
+        r#"INFO upgrade to a consumer group group="g" epoch=1 members=1"#,
+        r#"INFO rebalance group="g" epoch=2 reason="member joined""#,
+        r#"INFO member fenced group="g" member="m" reason="#,
+        r#"INFO rebalance group="g" epoch=3 reason="topic metadata changed""#,
+        r#"INFO member fenced group="g" member="i-*" reason="session timeout""#,
+        r#"INFO rebalance group="g" epoch=4 reason="session timeout""#,
+        r#"INFO member left group="g" member="m""#,
+        r#"INFO downgrade to a classic group group="g" generation=5"#,
+        r#"INFO preparing a rebalance group="g" generation=5 reason="the group was downgraded""#,
     ];
     assert_events(&events, &expected);
 }

@@ -3,7 +3,9 @@
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 
-use super::{ConsumerGroup, FIRST_EPOCH, Held, Member, MemberMetadata, NOTHING_OWNED, Standing};
+use super::{
+    ConsumerGroup, FIRST_EPOCH, Held, Member, MemberKey, MemberMetadata, NOTHING_OWNED, Standing,
+};
 use crate::group::consumer::assignment::{CurrentAssignment, OwnedPartition};
 use crate::group::consumer::index::Resolution;
 use crate::group::consumer::usage::member_bytes;
@@ -40,10 +42,10 @@ pub(in crate::group) enum Former {
     Assigned(i32, Timestamp),
     Expression(Box<str>, Option<Resolution>),
     /// The member with this number is new.
-    NoMember(u32),
-    Member(u32, MemberField),
+    NoMember(MemberKey),
+    Member(MemberKey, MemberField),
     /// The last thing that the log held under the member's id.
-    LastOfMember(u32, Box<Member>, MemberField),
+    LastOfMember(MemberKey, Box<Member>, MemberField),
 }
 
 /// One of the three records of a member.
@@ -156,7 +158,7 @@ impl ConsumerGroup {
                 (self.assignment_epoch, self.assignment_time) = (epoch, time);
             }
             Former::Expression(text, resolution) => _ = self.index.resolve(&text, resolution),
-            Former::NoMember(number) => {
+            Former::NoMember(MemberKey(number)) => {
                 for field in [
                     MemberField::Metadata(None),
                     MemberField::Target(None),
@@ -167,8 +169,8 @@ impl ConsumerGroup {
                 let removed = self.members.remove(number);
                 self.member_bytes -= removed.map_or(0, |member| member_bytes(member.id()));
             }
-            Former::Member(number, field) => _ = self.exchange(number, field),
-            Former::LastOfMember(number, member, field) => {
+            Former::Member(MemberKey(number), field) => _ = self.exchange(number, field),
+            Former::LastOfMember(MemberKey(number), member, field) => {
                 self.member_bytes += member_bytes(member.id());
                 self.members.put_back(number, *member);
                 self.exchange(number, field);
@@ -197,12 +199,12 @@ impl ConsumerGroup {
         let mut held = now.and_then(|member| member.held.as_ref());
         for former in changes {
             let field = match former {
-                Former::NoMember(new) if number == Some(*new) => {
+                Former::NoMember(MemberKey(new)) if number == Some(*new) => {
                     (number, metadata, held) = (None, None, None);
                     continue;
                 }
-                Former::Member(member, field) if number == Some(*member) => field,
-                Former::LastOfMember(gone, member, field) if member.id() == id => {
+                Former::Member(MemberKey(member), field) if number == Some(*member) => field,
+                Former::LastOfMember(MemberKey(gone), member, field) if member.id() == id => {
                     number = Some(*gone);
                     field
                 }
@@ -233,18 +235,18 @@ impl ConsumerGroup {
             self.member_bytes += member_bytes(id);
             let number = self.members.find_or_insert(id, || member);
             self.exchange(number, field);
-            return Some(Former::NoMember(number));
+            return Some(Former::NoMember(MemberKey(number)));
         };
         let field = change(self.members.get(number)?);
         let former = self.exchange(number, field)?;
         let is_left =
             self.members.get(number).is_some_and(|it| it.is_member() || it.target.is_some());
         if is_left {
-            return Some(Former::Member(number, former));
+            return Some(Former::Member(MemberKey(number), former));
         }
         let member = self.members.remove(number)?;
         self.member_bytes -= member_bytes(id);
-        Some(Former::LastOfMember(number, Box::new(member), former))
+        Some(Former::LastOfMember(MemberKey(number), Box::new(member), former))
     }
 
     /// Puts a value in the place of a member's present one, which is returned, and lets all that follows from it follow.

@@ -29,9 +29,12 @@ pub(super) const FIRST_EPOCH: i32 = 1;
 /// The epoch of a static member that is away.
 pub(super) const AWAY: i32 = -2;
 
-/// What a member has said of itself. What each heartbeat is compared with comes first.
+/// Identifies a member within its group. The key of a removed member is reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::group) struct MemberKey(u32);
+
+/// The value of a member's `ConsumerGroupMemberMetadata` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[repr(C)]
 pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) client_id: ClientId,
     pub(in crate::group) client_host: ClientHost,
@@ -86,10 +89,7 @@ pub(in crate::group) struct Held {
 }
 
 /// A member, or what the log holds under the id of one that is yet to come or has just gone.
-///
-/// What a heartbeat reads lies together: the end of `timers`, what follows, and the start of `metadata`.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(in crate::group) struct Member {
     pub(in crate::group) timers: MemberTimers,
     id: InlineText<56>,
@@ -102,7 +102,6 @@ pub(in crate::group) struct Member {
 
 /// When a member has been silent, or has kept others waiting, for too long.
 #[derive(Clone, Debug, Default)]
-#[repr(C)]
 pub(in crate::group) struct MemberTimers {
     pub(in crate::group) rebalance: Option<Timer>,
     /// The epoch of the member that `rebalance` is for.
@@ -190,10 +189,7 @@ impl Member {
 
 /// A consumer group (KIP-848). Its state is what its records say; nothing but [`apply`](Self::apply) and
 /// [`take_back`](Self::take_back) changes that.
-///
-/// What a heartbeat reads comes first and lies together, up to the start of `index`.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(in crate::group) struct ConsumerGroup {
     members: Registry<Member>,
     pub(in crate::group) metadata: GroupMetadata,
@@ -274,6 +270,35 @@ impl ConsumerGroup {
         self.has_legacy_record
     }
 
+    /// Whether the counts and indexes agree with a recount of the members. Debug builds ask at each
+    /// operation, so this allocates nothing and skips what is large.
+    pub(super) fn is_consistent(&self) -> bool {
+        const CHECKED_MAX: usize = 32;
+        let members = || self.members().map(|(_, member)| member);
+        let count =
+            |is_counted: &dyn Fn(&Member) -> bool| members().filter(|it| is_counted(it)).count();
+        let is_indexed = |member: &Member| {
+            let (metadata, mut owned) =
+                (&member.metadata, member.assignment().owned().take(CHECKED_MAX));
+            let has_regex = |regex| {
+                let subscribers = count(&|other| other.metadata.expression() == Some(regex));
+                self.expression(regex).is_some_and(|it| it.subscribers as usize == subscribers)
+            };
+            owned.all(|owned| !self.is_free(owned.partition))
+                && metadata.topics.iter().take(CHECKED_MAX).all(|it| self.is_subscribed_to(it))
+                && metadata.expression().is_none_or(has_regex)
+        };
+        let epoch = self.assignment_epoch;
+        self.len() > CHECKED_MAX
+            || count(&Member::is_member) == self.len()
+                && members().map(Member::id).is_sorted()
+                && count(&|it| it.metadata.classic.is_some()) == self.classic_members()
+                && count(&Member::is_away) == self.away
+                && count(&|it| it.standing().settled == Some(epoch))
+                    == self.settled.of(&epoch) as usize
+                && members().all(is_indexed)
+    }
+
     /// Whether the log has nothing of the group any more.
     pub(in crate::group) fn is_gone(&self) -> bool {
         !self.has_epoch
@@ -283,35 +308,41 @@ impl ConsumerGroup {
             && self.index.resolutions.iter().next().is_none()
     }
 
-    /// The number of the member with this id. O(1).
-    #[inline]
-    pub(in crate::group) fn find(&self, id: &str) -> Option<u32> {
-        let number = self.members.find(id)?;
-        self.members.get(number).is_some_and(Member::is_member).then_some(number)
+    /// The member with this id. O(1).
+    pub(in crate::group) fn find(&self, id: &str) -> Option<MemberKey> {
+        self.members.find(id).map(MemberKey).filter(|&key| self.is_member(key))
     }
 
-    /// The member with this id and its number, to set its timers. O(1).
-    #[inline]
-    pub(super) fn find_mut(&mut self, id: &str) -> Option<(u32, &mut Member)> {
-        self.members.find_mut(id).filter(|(_, member)| member.is_member())
+    /// The static member with this instance id. O(log static members).
+    pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<MemberKey> {
+        self.index.instances.get(instance_id).copied().map(MemberKey)
     }
 
-    /// The number of the static member with this instance id. O(log static members).
-    pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<u32> {
-        self.index.instances.get(instance_id).copied()
+    /// Whether a key, which may be outdated, is that of a member.
+    pub(in crate::group) fn is_member(&self, key: MemberKey) -> bool {
+        self.members.get(key.0).is_some_and(Member::is_member)
     }
 
-    pub(in crate::group) fn member(&self, number: u32) -> Option<&Member> {
-        self.members.get(number)
+    /// The member with a key that is not outdated. It is `None` only through a bug.
+    pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member> {
+        let member = self.members.get(key.0);
+        debug_assert!(member.is_some(), "{key:?} is outdated");
+        member
     }
 
-    pub(in crate::group) fn timers_mut(&mut self, number: u32) -> Option<&mut MemberTimers> {
-        self.members.get_mut(number).map(|member| &mut member.timers)
+    /// A member, to change its timers. `None` if the key is outdated, as that of a timer may be.
+    pub(super) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
+        self.members.get_mut(key.0)
     }
 
-    /// The members with their numbers, by id.
-    pub(in crate::group) fn members(&self) -> impl DoubleEndedIterator<Item = (u32, &Member)> {
-        self.order.iter().filter_map(|&number| Some((number, self.members.get(number)?)))
+    /// The members with their keys, by id.
+    pub(in crate::group) fn members(&self) -> impl Iterator<Item = (MemberKey, &Member)> {
+        self.order.iter().filter_map(|&key| Some((MemberKey(key), self.members.get(key)?)))
+    }
+
+    /// The keys of the members, by id.
+    pub(super) fn member_keys(&self) -> Vec<MemberKey> {
+        self.order.iter().copied().map(MemberKey).collect()
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
@@ -367,12 +398,6 @@ impl ConsumerGroup {
     /// All expressions, by their text.
     pub(super) fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
         self.index.expressions.iter().map(|(text, expression)| (&**text, expression))
-    }
-
-    /// The expressions that have a record, in order.
-    pub(in crate::group) fn resolved_expressions(&self) -> Vec<Box<str>> {
-        let resolved = self.expressions().filter(|(_, it)| it.resolution.is_some());
-        resolved.map(|(text, _)| text.into()).collect()
     }
 
     /// How many expressions members use.
