@@ -22,7 +22,8 @@ impl Due {
     }
 }
 
-/// A deadline that is set. Whoever it concerns holds it, so that a later deadline costs no more than writing it down.
+/// A deadline that is set. Its owner holds it, so that a later deadline costs no more than writing
+/// it down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     due: Due,
@@ -36,7 +37,7 @@ impl Timer {
     }
 }
 
-/// The queue of all timers. `K` says whom one concerns.
+/// The queue of all timers. `K` identifies the owner of one.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<K> {
     queue: BTreeMap<Due, K>,
@@ -78,7 +79,8 @@ impl<K: Copy> Timers<K> {
         }
     }
 
-    /// Takes up a timer whose holder was taken out while it was set, and is back now. O(log timers).
+    /// Takes up a timer whose holder was taken out while it was set, and is back now. O(log
+    /// timers).
     pub(crate) fn resume(&mut self, timer: &mut Option<Timer>, key: K) {
         if let Some(timer) = timer {
             timer.queued = timer.due;
@@ -91,7 +93,8 @@ impl<K: Copy> Timers<K> {
         self.queue.first_key_value().map(|(due, _)| due.at)
     }
 
-    /// The earliest timer that is due. `find` returns where `holder` holds a timer. It stays set until it is cancelled.
+    /// The earliest timer that is due. `find` returns where `holder` holds a timer. It stays set
+    /// until it is cancelled.
     pub(crate) fn first_due<H: ?Sized>(
         &mut self,
         now: Monotonic,
@@ -116,7 +119,7 @@ impl<K: Copy> Timers<K> {
         None
     }
 
-    /// Whom the timers concern. Some may have gone, and some may come twice.
+    /// The owners of the timers. Some may have gone, and some may come twice.
     pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
         self.queue.values().copied()
     }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::error::ClassicGroupError;
 use super::group::{ClassicGroup, ClassicGroupState, ClassicTimer};
-use super::members::{Member, Seat};
-use crate::group::coordinator::{GroupCoordinator, GroupEnv, InspectGroups, Kind, ReplicatedGroup};
+use super::members::{Member, MemberSlot};
+use crate::group::coordinator::{CommittedGroup, GroupCoordinator, GroupEnv, InspectGroups, Kind};
 use crate::group::timers::Timer;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
@@ -88,8 +88,8 @@ impl GroupCoordinator {
     /// below version 6 without an error; or that the coordinator does not serve.
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
         self.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
-        match self.replicated_group(group_id) {
-            Some(ReplicatedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
+        match self.committed_group(group_id) {
+            Some(CommittedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
             Some(_) => Err(ClassicGroupError::NotClassic),
             None => Err(ClassicGroupError::NoSuchGroup),
         }
@@ -150,7 +150,7 @@ impl InspectGroups<'_> {
             let Kind::Classic(classic) = &group.kind else { return None };
             Some(InspectedClassicGroup {
                 group_id: &group.id,
-                born: group.born,
+                born: group.incarnation,
                 state: classic.state,
                 changed: classic.changed,
                 generation: classic.generation,
@@ -181,12 +181,12 @@ impl InspectGroups<'_> {
         if let Some(group) = self.0.groups.find(group_id) {
             self.0.classic_timer_is_due(ClassicTimer::Phase { group }, env);
         }
-        self.0.decided(None, env);
+        self.0.finish_operation(None, env);
     }
 }
 
 impl<'a> InspectedClassicMember<'a> {
-    fn new(group: &ClassicGroup, seat: &'a Seat, member: &'a Member) -> Self {
+    fn new(group: &ClassicGroup, seat: &'a MemberSlot, member: &'a Member) -> Self {
         let subscription = group.protocol.as_deref().and_then(|name| member.metadata(name));
         Self {
             member_id: &seat.id,

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::members::Members;
-use super::then::ClassicThen;
+use super::then::ClassicEvent;
 use crate::group::coordinator::{
-    Group, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupJournal, GroupKey, Kind,
-    Then, TimerKey,
+    DeferredEvent, Group, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupJournal,
+    GroupKey, Kind, TimerKey,
 };
 use crate::group::timers::{Timer, Timers};
 use crate::time::{Monotonic, Timestamp};
@@ -136,9 +136,9 @@ impl ClassicGroup {
 
     /// Whether it is known what each member may read. O(1), but O(members) after the load of a
     /// downgrade.
-    pub(in crate::group) fn knows_readers(&self) -> bool {
+    pub(in crate::group) fn knows_owners(&self) -> bool {
         !self.downgrade.is_some_and(|it| it.is_loaded)
-            || self.members.iter().all(|(_, _, member)| member.told.is_none())
+            || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
     }
 
     /// Whether the removal of this member of the consumer protocol has downgraded the group.
@@ -193,7 +193,7 @@ impl ClassicGroup {
 
 /// A classic group for the length of one decision, with all that the decision touches.
 #[derive(Debug)]
-pub(in crate::group) struct Turn<'c> {
+pub(in crate::group) struct ClassicGroupMut<'c> {
     pub(in crate::group) key: GroupKey,
     pub(super) id: &'c str,
     pub(in crate::group) group: &'c mut ClassicGroup,
@@ -201,7 +201,7 @@ pub(in crate::group) struct Turn<'c> {
     pub(super) journal: &'c mut GroupJournal,
     pub(super) effects: &'c mut VecDeque<GroupEffect>,
     timers: &'c mut Timers<TimerKey>,
-    vacated: &'c mut Vec<u32>,
+    emptied: &'c mut Vec<u32>,
     now: Monotonic,
     time: Timestamp,
 }
@@ -212,32 +212,41 @@ impl GroupCoordinator {
         &mut self,
         number: u32,
         env: &GroupEnv<'_>,
-    ) -> Option<Turn<'_>> {
-        let Self { config, groups, journal, effects, timers, vacated, .. } = self;
-        let parts = (journal, effects, timers, vacated);
-        Turn::new(number, groups.get_mut(number)?, config, parts, env)
+    ) -> Option<ClassicGroupMut<'_>> {
+        let Self { config, groups, journal, effects, timers, emptied, .. } = self;
+        let parts = (journal, effects, timers, emptied);
+        ClassicGroupMut::new(number, groups.get_mut(number)?, config, parts, env)
     }
 
     /// The very classic group that a decision was about, also if a refused write has taken it back.
-    pub(super) fn classic_at(&mut self, key: GroupKey, env: &GroupEnv<'_>) -> Option<Turn<'_>> {
-        let Self { config, groups, lost, journal, effects, timers, vacated, .. } = self;
-        let is_it = |group: &&mut Group| group.born == key.born;
+    pub(super) fn classic_at(
+        &mut self,
+        key: GroupKey,
+        env: &GroupEnv<'_>,
+    ) -> Option<ClassicGroupMut<'_>> {
+        let Self { config, groups, lost, journal, effects, timers, emptied, .. } = self;
+        let is_it = |group: &&mut Group| group.incarnation == key.incarnation;
         let here = groups.get_mut(key.number).filter(is_it);
         // Changes are rolled back newest first, so `lost` is in descending order of birth.
         let group = here.or_else(|| {
-            let place = lost.binary_search_by(|group| key.born.cmp(&group.born)).ok()?;
+            let place =
+                lost.binary_search_by(|group| key.incarnation.cmp(&group.incarnation)).ok()?;
             lost.get_mut(place)
         })?;
-        Turn::new(key.number, group, config, (journal, effects, timers, vacated), env)
+        ClassicGroupMut::new(key.number, group, config, (journal, effects, timers, emptied), env)
     }
 
     /// Ends a decision on a classic group after which a request may wait for the group.
     #[inline]
-    pub(super) fn classic_decided(&mut self, then: Option<ClassicThen>, env: &mut GroupEnv<'_>) {
+    pub(super) fn finish_classic_operation(
+        &mut self,
+        then: Option<ClassicEvent>,
+        env: &mut GroupEnv<'_>,
+    ) {
         // A request that waits for its group alone is concerned only if something fails.
-        let matters = !matches!(then, None | Some(ClassicThen::Parked { .. }));
+        let matters = !matches!(then, None | Some(ClassicEvent::Awaiting { .. }));
         if matters || !self.journal.is_idle() {
-            self.decided(then.map(Then::Classic), env);
+            self.finish_operation(then.map(DeferredEvent::Classic), env);
         }
     }
 
@@ -265,12 +274,12 @@ pub(super) enum Addressed {
     Other(Option<u32>),
 }
 
-impl<'c> Turn<'c> {
+impl<'c> ClassicGroupMut<'c> {
     fn new(
         number: u32,
         group: &'c mut Group,
         config: &'c GroupConfig,
-        (journal, effects, timers, vacated): (
+        (journal, effects, timers, emptied): (
             &'c mut GroupJournal,
             &'c mut VecDeque<GroupEffect>,
             &'c mut Timers<TimerKey>,
@@ -278,20 +287,20 @@ impl<'c> Turn<'c> {
         ),
         env: &GroupEnv<'_>,
     ) -> Option<Self> {
-        let key = GroupKey { number, born: group.born };
+        let key = GroupKey { number, incarnation: group.incarnation };
         let Kind::Classic(classic) = &mut group.kind else { return None };
         let (id, now, time) = (&*group.id, env.now, env.time);
-        Some(Self { key, id, group: classic, config, journal, effects, timers, vacated, now, time })
+        Some(Self { key, id, group: classic, config, journal, effects, timers, emptied, now, time })
     }
 }
 
-impl Turn<'_> {
+impl ClassicGroupMut<'_> {
     /// Goes to another state.
     pub(super) fn enter(&mut self, state: ClassicGroupState) {
         self.group.state = state;
         self.group.changed = Some(self.time);
         if state == ClassicGroupState::Empty {
-            self.vacated.push(self.key.number);
+            self.emptied.push(self.key.number);
         }
     }
 

@@ -8,11 +8,11 @@ use tracing::{debug, info};
 use uuid::fmt::Hyphenated;
 
 use super::error::ClassicGroupError;
-use super::group::{Addressed, ClassicGroup, ClassicGroupState, Joiner, Turn, accepts};
-use super::members::Parked;
+use super::group::{Addressed, ClassicGroup, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
+use super::members::Awaiting;
 use super::protocols::Protocol;
 use super::request::{JoinAnswer, JoinGroup};
-use super::then::ClassicThen;
+use super::then::ClassicEvent;
 use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::coordinator::{
@@ -79,8 +79,8 @@ impl GroupCoordinator {
             Addressed::Other(number) => self.join_first(number, join, env),
         };
         let joined = group.and_then(|number| {
-            let turn = self.classic(number, env);
-            turn.ok_or(ClassicGroupError::UnknownMember)?.join(request, join, env.random)
+            let handle = self.classic(number, env);
+            handle.ok_or(ClassicGroupError::UnknownMember)?.join(request, join, env.random)
         });
         let then = joined.unwrap_or_else(|error| {
             let has_no_id = matches!(
@@ -93,7 +93,7 @@ impl GroupCoordinator {
             self.reply(request, GroupAnswer::Join(answer));
             None
         });
-        self.classic_decided(then, env);
+        self.finish_classic_operation(then, env);
     }
 
     /// Makes a classic group for its first member. One of another type without members gives way,
@@ -119,13 +119,13 @@ impl GroupCoordinator {
             return Err(ClassicGroupError::UnknownMember);
         }
         if let Some(number) = found {
-            self.bury(number);
+            self.delete_group(number);
         }
         let group = ClassicGroup::new(self.config.offsets.hash_seed, env.time);
         let (number, undo) = self.put_group(join.group_id, Kind::Classic(group));
         self.journal.changed(undo);
-        if let Some(mut turn) = self.classic(number, env) {
-            turn.write_group();
+        if let Some(mut handle) = self.classic(number, env) {
+            handle.write_group();
         }
         Ok(number)
     }
@@ -175,14 +175,14 @@ fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
     format!("{name}-{id}").into()
 }
 
-impl Turn<'_> {
+impl ClassicGroupMut<'_> {
     /// Responds to the request, or returns what it waits for.
     fn join(
         &mut self,
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
-    ) -> Result<Option<ClassicThen>, ClassicGroupError> {
+    ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
         let named = Some(join.member_id).filter(|id| !id.is_empty());
         let seat = named.and_then(|id| self.group.members.find(id));
         if self.group.members.len() >= self.config.group_max_size {
@@ -251,7 +251,7 @@ impl Turn<'_> {
         id: Arc<str>,
         request: RequestId,
         join: &JoinGroup<'_>,
-    ) -> Option<ClassicThen> {
+    ) -> Option<ClassicEvent> {
         if let Some(instance_id) = join.instance_id {
             return Some(match self.group.members.find_instance(instance_id) {
                 Some(seat) => self.come_back(seat, id, request, join),
@@ -269,12 +269,12 @@ impl Turn<'_> {
         let seat = self.group.members.give_out(&id, join.session_timeout_ms);
         self.renew_session(seat);
         let answer = JoinAnswer::refused(ClassicGroupError::MemberIdRequired, Some(id));
-        self.answer_join(Parked::new(request), answer);
+        self.answer_join(Awaiting::new(request), answer);
         None
     }
 
     /// Adds a member.
-    fn add(&mut self, id: &Arc<str>, request: RequestId, join: &JoinGroup<'_>) -> ClassicThen {
+    fn add(&mut self, id: &Arc<str>, request: RequestId, join: &JoinGroup<'_>) -> ClassicEvent {
         if let Some(initial) = &mut self.group.initial {
             initial.is_extended = true;
         }
@@ -283,15 +283,15 @@ impl Turn<'_> {
         }
         let seat = self.group.members.add(id, join);
         self.group.leader.get_or_insert(seat);
-        self.group.members.set_join(seat, Some(Parked::new(request)));
+        self.group.members.set_join(seat, Some(Awaiting::new(request)));
         self.set_session(seat, NEW_MEMBER_MS);
         self.rebalance_or_complete("a new member has joined");
         self.waits(seat, request)
     }
 
     /// A request waits for its group.
-    pub(super) const fn waits(&self, seat: u32, request: RequestId) -> ClassicThen {
-        ClassicThen::Parked { group: self.key, seat, request }
+    pub(super) const fn waits(&self, seat: u32, request: RequestId) -> ClassicEvent {
+        ClassicEvent::Awaiting { group: self.key, seat, request }
     }
 
     fn rebalance_or_complete(&mut self, reason: &'static str) {
@@ -308,7 +308,7 @@ impl Turn<'_> {
         seat: u32,
         request: RequestId,
         join: &JoinGroup<'_>,
-    ) -> Option<ClassicThen> {
+    ) -> Option<ClassicEvent> {
         let is_leader = self.group.is_leader(seat);
         let is_same = || self.group.members.member(seat).is_some_and(|it| it.lists(join.protocols));
         let knows_all = match self.group.state {
@@ -319,7 +319,7 @@ impl Turn<'_> {
         };
         if knows_all {
             let answer = self.group.joined(seat, is_leader);
-            self.answer_join(Parked::new(request), answer);
+            self.answer_join(Awaiting::new(request), answer);
             return None;
         }
         self.update(seat, request, join);
@@ -333,7 +333,7 @@ impl Turn<'_> {
 
     /// Takes a member's new metadata, and parks its request.
     fn update(&mut self, seat: u32, request: RequestId, join: &JoinGroup<'_>) {
-        let former = self.group.members.update(seat, join, Parked::new(request));
+        let former = self.group.members.update(seat, join, Awaiting::new(request));
         // Deviation: Kafka never responds to the former request.
         if let Some(former) = former {
             let id = self.group.members.seat(seat).map(|seat| seat.id.clone());
@@ -372,7 +372,7 @@ impl Turn<'_> {
         id: Arc<str>,
         request: RequestId,
         join: &JoinGroup<'_>,
-    ) -> ClassicThen {
+    ) -> ClassicEvent {
         let members = &self.group.members;
         let former_leader = self.group.leader_id();
         let former_id = members.seat(seat).map_or_else(|| id.clone(), |seat| seat.id.clone());
@@ -409,7 +409,7 @@ impl Turn<'_> {
             former_leader,
             can_skip_assignment,
         };
-        ClassicThen::Returned(self.key, Box::new(returned))
+        ClassicEvent::Returned(self.key, Box::new(returned))
     }
 
     /// The record of a static member's rejoin is committed, or its write has failed.
@@ -444,7 +444,7 @@ impl Turn<'_> {
         }
     }
 
-    fn welcome_back(&mut self, parked: Parked, it: &Return) {
+    fn welcome_back(&mut self, parked: Awaiting, it: &Return) {
         let is_leader = self.group.is_leader(it.seat);
         let mut answer = if it.can_skip_assignment {
             if is_leader && self.group.state == ClassicGroupState::PreparingRebalance {

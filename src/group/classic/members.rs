@@ -23,13 +23,13 @@ const NONE: u32 = u32::MAX;
 
 /// A request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::group) struct Parked {
+pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
     /// It has got a failure of the log, and the member still counts as waiting.
     pub(in crate::group) is_answered: bool,
 }
 
-impl Parked {
+impl Awaiting {
     pub(in crate::group) const fn new(request: RequestId) -> Self {
         Self { request, is_answered: false }
     }
@@ -47,14 +47,14 @@ pub(in crate::group) struct Member {
     pub(in crate::group) assignment: Bytes,
     /// The assignment in its last `SyncGroup` response, which it still uses; `None` if it has
     /// joined again since then.
-    pub(in crate::group) told: Option<Bytes>,
+    pub(in crate::group) synced_assignment: Option<Bytes>,
     /// What the leader has assigned, while that is on its way to the log.
     pub(in crate::group) next_assignment: Bytes,
     /// Its `JoinGroup`. Invariant: only while members are gathered, or a static member's rejoin is
     /// on its way to the log.
-    join: Option<Parked>,
+    join: Option<Awaiting>,
     /// Its `SyncGroup`. Invariant: only in `CompletingRebalance`.
-    sync: Option<Parked>,
+    sync: Option<Awaiting>,
     /// Its first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
     /// It has not sent the `SyncGroup` of this generation.
@@ -76,7 +76,7 @@ impl Member {
             client_host: client_host.into(),
             rebalance_timeout_ms,
             protocols,
-            told: Some(assignment.clone()),
+            synced_assignment: Some(assignment.clone()),
             assignment,
             next_assignment: Bytes::new(),
             join: None,
@@ -97,11 +97,11 @@ impl Member {
         found.map(|held| &held.metadata)
     }
 
-    pub(in crate::group) const fn join(&self) -> Option<Parked> {
+    pub(in crate::group) const fn join(&self) -> Option<Awaiting> {
         self.join
     }
 
-    pub(in crate::group) const fn sync(&self) -> Option<Parked> {
+    pub(in crate::group) const fn sync(&self) -> Option<Awaiting> {
         self.sync
     }
 
@@ -116,7 +116,7 @@ impl Member {
 
 /// A member id that was given out.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct Seat {
+pub(in crate::group) struct MemberSlot {
     pub(in crate::group) id: Arc<str>,
     /// When its session times out.
     pub(in crate::group) session: Option<Timer>,
@@ -127,7 +127,7 @@ pub(in crate::group) struct Seat {
     pub(in crate::group) member: Option<Box<Member>>,
 }
 
-impl Named for Seat {
+impl Named for MemberSlot {
     fn name(&self) -> &str {
         &self.id
     }
@@ -144,7 +144,7 @@ struct Order {
 impl Order {
     const EMPTY: Self = Self { first: NONE, last: NONE, length: 0 };
 
-    fn push(&mut self, seats: &mut Registry<Seat>, number: u32) {
+    fn push(&mut self, seats: &mut Registry<MemberSlot>, number: u32) {
         if let Some(last) = seats.get_mut(self.last) {
             last.after = number;
         } else {
@@ -157,8 +157,8 @@ impl Order {
         self.length += 1;
     }
 
-    fn remove(&mut self, seats: &mut Registry<Seat>, number: u32) {
-        let Some(&Seat { before, after, .. }) = seats.get(number) else { return };
+    fn remove(&mut self, seats: &mut Registry<MemberSlot>, number: u32) {
+        let Some(&MemberSlot { before, after, .. }) = seats.get(number) else { return };
         match seats.get_mut(before) {
             Some(seat) => seat.after = after,
             None => self.first = after,
@@ -176,7 +176,7 @@ impl Order {
 /// All counts are kept: whether all members have joined is known in O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
-    seats: Registry<Seat>,
+    seats: Registry<MemberSlot>,
     order: Order,
     pending: Order,
     /// Static members by instance id. Invariant: exactly those of the members.
@@ -252,11 +252,11 @@ impl Members {
         self.instances.get(instance_id).copied()
     }
 
-    pub(in crate::group) fn seat(&self, number: u32) -> Option<&Seat> {
+    pub(in crate::group) fn seat(&self, number: u32) -> Option<&MemberSlot> {
         self.seats.get(number)
     }
 
-    pub(in crate::group) fn seat_mut(&mut self, number: u32) -> Option<&mut Seat> {
+    pub(in crate::group) fn seat_mut(&mut self, number: u32) -> Option<&mut MemberSlot> {
         self.seats.get_mut(number)
     }
 
@@ -284,7 +284,9 @@ impl Members {
     }
 
     /// The members in order, each with its seat.
-    pub(in crate::group) fn iter(&self) -> impl Iterator<Item = (u32, &Seat, &Member)> + Clone {
+    pub(in crate::group) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (u32, &MemberSlot, &Member)> + Clone {
         let mut next = self.order.first;
         iter::from_fn(move || {
             let (number, seat) = (next, self.seats.get(next)?);
@@ -294,7 +296,7 @@ impl Members {
     }
 
     /// Pending ids in the order in which they were given out.
-    pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &Seat> {
+    pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &MemberSlot> {
         iter::successors(self.first_pending(), |&number| self.after(number))
             .filter_map(|number| self.seats.get(number))
     }
@@ -370,7 +372,7 @@ impl Members {
             return number;
         }
         self.bytes += heap::allocation(id.len());
-        let seat = Seat {
+        let seat = MemberSlot {
             id: id.clone(),
             session: None,
             session_timeout_ms,
@@ -388,7 +390,7 @@ impl Members {
         let timeout_ms = join.rebalance_timeout();
         let instance_id = join.instance_id.map(Arc::from);
         let idle = Member::idle(instance_id, client, timeout_ms, protocols, Bytes::new());
-        let member = Member { is_new: true, told: None, ..idle };
+        let member = Member { is_new: true, synced_assignment: None, ..idle };
         self.insert(id, join.session_timeout_ms, member)
     }
 
@@ -469,13 +471,13 @@ impl Members {
         &mut self,
         number: u32,
         join: &JoinGroup<'_>,
-        parked: Parked,
-    ) -> Option<Parked> {
+        parked: Awaiting,
+    ) -> Option<Awaiting> {
         let Self { seats, protocols, joining, bytes, .. } = self;
         let seat = seats.get_mut(number)?;
         seat.session_timeout_ms = join.session_timeout_ms;
         let member = seat.member.as_deref_mut()?;
-        member.told = None;
+        member.synced_assignment = None;
         *bytes -= member.metadata_bytes();
         protocols.replace(&mut member.protocols, join.protocols);
         *bytes += member.metadata_bytes();
@@ -528,7 +530,7 @@ impl Members {
     }
 
     /// Every id that was given out, with its seat.
-    pub(in crate::group) fn each_seat(&mut self, mut each: impl FnMut(u32, &mut Seat)) {
+    pub(in crate::group) fn each_seat(&mut self, mut each: impl FnMut(u32, &mut MemberSlot)) {
         self.seats.iter_mut().for_each(|(number, seat)| each(number, seat));
     }
 
@@ -536,8 +538,8 @@ impl Members {
     pub(in crate::group) fn set_join(
         &mut self,
         number: u32,
-        join: Option<Parked>,
-    ) -> Option<Parked> {
+        join: Option<Awaiting>,
+    ) -> Option<Awaiting> {
         let member = self.seats.get_mut(number)?.member.as_deref_mut()?;
         let former = core::mem::replace(&mut member.join, join);
         self.joining += usize::from(join.is_some());
@@ -547,7 +549,10 @@ impl Members {
 
     /// A member is in the next generation, and has to sync. Returns its `JoinGroup`, if that is
     /// parked, and its id.
-    pub(in crate::group) fn begin_generation(&mut self, number: u32) -> Option<(Parked, Arc<str>)> {
+    pub(in crate::group) fn begin_generation(
+        &mut self,
+        number: u32,
+    ) -> Option<(Awaiting, Arc<str>)> {
         let seat = self.seats.get_mut(number)?;
         let member = seat.member.as_deref_mut()?;
         member.is_new = false;
@@ -558,7 +563,7 @@ impl Members {
 
     /// What the leader has assigned to a member counts from now on. Returns its `SyncGroup`, if
     /// that is parked.
-    pub(in crate::group) fn begin_work(&mut self, number: u32) -> Option<Parked> {
+    pub(in crate::group) fn begin_work(&mut self, number: u32) -> Option<Awaiting> {
         let member = self.member_mut(number)?;
         member.assignment = core::mem::take(&mut member.next_assignment);
         member.sync.take()
@@ -568,8 +573,8 @@ impl Members {
     pub(in crate::group) fn set_sync(
         &mut self,
         number: u32,
-        sync: Option<Parked>,
-    ) -> Option<Parked> {
+        sync: Option<Awaiting>,
+    ) -> Option<Awaiting> {
         let member = self.member_mut(number)?;
         core::mem::replace(&mut member.sync, sync)
     }

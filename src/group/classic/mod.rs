@@ -72,9 +72,9 @@ pub use request::{
     LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-pub(super) use group::{ClassicGroup, ClassicTimer, Downgrade, Turn};
+pub(super) use group::{ClassicGroup, ClassicGroupMut, ClassicTimer, Downgrade};
 pub(super) use join::SKIP_ASSIGNMENT;
-pub(super) use members::{Member, Parked};
+pub(super) use members::{Awaiting, Member};
 pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
 pub(super) use request::rebalance_timeout;
-pub(super) use then::ClassicThen;
+pub(super) use then::ClassicEvent;

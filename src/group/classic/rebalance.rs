@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use tracing::info;
 
 use super::error::ClassicGroupError;
-use super::group::{ClassicGroup, ClassicGroupState, InitialDelay, Turn};
-use super::members::{Member, Parked};
+use super::group::{ClassicGroup, ClassicGroupMut, ClassicGroupState, InitialDelay};
+use super::members::{Awaiting, Member};
 use super::protocols::elect;
 use super::request::{JoinAnswer, JoinedMember};
 use crate::group::coordinator::{GroupAnswer, GroupEffect, Undo};
@@ -71,15 +71,15 @@ impl ClassicGroup {
     }
 }
 
-impl Turn<'_> {
-    pub(super) fn answer_join(&mut self, parked: Parked, answer: JoinAnswer) {
+impl ClassicGroupMut<'_> {
+    pub(super) fn answer_join(&mut self, parked: Awaiting, answer: JoinAnswer) {
         if !parked.is_answered {
             let answer = GroupAnswer::Join(answer);
             self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
         }
     }
 
-    pub(super) fn answer_sync(&mut self, parked: Parked, error: ClassicGroupError) {
+    pub(super) fn answer_sync(&mut self, parked: Awaiting, error: ClassicGroupError) {
         if !parked.is_answered {
             let answer = GroupAnswer::Sync(Err(error));
             self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
@@ -107,7 +107,7 @@ impl Turn<'_> {
             self.drop_assignments(ClassicGroupError::Rebalancing);
         }
         if !self.group.members.have_all_synced() {
-            self.each_member(|turn, seat| turn.group.members.set_owes_sync(seat, false));
+            self.each_member(|handle, seat| handle.group.members.set_owes_sync(seat, false));
         }
         let is_initial = self.group.state == ClassicGroupState::Empty;
         self.enter(ClassicGroupState::PreparingRebalance);
@@ -137,14 +137,14 @@ impl Turn<'_> {
     /// Drops the assignments, and fails the requests that wait for them.
     pub(super) fn drop_assignments(&mut self, error: ClassicGroupError) {
         self.group.is_assigning = false;
-        self.each_member(|turn, seat| {
-            if let Some(member) = turn.group.members.member_mut(seat) {
+        self.each_member(|handle, seat| {
+            if let Some(member) = handle.group.members.member_mut(seat) {
                 member.assignment.clear();
                 member.next_assignment.clear();
             }
-            if let Some(parked) = turn.group.members.set_sync(seat, None) {
-                turn.answer_sync(parked, error);
-                turn.renew_session(seat);
+            if let Some(parked) = handle.group.members.set_sync(seat, None) {
+                handle.answer_sync(parked, error);
+                handle.renew_session(seat);
             }
         });
     }
@@ -185,11 +185,11 @@ impl Turn<'_> {
         }
         let members = &self.group.members;
         if members.joining() < members.len() {
-            self.each_member(|turn, seat| {
+            self.each_member(|handle, seat| {
                 let is_absent =
                     |member: &Member| member.instance_id.is_none() && member.join().is_none();
-                if turn.group.members.member(seat).is_some_and(is_absent) {
-                    turn.evict(seat, "it has not rejoined within the rebalance timeout");
+                if handle.group.members.member(seat).is_some_and(is_absent) {
+                    handle.evict(seat, "it has not rejoined within the rebalance timeout");
                 }
             });
             self.replace_absent_leader();
@@ -217,13 +217,13 @@ impl Turn<'_> {
         self.group.read_topics();
         self.enter(ClassicGroupState::CompletingRebalance);
         let Some(leader_id) = self.group.leader_id() else { return };
-        self.each_member(|turn, seat| {
-            if let Some((parked, id)) = turn.group.members.begin_generation(seat) {
-                let is_leader = turn.group.is_leader(seat);
-                let answer = turn.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
-                turn.answer_join(parked, answer);
+        self.each_member(|handle, seat| {
+            if let Some((parked, id)) = handle.group.members.begin_generation(seat) {
+                let is_leader = handle.group.is_leader(seat);
+                let answer = handle.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
+                handle.answer_join(parked, answer);
             }
-            turn.renew_session(seat);
+            handle.renew_session(seat);
         });
         self.set_phase(self.group.members.rebalance_timeout_ms());
     }

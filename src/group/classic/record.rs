@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::error::ClassicGroupError;
-use super::group::{ClassicGroup, ClassicGroupState, Downgrade, Turn};
+use super::group::{ClassicGroup, ClassicGroupMut, ClassicGroupState, Downgrade};
 use super::members::{Member, Members};
 use super::protocols::Protocol;
 use super::request::{JoinAnswer, rebalance_timeout};
@@ -18,7 +18,7 @@ use crate::group_record::{GroupMetadataMember, GroupMetadataValue, GroupRecord, 
 /// About how many bytes a member has in the record of its group.
 const MEMBER_BYTES: usize = 192;
 
-impl Turn<'_> {
+impl ClassicGroupMut<'_> {
     /// Writes the group with the assignments that its members have. O(bytes).
     pub(in crate::group) fn write_group(&mut self) {
         self.write(|member| &member.assignment);
@@ -87,35 +87,39 @@ impl GroupCoordinator {
 
     /// All records are read: sessions begin.
     pub(in crate::group) fn classic_groups_are_loaded(&mut self, env: &mut GroupEnv<'_>) {
-        self.each_classic_group(env, |turn| {
-            turn.each_member(Turn::renew_session);
-            if turn.group.members.len() > turn.config.group_max_size {
-                turn.rebalance("the group was loaded with more than group.max.size members");
+        self.each_classic_group(env, |handle| {
+            handle.each_member(ClassicGroupMut::renew_session);
+            if handle.group.members.len() > handle.config.group_max_size {
+                handle.rebalance("the group was loaded with more than group.max.size members");
             }
         });
-        self.note(None, env);
+        self.defer_operation(None, env);
     }
 
     /// Another broker coordinates these groups: all waiting requests get `NOT_COORDINATOR`.
     pub(in crate::group) fn close_classic_groups(&mut self, env: &mut GroupEnv<'_>) {
         let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
-        self.each_classic_group(env, |turn| {
-            turn.each_member(|turn, seat| {
-                if let Some(parked) = turn.group.members.set_join(seat, None) {
-                    let id = turn.group.members.seat(seat).map(|seat| seat.id.clone());
-                    turn.answer_join(parked, JoinAnswer::refused(error, id));
+        self.each_classic_group(env, |handle| {
+            handle.each_member(|handle, seat| {
+                if let Some(parked) = handle.group.members.set_join(seat, None) {
+                    let id = handle.group.members.seat(seat).map(|seat| seat.id.clone());
+                    handle.answer_join(parked, JoinAnswer::refused(error, id));
                 }
-                if let Some(parked) = turn.group.members.set_sync(seat, None) {
-                    turn.answer_sync(parked, error);
+                if let Some(parked) = handle.group.members.set_sync(seat, None) {
+                    handle.answer_sync(parked, error);
                 }
             });
         });
     }
 
-    fn each_classic_group(&mut self, env: &GroupEnv<'_>, mut each: impl FnMut(&mut Turn<'_>)) {
+    fn each_classic_group(
+        &mut self,
+        env: &GroupEnv<'_>,
+        mut each: impl FnMut(&mut ClassicGroupMut<'_>),
+    ) {
         for number in 0..self.groups.end() {
-            if let Some(mut turn) = self.classic(number, env) {
-                each(&mut turn);
+            if let Some(mut handle) = self.classic(number, env) {
+                each(&mut handle);
             }
         }
     }

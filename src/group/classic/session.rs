@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::error::ClassicGroupError;
-use super::group::{Addressed, ClassicGroupState, ClassicTimer, Turn};
+use super::group::{Addressed, ClassicGroupMut, ClassicGroupState, ClassicTimer};
 use super::members::Member;
 use super::request::{Heartbeat, LeaveAnswer, LeaveGroup, LeavingMember};
 use crate::error_code::ErrorCode;
@@ -33,10 +33,10 @@ impl GroupCoordinator {
         let group_id = heartbeat.group_id;
         let result = self.check_group_id(group_id).and_then(|()| match self.addressed(group_id) {
             Addressed::Classic(number) => {
-                let turn = self.classic(number, env);
-                turn.ok_or(ClassicGroupError::UnknownMember)?.heartbeat(heartbeat)
+                let handle = self.classic(number, env);
+                handle.ok_or(ClassicGroupError::UnknownMember)?.heartbeat(heartbeat)
             }
-            Addressed::Mixed(number) => self.hear_classic_member(number, heartbeat, env),
+            Addressed::Mixed(number) => self.handle_classic_heartbeat(number, heartbeat, env),
             Addressed::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let answer = GroupAnswer::Heartbeat(match result {
@@ -47,7 +47,7 @@ impl GroupCoordinator {
             result => result,
         });
         if matches!(result, Ok(()) | Err(ClassicGroupError::Rebalancing)) {
-            self.reply_when_replicated(request, answer, env);
+            self.reply_when_committed(request, answer, env);
         } else {
             self.reply(request, answer);
         }
@@ -62,9 +62,10 @@ impl GroupCoordinator {
             self.check_group_id(leave.group_id).map(|()| self.addressed(leave.group_id));
         let result = match addressed {
             Err(error) => return self.reply(request, GroupAnswer::Leave(Err(error))),
-            Ok(Addressed::Classic(number)) => {
-                Ok(self.classic(number, env).map(|mut turn| turn.leave(leave)).unwrap_or_default())
-            }
+            Ok(Addressed::Classic(number)) => Ok(self
+                .classic(number, env)
+                .map(|mut handle| handle.leave(leave))
+                .unwrap_or_default()),
             Ok(Addressed::Mixed(number)) => self.leave_consumer_group(number, leave, env),
             Ok(Addressed::Other(_)) => {
                 let unknown = |member| left(member, Err(ClassicGroupError::UnknownMember));
@@ -72,7 +73,7 @@ impl GroupCoordinator {
                 return self.reply(request, GroupAnswer::Leave(Ok(members)));
             }
         };
-        self.reply_when_replicated(request, GroupAnswer::Leave(result), env);
+        self.reply_when_committed(request, GroupAnswer::Leave(result), env);
     }
 
     /// A timer of a classic group is due.
@@ -81,13 +82,13 @@ impl GroupCoordinator {
         timer: ClassicTimer,
         env: &mut GroupEnv<'_>,
     ) {
-        if let Some(mut turn) = self.classic(timer.group(), env) {
+        if let Some(mut handle) = self.classic(timer.group(), env) {
             match timer {
-                ClassicTimer::Session { seat, .. } => turn.session_ends(seat),
-                ClassicTimer::Phase { .. } => turn.phase_ends(),
+                ClassicTimer::Session { seat, .. } => handle.session_ends(seat),
+                ClassicTimer::Phase { .. } => handle.phase_ends(),
             }
         }
-        self.note(None, env);
+        self.defer_operation(None, env);
     }
 }
 
@@ -96,7 +97,7 @@ fn left(member: &LeavingMember<'_>, result: Result<(), ClassicGroupError>) -> Le
     LeaveAnswer { member_id: member.member_id.into(), instance_id, result }
 }
 
-impl Turn<'_> {
+impl ClassicGroupMut<'_> {
     fn heartbeat(&mut self, heartbeat: &Heartbeat<'_>) -> Result<(), ClassicGroupError> {
         let seat = self.group.members.check(heartbeat.member_id, heartbeat.instance_id)?;
         self.check_generation(heartbeat.generation)?;
@@ -176,9 +177,10 @@ impl Turn<'_> {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.join_phase_ends(),
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.each_member(|turn, seat| {
-                    if turn.group.members.member(seat).is_some_and(Member::owes_sync) {
-                        turn.evict(seat, "it has not sent SyncGroup within the rebalance timeout");
+                self.each_member(|handle, seat| {
+                    if handle.group.members.member(seat).is_some_and(Member::owes_sync) {
+                        handle
+                            .evict(seat, "it has not sent SyncGroup within the rebalance timeout");
                     }
                 });
                 self.rebalance("a member has not sent SyncGroup");

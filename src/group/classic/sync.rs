@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::error::ClassicGroupError;
-use super::group::{Addressed, ClassicGroupState, Turn};
-use super::members::Parked;
+use super::group::{Addressed, ClassicGroupMut, ClassicGroupState};
+use super::members::Awaiting;
 use super::request::{SyncAnswer, SyncGroup};
-use super::then::ClassicThen;
+use super::then::ClassicEvent;
 use crate::error_code::ErrorCode;
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv};
 use crate::request_id::RequestId;
@@ -22,8 +22,8 @@ impl GroupCoordinator {
             Err(error) => Err(error),
             Ok(Addressed::Classic(number)) => {
                 let checked = self.check_sync_limits(number, sync).map_err(Into::into);
-                let turn = self.classic(number, env).ok_or(ClassicGroupError::UnknownMember);
-                checked.and(turn).and_then(|mut turn| turn.sync(request, sync))
+                let handle = self.classic(number, env).ok_or(ClassicGroupError::UnknownMember);
+                checked.and(handle).and_then(|mut handle| handle.sync(request, sync))
             }
             Ok(Addressed::Mixed(number)) => {
                 return self.sync_with_consumer_group(request, number, sync, env);
@@ -31,19 +31,19 @@ impl GroupCoordinator {
             Ok(Addressed::Other(_)) => Err(ClassicGroupError::UnknownMember),
         };
         match outcome {
-            Ok(then) => self.classic_decided(then, env),
+            Ok(then) => self.finish_classic_operation(then, env),
             Err(error) => self.reply(request, GroupAnswer::Sync(Err(error))),
         }
     }
 }
 
-impl Turn<'_> {
+impl ClassicGroupMut<'_> {
     /// Responds to the request, or returns what it waits for.
     fn sync(
         &mut self,
         request: RequestId,
         sync: &SyncGroup<'_>,
-    ) -> Result<Option<ClassicThen>, ClassicGroupError> {
+    ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
         let seat = self.group.members.check(sync.member_id, sync.instance_id)?;
         self.check_generation(sync.generation)?;
         self.check_protocol(seat, sync)?;
@@ -52,11 +52,11 @@ impl Turn<'_> {
             ClassicGroupState::PreparingRebalance => Err(ClassicGroupError::Rebalancing),
             ClassicGroupState::Stable => {
                 self.has_synced(seat);
-                self.tell(seat, Parked::new(request));
+                self.tell(seat, Awaiting::new(request));
                 Ok(None)
             }
             ClassicGroupState::CompletingRebalance => {
-                let former = self.group.members.set_sync(seat, Some(Parked::new(request)));
+                let former = self.group.members.set_sync(seat, Some(Awaiting::new(request)));
                 // Deviation: Kafka never responds to the former request.
                 if let Some(former) = former {
                     self.answer_sync(former, ClassicGroupError::Superseded);
@@ -120,12 +120,12 @@ impl Turn<'_> {
     }
 
     /// Sends a member its assignment, which it uses from now on.
-    fn tell(&mut self, seat: u32, parked: Parked) {
+    fn tell(&mut self, seat: u32, parked: Awaiting) {
         let Some(member) = self.group.members.member_mut(seat).filter(|_| !parked.is_answered)
         else {
             return;
         };
-        member.told = Some(member.assignment.clone());
+        member.synced_assignment = Some(member.assignment.clone());
         let answer = GroupAnswer::Sync(Ok(SyncAnswer {
             protocol_type: self.group.protocol_type.clone(),
             protocol: self.group.protocol.clone(),
@@ -135,7 +135,7 @@ impl Turn<'_> {
     }
 
     /// Writes what the leader assigns. Members that it leaves out have nothing to do.
-    fn assign(&mut self, sync: &SyncGroup<'_>) -> ClassicThen {
+    fn assign(&mut self, sync: &SyncGroup<'_>) -> ClassicEvent {
         for assigned in sync.assignments {
             let members = &mut self.group.members;
             let seat = members.find(assigned.member_id);
@@ -151,7 +151,7 @@ impl Turn<'_> {
         self.group.recount();
         self.group.is_assigning = true;
         self.write_assignments();
-        ClassicThen::Assigned { group: self.key, generation: self.group.generation }
+        ClassicEvent::Assigned { group: self.key, generation: self.group.generation }
     }
 
     /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
@@ -168,10 +168,10 @@ impl Turn<'_> {
             return false;
         }
         self.group.is_assigning = false;
-        self.each_member(|turn, seat| {
-            let Some(parked) = turn.group.members.begin_work(seat) else { return };
-            turn.tell(seat, parked);
-            turn.renew_session(seat);
+        self.each_member(|handle, seat| {
+            let Some(parked) = handle.group.members.begin_work(seat) else { return };
+            handle.tell(seat, parked);
+            handle.renew_session(seat);
         });
         self.group.recount();
         self.enter(ClassicGroupState::Stable);

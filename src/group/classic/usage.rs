@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::group::{Addressed, ClassicGroup, ClassicGroupState};
-use super::members::{Member, Seat};
+use super::members::{Member, MemberSlot};
 use super::protocols::{Protocol, protocols_bytes};
 use super::request::{JoinGroup, SyncGroup};
 use crate::group::coordinator::{Group, GroupCoordinator, Kind};
@@ -46,7 +46,7 @@ impl ClassicGroup {
         });
         let assignments = self.members.iter().map(|(_, _, member)| {
             let is_own = |synced: &&Bytes| synced.as_ptr() != member.assignment.as_ptr();
-            let synced = member.told.as_ref().filter(is_own).map_or(0, Bytes::len);
+            let synced = member.synced_assignment.as_ref().filter(is_own).map_or(0, Bytes::len);
             let lengths = [member.assignment.len(), member.next_assignment.len(), synced];
             lengths.into_iter().map(heap::bytes).sum::<usize>()
         });
@@ -74,7 +74,7 @@ impl ClassicGroup {
 
 fn new_member(join: &JoinGroup<'_>, bytes: usize) -> Usage {
     let id = join.instance_id.unwrap_or(join.client_id).len() + uuid::fmt::Hyphenated::LENGTH;
-    Usage::member(bytes + size_of::<Seat>() + heap::allocation(id) + join.protocol_type.len())
+    Usage::member(bytes + size_of::<MemberSlot>() + heap::allocation(id) + join.protocol_type.len())
 }
 
 impl GroupCoordinator {

@@ -13,9 +13,11 @@ pub enum MemberState {
     /// It has all that it may have of the target of its epoch.
     #[default]
     Stable,
-    /// It was told to give partitions up, and stays in its epoch until it has. Kafka: `UNREVOKED_PARTITIONS`.
+    /// It has to revoke partitions, and stays in its epoch until it has. Kafka:
+    /// `UNREVOKED_PARTITIONS`.
     Unrevoked,
-    /// It is in the new epoch, and other members still own some of its partitions. Kafka: `UNRELEASED_PARTITIONS`.
+    /// It is in the new epoch, and other members still own some of its partitions. Kafka:
+    /// `UNRELEASED_PARTITIONS`.
     Unreleased,
     /// A later version of Kafka wrote the record.
     Unknown,
@@ -61,13 +63,14 @@ pub struct OwnedPartition {
 pub struct CurrentAssignment {
     /// How far it has come.
     pub state: MemberState,
-    /// The epoch of the target assignment that it has moved to; -2 for a static member that is away.
+    /// The epoch of the target assignment that it has moved to; -2 for a static member that is
+    /// away.
     pub epoch: i32,
     /// The epoch before its last move.
     pub former_epoch: i32,
     /// What it may use.
     pub assigned: SharedList<OwnedPartition>,
-    /// What it was told to give up and has not yet given up. It still owns it.
+    /// The partitions that it has to revoke. It still owns them.
     pub pending: SharedList<OwnedPartition>,
 }
 
@@ -81,13 +84,13 @@ impl CurrentAssignment {
         pending: SharedList::EMPTY,
     };
 
-    /// Everything that it owns: what it may use, then what it has to give up.
+    /// Everything that it owns: what it may use, then what it has to revoke.
     pub fn owned(&self) -> impl Iterator<Item = &OwnedPartition> {
         self.assigned.iter().chain(&self.pending)
     }
 }
 
-/// What a client says it owns: the partitions of each topic, in any order.
+/// The partitions that a client owns, by its request: the partitions of each topic, in any order.
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
 /// A partition in a list that is in order.
@@ -101,7 +104,7 @@ pub(super) fn find(
     owned.get(place.ok()?)
 }
 
-/// Whether a client may still use one of these partitions: it says so, or says nothing.
+/// Whether a client may still use one of these partitions: the request has one, or has no list.
 pub(super) fn may_hold(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
     let holds = |&(topic, partitions): &(TopicId, &[i32])| {
         partitions.iter().any(|&partition| find(owned, topic, partition).is_some())

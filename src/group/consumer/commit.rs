@@ -1,13 +1,14 @@
-//! Who may commit offsets.
+//! Which member may commit offsets.
 
 use super::assignment::{CurrentAssignment, find};
 use super::group::ConsumerGroup;
 use crate::topic::TopicIdPartition;
 
-/// Whether a member may commit an offset of this partition, if it says to be in this epoch.
+/// Whether a member may commit an offset of this partition, if its request has this epoch.
 ///
-/// In its present epoch it may commit any partition. A commit that was under way while the epoch rose still counts for a partition
-/// that the member has had since then, or for longer (KIP-1251). O(log partitions of the member).
+/// In its present epoch it may commit any partition. A commit that was under way while the epoch
+/// rose still counts for a partition that the member has had since then, or for longer (KIP-1251).
+/// O(log partitions of the member).
 ///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, OwnedPartition, may_commit};
@@ -25,7 +26,7 @@ pub fn may_commit(member: &CurrentAssignment, epoch: i32, partition: TopicIdPart
     epoch == member.epoch || epoch < member.epoch && is_owned()
 }
 
-/// The epoch at which a member got a partition that it has, or is to give up.
+/// The epoch at which a member got a partition that it has, or has to revoke.
 pub(in crate::group) fn assignment_epoch(
     member: &CurrentAssignment,
     partition: TopicIdPartition,
@@ -38,6 +39,6 @@ pub(in crate::group) fn assignment_epoch(
 impl ConsumerGroup {
     /// Whether all regular expressions of members have their topics.
     pub(in crate::group) fn knows_topics(&self) -> bool {
-        self.used_expressions() == 0 || self.resolved() >= self.used_expressions()
+        self.subscribed_regexes() == 0 || self.resolved() >= self.subscribed_regexes()
     }
 }

@@ -15,7 +15,7 @@ use crate::group::regex::RegexRefresh;
 /// An assignor that members can vote for.
 type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
 
-/// A setting with the least and the most that a group may have in its place.
+/// A config, with the bounds for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bounded {
     value: i32,
@@ -41,14 +41,16 @@ impl Bounded {
     }
 }
 
-/// Which groups may change from the classic protocol to that of KIP-848, and back, while they have members.
+/// Which groups may change from the classic protocol to that of KIP-848, and back, while they have
+/// members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the values of Kafka's property")]
 pub enum MigrationPolicy {
     /// Both ways.
     #[default]
     Bidirectional,
-    /// A classic group turns into a consumer group when its first consumer of the new protocol joins.
+    /// A classic group turns into a consumer group when its first consumer of the new protocol
+    /// joins.
     Upgrade,
     /// A consumer group turns into a classic group when its last consumer of the new protocol goes.
     Downgrade,
@@ -74,7 +76,7 @@ pub(in crate::group) struct ConsumerConfig {
     heartbeat_interval_ms: Bounded,
     assignment_interval_ms: Bounded,
     pub(in crate::group) max_size: usize,
-    pub(in crate::group) expression_refresh: RegexRefresh,
+    pub(in crate::group) regex_refresh: RegexRefresh,
     assignors: Vec<SharedAssignor>,
 }
 
@@ -87,7 +89,7 @@ impl Default for ConsumerConfig {
             heartbeat_interval_ms: bounded(5_000, (5_000, 15_000)),
             assignment_interval_ms: bounded(1_000, (0, 15_000)),
             max_size: usize::MAX,
-            expression_refresh: RegexRefresh::default(),
+            regex_refresh: RegexRefresh::default(),
             assignors: vec![Arc::new(UniformAssignor), Arc::new(RangeAssignor)],
         }
     }
@@ -140,17 +142,18 @@ impl ConsumerConfig {
         self.names().any(|known| known == name)
     }
 
-    /// The assignor with most votes; of those with equally many, the one whose name comes first; without votes the default.
+    /// The assignor with most votes; of those with equally many, the one whose name comes first;
+    /// without votes the default.
     ///
-    /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote, from a time with other settings,
-    /// keeps a group from ever being assigned again. A tie is decided there by the order of two hash tables, which may disagree for
-    /// ever.
+    /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
+    /// from a time with other settings, keeps a group from ever being assigned again. A tie is
+    /// decided there by the order of two hash tables, which may disagree for ever.
     pub(super) fn preferred(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
-        self.assignors.get(self.preferred_place(group)?)
+        self.assignors.get(self.preferred_index(group)?)
     }
 
     /// Where it stands among the configured ones.
-    pub(super) fn preferred_place(&self, group: &ConsumerGroup) -> Option<usize> {
+    pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.votes() {
             let place = self.names().position(|known| known == name);
@@ -170,7 +173,7 @@ impl fmt::Debug for ConsumerConfig {
             .field("heartbeat_interval_ms", &self.heartbeat_interval_ms)
             .field("assignment_interval_ms", &self.assignment_interval_ms)
             .field("max_size", &self.max_size)
-            .field("expression_refresh", &self.expression_refresh)
+            .field("expression_refresh", &self.regex_refresh)
             .field("assignors", &self.names().collect::<Vec<_>>())
             .finish()
     }
@@ -184,7 +187,7 @@ impl PartialEq for ConsumerConfig {
             && self.heartbeat_interval_ms == other.heartbeat_interval_ms
             && self.assignment_interval_ms == other.assignment_interval_ms
             && self.max_size == other.max_size
-            && self.expression_refresh == other.expression_refresh
+            && self.regex_refresh == other.regex_refresh
             && self.names().eq(other.names())
     }
 }
@@ -192,16 +195,17 @@ impl PartialEq for ConsumerConfig {
 impl Eq for ConsumerConfig {}
 
 impl GroupConfig {
-    /// Which groups may change their protocol while they have members: Kafka's `group.consumer.migration.policy`. By default all, both
-    /// ways.
+    /// Which groups may change their protocol while they have members: Kafka's
+    /// `group.consumer.migration.policy`. By default all, both ways.
     #[must_use]
     pub const fn with_consumer_migration_policy(mut self, policy: MigrationPolicy) -> Self {
         self.consumer.migration = policy;
         self
     }
 
-    /// How long a member of a consumer group may be silent, in milliseconds, and the least and the most that a group may set for
-    /// itself: Kafka's `group.consumer.session.timeout.ms`. By default 45000, and 45000 to 60000.
+    /// How long a member of a consumer group may be silent, in milliseconds, and the least and the
+    /// most that a group may set for itself: Kafka's `group.consumer.session.timeout.ms`. By
+    /// default 45000, and 45000 to 60000.
     #[must_use]
     pub const fn with_consumer_session_timeout_ms(
         mut self,
@@ -212,8 +216,9 @@ impl GroupConfig {
         self
     }
 
-    /// How often members of a consumer group send heartbeats, in milliseconds, and the least and the most that a group may set for
-    /// itself: Kafka's `group.consumer.heartbeat.interval.ms`. By default 5000, and 5000 to 15000.
+    /// How often members of a consumer group send heartbeats, in milliseconds, and the least and
+    /// the most that a group may set for itself: Kafka's `group.consumer.heartbeat.interval.ms`. By
+    /// default 5000, and 5000 to 15000.
     #[must_use]
     pub const fn with_consumer_heartbeat_interval_ms(
         mut self,
@@ -224,8 +229,9 @@ impl GroupConfig {
         self
     }
 
-    /// How long a consumer group keeps an assignment before it gets another one, in milliseconds, and the least and the most that a
-    /// group may set for itself: Kafka's `group.consumer.assignment.interval.ms`. By default 1000, and 0 to 15000.
+    /// How long a consumer group keeps an assignment before it gets another one, in milliseconds,
+    /// and the least and the most that a group may set for itself: Kafka's
+    /// `group.consumer.assignment.interval.ms`. By default 1000, and 0 to 15000.
     #[must_use]
     pub const fn with_consumer_assignment_interval_ms(
         mut self,
@@ -236,22 +242,25 @@ impl GroupConfig {
         self
     }
 
-    /// The most members of a consumer group: Kafka's `group.consumer.max.size`. By default without limit; at least 1.
+    /// The most members of a consumer group: Kafka's `group.consumer.max.size`. By default without
+    /// limit; at least 1.
     #[must_use]
     pub const fn with_consumer_group_max_size(mut self, members: usize) -> Self {
         self.consumer.max_size = if members < 1 { 1 } else { members };
         self
     }
 
-    /// How often regular expressions are resolved again: Kafka's `group.consumer.regex.refresh.interval.ms`.
+    /// How often regular expressions are resolved again: Kafka's
+    /// `group.consumer.regex.refresh.interval.ms`.
     #[must_use]
     pub const fn with_consumer_expression_refresh(mut self, refresh: RegexRefresh) -> Self {
-        self.consumer.expression_refresh = refresh;
+        self.consumer.regex_refresh = refresh;
         self
     }
 
-    /// The assignors that members of consumer groups can vote for, the default first: Kafka's `group.consumer.assignors`. By default
-    /// [`UniformAssignor`] and [`RangeAssignor`]. Without any, no group is assigned anything.
+    /// The assignors that members of consumer groups can vote for, the default first: Kafka's
+    /// `group.consumer.assignors`. By default [`UniformAssignor`] and [`RangeAssignor`]. Without
+    /// any, no group is assigned anything.
     #[must_use]
     pub fn with_consumer_assignors(mut self, assignors: Vec<SharedAssignor>) -> Self {
         self.consumer.assignors = assignors;
@@ -259,7 +268,7 @@ impl GroupConfig {
     }
 }
 
-/// What a group sets for itself, in place of the broker's settings. What lies outside of their bounds counts as the nearest bound.
+/// A group's overrides of the broker's configs. A value out of bounds counts as the nearest bound.
 /// Start from the default, and set its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -282,8 +291,9 @@ pub(in crate::group) struct ConsumerSettings {
 }
 
 impl GroupCoordinator {
-    /// What a group sets for itself from now on; the default takes everything back. The group need not exist. The host says so for
-    /// each group with settings before it calls [`loaded`](Self::loaded), and when they change.
+    /// Sets a group's overrides; the default removes all. The group need not exist. The host calls
+    /// this for each group with settings before it calls [`loaded`](Self::loaded), and when they
+    /// change.
     pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
         if settings == GroupSettings::default() {
             self.own_settings.remove(group_id);

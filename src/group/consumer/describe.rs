@@ -1,4 +1,4 @@
-//! What `ConsumerGroupDescribe` answers.
+//! What `ConsumerGroupDescribe` returns.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::group::{ConsumerGroup, Member};
 use super::request::ConsumerGroupError;
-use crate::group::coordinator::{GroupCoordinator, Kind, ReplicatedGroup};
+use crate::group::coordinator::{CommittedGroup, GroupCoordinator, Kind};
 use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -21,12 +21,12 @@ pub enum ConsumerGroupState {
     Assigning,
     /// Members are on their way to the target.
     Reconciling,
-    /// All members have what the target says.
+    /// All members own their targets.
     Stable,
 }
 
 impl ConsumerGroupState {
-    /// Its name, as `ConsumerGroupDescribe` and `ListGroups` answer it.
+    /// Its name, as `ConsumerGroupDescribe` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -59,7 +59,8 @@ pub struct ConsumerGroupDescription {
     pub members: Vec<ConsumerMemberDescription>,
 }
 
-/// A member, as `ConsumerGroupDescribe` shows it. Partitions are in order, without those of topics that do not exist.
+/// A member, as `ConsumerGroupDescribe` shows it. Partitions are in order, without those of topics
+/// that do not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerMemberDescription {
@@ -83,7 +84,7 @@ pub struct ConsumerMemberDescription {
     pub assignment: Vec<TopicIdPartition>,
     /// What it shall own.
     pub target: Vec<TopicIdPartition>,
-    /// Whether it speaks the classic protocol.
+    /// Whether it uses the classic protocol.
     pub is_classic: bool,
 }
 
@@ -117,7 +118,7 @@ impl ConsumerGroup {
             ConsumerGroupState::Empty
         } else if self.needs_target() {
             ConsumerGroupState::Assigning
-        } else if self.is_settled() {
+        } else if self.is_reconciled() {
             ConsumerGroupState::Stable
         } else {
             ConsumerGroupState::Reconciling
@@ -126,8 +127,8 @@ impl ConsumerGroup {
 }
 
 impl GroupCoordinator {
-    /// `ConsumerGroupDescribe`: a consumer group as far as the log is replicated. O(members and partitions), and O(changes that are not
-    /// replicated).
+    /// `ConsumerGroupDescribe`: a consumer group as far as the log is committed. O(members and
+    /// partitions), and O(changes that are not replicated).
     ///
     /// # Errors
     /// `NoGroup`, `NotConsumer`, `Unavailable`.
@@ -137,8 +138,8 @@ impl GroupCoordinator {
         image: &dyn MetadataImage,
     ) -> Result<ConsumerGroupDescription, ConsumerGroupError> {
         self.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
-        match self.replicated_group(group_id) {
-            Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) => {
+        match self.committed_group(group_id) {
+            Some(CommittedGroup { kind: Kind::Consumer(group), later, .. }) => {
                 Ok(self.description(&group.before(&later), image))
             }
             Some(_) => Err(ConsumerGroupError::NotConsumer),

@@ -16,7 +16,7 @@ impl ConsumerGroupMut<'_> {
     /// # Errors
     /// `Failed`, if there is no next epoch. Deviation: Kafka goes on with a negative one, and never
     /// computes a target again.
-    pub(in crate::group) fn raise_epoch(
+    pub(in crate::group) fn bump_epoch_if_due(
         &mut self,
         reason: Option<&'static str>,
     ) -> Result<(), ConsumerGroupError> {
@@ -71,9 +71,9 @@ impl ConsumerGroupMut<'_> {
 }
 
 impl GroupCoordinator {
-    /// The cluster's topics have changed; `env` has the image after the change. Consumer groups that subscribe to any of them find out
-    /// with their next heartbeats whether they need a new assignment. To be called for each change. O(changed topics and the groups
-    /// on them).
+    /// The cluster's topics have changed; `env` has the image after the change. Consumer groups
+    /// that subscribe to any of them find out with their next heartbeats whether they need a new
+    /// assignment. To be called for each change. O(changed topics and the groups on them).
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.new_topics.on_image(env.image.offset(), changes.created().len());
         self.last_write_before_image = self.journal.last_write();
@@ -89,7 +89,8 @@ impl GroupCoordinator {
 }
 
 impl ConsumerGroup {
-    /// The epoch after the present one. It is beyond that of the target, also if the record of the present one was damaged.
+    /// The epoch after the present one. It is beyond that of the target, also if the record of the
+    /// present one was damaged.
     ///
     /// # Errors
     /// `Failed`, if there is none.
@@ -114,7 +115,7 @@ impl ConsumerGroup {
             self.matches(member.metadata()).is_some()
                 && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
         };
-        self.used_expressions() > 0
+        self.subscribed_regexes() > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
     }

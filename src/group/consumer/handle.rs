@@ -35,7 +35,7 @@ pub(in crate::group) struct ConsumerGroupMut<'c> {
     pub(super) resolving: &'c mut BTreeSet<Box<str>>,
     pub(super) new_topics: NewTopics,
     pub(super) stats: &'c mut GroupStats,
-    vacated: &'c mut Vec<u32>,
+    emptied: &'c mut Vec<u32>,
     /// The coordinator's quota without the members and the memory of this group.
     quota_of_others: Quota,
     pub(in crate::group) image: &'c dyn MetadataImage,
@@ -52,7 +52,7 @@ impl GroupCoordinator {
     ) -> Option<ConsumerGroupMut<'c>> {
         let settings = self.settings(&self.groups.get(number)?.id);
         let mut quota_of_others = self.quota();
-        let Group { id, born, kind: Kind::Consumer(group), backoff } =
+        let Group { id, incarnation, kind: Kind::Consumer(group), backoff } =
             self.groups.get_mut(number)?
         else {
             return None;
@@ -61,7 +61,7 @@ impl GroupCoordinator {
         quota_of_others.used.members -= group.len();
         quota_of_others.used.bytes -= group.heap_size();
         Some(ConsumerGroupMut {
-            key: GroupKey { number, born: *born },
+            key: GroupKey { number, incarnation: *incarnation },
             id,
             group,
             backoff,
@@ -74,7 +74,7 @@ impl GroupCoordinator {
             resolving: &mut self.resolving,
             new_topics: self.new_topics,
             stats: &mut self.stats,
-            vacated: &mut self.vacated,
+            emptied: &mut self.emptied,
             quota_of_others,
             image: env.image,
             now: env.now,
@@ -113,7 +113,7 @@ impl ConsumerGroupMut<'_> {
             self.journal.changed(Undo::Consumer(undo));
         }
         if had_members && self.group.is_empty() {
-            self.vacated.push(self.key.number);
+            self.emptied.push(self.key.number);
         }
     }
 

@@ -35,9 +35,9 @@ impl GroupCoordinator {
     ) {
         match self.handle_heartbeat(request, heartbeat, env) {
             Ok(response) => {
-                self.dismiss_waiting_members();
+                self.release_awaiting_members();
                 let response = GroupAnswer::ConsumerHeartbeat(Ok(response));
-                self.reply_when_replicated(request, response, env);
+                self.reply_when_committed(request, response, env);
             }
             Err(error) => {
                 let (group, member) = (heartbeat.group_id, heartbeat.member_id);
@@ -135,7 +135,7 @@ impl ConsumerGroupMut<'_> {
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);
 
         let update = self.update_member(request, sender, member_id, heartbeat)?;
-        self.raise_epoch(update.bump.or_else(|| is_upgrade_unfinished.then_some("upgrade")))?;
+        self.bump_epoch_if_due(update.bump.or_else(|| is_upgrade_unfinished.then_some("upgrade")))?;
         self.assign(Some(&update))?;
         let has_other_assignment =
             self.reconcile_member(update.member, update.has_new_subscription, heartbeat.owned)?;

@@ -1,4 +1,5 @@
-//! What follows from the members and expressions of a consumer group: who owns, subscribes to and votes for what.
+//! The indexes of a consumer group: partition owners, subscribed topics and regexes, and assignor
+//! votes.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -8,7 +9,7 @@ use hashbrown::HashMap;
 
 use super::assignment::CurrentAssignment;
 use super::group::MemberMetadata;
-use super::usage::{expression_bytes, topic_bytes};
+use super::usage::{regex_bytes, topic_bytes};
 use crate::group::classic::ProtocolCounts;
 use crate::group::counts::Counts;
 use crate::group::heap::{self, HeapSize};
@@ -33,7 +34,7 @@ pub(in crate::group) struct Expression {
     pub(in crate::group) resolution: Option<Resolution>,
 }
 
-/// Who asks for a topic.
+/// The subscribers of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Subscribers {
     by_name: u32,
@@ -41,23 +42,25 @@ struct Subscribers {
     by_expression: u32,
 }
 
-/// Counts over the members of a group. Each depends on what members and expressions are now, and not on how they came to be that.
+/// Counts over the members of a group. Each depends on what members and expressions are now, and
+/// not on how they came to be that.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     /// How many expressions members use.
-    pub(super) used_expressions: usize,
+    pub(super) subscribed_regexes: usize,
     /// Members by instance id.
     pub(super) instances: BTreeMap<Box<str>, u32>,
     pub(super) votes: Counts<Box<str>>,
     pub(super) classic_members: u32,
     /// What they support.
     pub(super) protocols: ProtocolCounts,
-    /// How many members own a partition. More than one does only while a log is read that is being compacted: then a member has an
-    /// old record, and its next one is still to come. Deviation: Kafka fails to load such a log.
+    /// How many members own a partition. More than one does only while a log is read that is being
+    /// compacted: then a member has an old record, and its next one is still to come. Deviation:
+    /// Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
     topics: BTreeMap<TopicName, Subscribers>,
-    /// The names that came to `topics` or went, since `Subscriptions` was told. `None` if they are
-    /// too many to be told one by one.
+    /// The names that came to `topics` or went, since `Subscriptions` was updated. `None` if they
+    /// are too many to be updated one by one.
     pub(super) changed_topics: Option<Vec<TopicName>>,
     pub(super) expressions: BTreeMap<Box<str>, Expression>,
     /// On which image and when expressions were resolved: all at once, unless a write has failed.
@@ -113,7 +116,7 @@ impl Index {
             owned_partitions: 0,
             peak_partitions: 0,
             expressions: BTreeMap::new(),
-            used_expressions: 0,
+            subscribed_regexes: 0,
             resolutions: Counts::default(),
         }
     }
@@ -130,7 +133,7 @@ impl Index {
         self.topics.contains_key(topic)
     }
 
-    /// A member has said something else of itself.
+    /// A member's metadata has changed.
     pub(super) fn metadata_changed(
         &mut self,
         member: u32,
@@ -144,7 +147,8 @@ impl Index {
         {
             self.instances.remove(instance_id);
         }
-        // Also if the member had it before: compaction may hide that another member had it in between.
+        // Also if the member had it before: compaction may hide that another member had it in
+        // between.
         if let Some(instance_id) = &now.instance_id
             && self.instances.get(instance_id) != Some(&member)
         {
@@ -168,10 +172,10 @@ impl Index {
         }
         if before.expression() != now.expression() {
             if let Some(text) = before.expression() {
-                self.change_expression(text, |expression| expression.subscribers -= 1);
+                self.change_regex_entry(text, |expression| expression.subscribers -= 1);
             }
             if let Some(text) = now.expression() {
-                self.change_expression(text, |expression| expression.subscribers += 1);
+                self.change_regex_entry(text, |expression| expression.subscribers += 1);
             }
         }
         if !before.topics.is_shared_with(&now.topics) {
@@ -223,7 +227,7 @@ impl Index {
             self.resolutions.add((now.version, now.time));
         }
         let mut former = None;
-        self.change_expression(text, |expression| {
+        self.change_regex_entry(text, |expression| {
             former = core::mem::replace(&mut expression.resolution, resolution);
         });
         if let Some(former) = &former {
@@ -236,17 +240,17 @@ impl Index {
         former
     }
 
-    fn change_expression(&mut self, text: &str, change: impl FnOnce(&mut Expression)) {
+    fn change_regex_entry(&mut self, text: &str, change: impl FnOnce(&mut Expression)) {
         if !self.expressions.contains_key(text) {
-            self.bytes += expression_bytes(text);
+            self.bytes += regex_bytes(text);
             self.expressions.insert(text.into(), Expression::default());
         }
         let Some(expression) = self.expressions.get_mut(text) else { return };
-        self.used_expressions -= usize::from(expression.subscribers > 0);
+        self.subscribed_regexes -= usize::from(expression.subscribers > 0);
         change(expression);
-        self.used_expressions += usize::from(expression.subscribers > 0);
+        self.subscribed_regexes += usize::from(expression.subscribers > 0);
         if expression.subscribers == 0 && expression.resolution.is_none() {
-            self.bytes -= expression_bytes(text);
+            self.bytes -= regex_bytes(text);
             self.expressions.remove(text);
         }
     }

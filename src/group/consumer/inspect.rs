@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use super::assignment::CurrentAssignment;
 use super::describe::ConsumerGroupDescription;
 use super::group::{ConsumerGroup, Member};
-use super::timers::Lapse;
-use crate::group::coordinator::{GroupAnswer, InspectGroups, Then};
+use super::timers::TimeoutKind;
+use crate::group::coordinator::{DeferredEvent, GroupAnswer, InspectGroups};
 use crate::group::timers::Timer;
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
@@ -26,7 +26,7 @@ pub struct InspectedConsumerMember {
     pub rack_id: Option<Box<str>>,
     pub topics: Vec<TopicName>,
     pub expression: Option<Box<str>>,
-    /// The session time-out of a member of the classic protocol, and the protocols that it supports.
+    /// The session timeout of a member of the classic protocol, and the protocols that it supports.
     pub classic: Option<(i32, Vec<Box<str>>)>,
     pub session: Option<Monotonic>,
     pub rebalance: Option<Monotonic>,
@@ -42,7 +42,7 @@ impl InspectGroups<'_> {
         groups.map(|(_, group)| Box::<str>::from(&*group.id)).collect()
     }
 
-    /// A consumer group as it is now, replicated or not.
+    /// A consumer group as it is now, committed or not.
     pub fn consumer_group(
         &self,
         group_id: &str,
@@ -65,11 +65,11 @@ impl InspectGroups<'_> {
         records.map(|(key, value)| (key.into(), value.map(Into::into))).collect()
     }
 
-    /// The answers that wait for replication.
+    /// The responses that wait for replication.
     pub fn waiting_answers(&self) -> Vec<(RequestId, GroupAnswer)> {
-        let answers = self.0.journal.waiting().filter_map(|then| match then {
-            Then::Answer { request, answer } => Some((*request, answer.clone())),
-            Then::Classic(_) | Then::Consumer(_) => None,
+        let answers = self.0.journal.waiting().filter_map(|event| match event {
+            DeferredEvent::Answer { request, answer } => Some((*request, answer.clone())),
+            DeferredEvent::Classic(_) | DeferredEvent::Consumer(_) => None,
         });
         answers.collect()
     }
@@ -77,7 +77,7 @@ impl InspectGroups<'_> {
 
 impl InspectedConsumerMember {
     fn new(member: &Member) -> Self {
-        let at = |lapse| member.timers.get(lapse).map(Timer::at);
+        let at = |timeout| member.timers.get(timeout).map(Timer::at);
         let metadata = member.metadata();
         Self {
             member_id: member.id().into(),
@@ -91,10 +91,10 @@ impl InspectedConsumerMember {
                 let names = classic.protocols.iter().map(|protocol| (&*protocol.name).into());
                 (classic.session_timeout_ms, names.collect())
             }),
-            session: at(Lapse::Session),
-            rebalance: at(Lapse::Rebalance),
-            join: at(Lapse::Join),
-            sync: at(Lapse::Sync),
+            session: at(TimeoutKind::Session),
+            rebalance: at(TimeoutKind::Rebalance),
+            join: at(TimeoutKind::Join),
+            sync: at(TimeoutKind::Sync),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::assignment::{CurrentAssignment, OwnedPartition};
 use super::group::{AWAY, Change, ConsumerGroup, MemberKey};
 use super::handle::ConsumerGroupMut;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, LEAVE};
-use super::timers::Lapse;
+use super::timers::TimeoutKind;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::shared_list::SharedList;
 use crate::group::write::Records;
@@ -21,7 +21,7 @@ pub(in crate::group) enum Removal {
     /// The member has sent a heartbeat with epoch -1.
     Left,
     LeaveGroup,
-    Timeout(Lapse),
+    Timeout(TimeoutKind),
 }
 
 impl Removal {
@@ -29,10 +29,10 @@ impl Removal {
         match self {
             Self::Left => "member left",
             Self::LeaveGroup => "LeaveGroup request",
-            Self::Timeout(Lapse::Session) => "session timeout",
-            Self::Timeout(Lapse::Rebalance) => "rebalance timeout",
-            Self::Timeout(Lapse::Join) => "join timeout",
-            Self::Timeout(Lapse::Sync) => "sync timeout",
+            Self::Timeout(TimeoutKind::Session) => "session timeout",
+            Self::Timeout(TimeoutKind::Rebalance) => "rebalance timeout",
+            Self::Timeout(TimeoutKind::Join) => "join timeout",
+            Self::Timeout(TimeoutKind::Sync) => "sync timeout",
         }
     }
 }
@@ -153,8 +153,8 @@ impl ConsumerGroupMut<'_> {
         for &key in members {
             // A rollback derives these anew. The timers of the classic protocol follow from no
             // record, so they stay set and come back with the member.
-            self.cancel_timer(key, Lapse::Session);
-            self.cancel_timer(key, Lapse::Rebalance);
+            self.cancel_timer(key, TimeoutKind::Session);
+            self.cancel_timer(key, TimeoutKind::Rebalance);
             if let Some(member) = self.group.member(key) {
                 ids.push(member.id().into());
                 regexes.extend(member.metadata().expression().map(Box::from));

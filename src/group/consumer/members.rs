@@ -34,12 +34,13 @@ pub(in crate::group) struct Update {
     pub(in crate::group) has_new_subscription: bool,
     /// The reason for a new group epoch, if there is one.
     pub(in crate::group) bump: Option<&'static str>,
-    /// It replaces a member without a target, so the empty target that it was given stands for none.
+    /// It replaces a member without a target, so the empty target that it was given stands for
+    /// none.
     pub(super) lacks_target: bool,
 }
 
 impl ConsumerGroup {
-    /// Finds out who a heartbeat is from.
+    /// Finds the member that a heartbeat is from.
     ///
     /// Deviation: a static member may join again under its own member id. Kafka responds with
     /// `UNRELEASED_INSTANCE_ID`, which is fatal, to a repeated join and to the join that it has
@@ -97,12 +98,12 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Whether a member may go on from the epoch that it says. That may be a former one if the last answers were lost: then the client
-    /// cannot own anything else than what it has been told.
+    /// Whether a member may go on from the epoch of its request. That may be a former one if the
+    /// last responses were lost: then the client cannot own anything but its assigned partitions.
     ///
-    /// Deviation: the epoch before the present one stays valid until the member's epoch moves again.
-    /// Kafka forgets it with the next heartbeat of a member that waits, and after two lost responses
-    /// has the member drop all that it owns.
+    /// Deviation: the epoch before the present one stays valid until the member's epoch moves
+    /// again. Kafka forgets it with the next heartbeat of a member that waits, and after two lost
+    /// responses has the member drop all that it owns.
     ///
     /// # Errors
     /// `Epoch`.
@@ -160,7 +161,7 @@ fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
 }
 
 impl MemberMetadata {
-    /// Whether Kafka can read its record. It takes no longer text in a value than in a key.
+    /// Whether Kafka can read its record. It takes no longer string in a value than in a key.
     fn fits_record(&self) -> bool {
         let texts = [&self.instance_id, &self.rack_id, &self.assignor];
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
@@ -171,7 +172,7 @@ impl MemberMetadata {
             .all(|text| text.len() <= SHORT_TEXT_MAX)
     }
 
-    /// What the member has said with this request; `None` if that is what it had said before.
+    /// The metadata after this request; `None` if it is unchanged.
     pub(super) fn updated(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
         let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
             *heartbeat;
@@ -189,8 +190,8 @@ impl MemberMetadata {
         if is_same {
             return None;
         }
-        let text = |said: Option<&str>, known: &Option<Box<str>>| {
-            said.map(Box::from).or_else(|| known.clone())
+        let text = |sent: Option<&str>, known: &Option<Box<str>>| {
+            sent.map(Box::from).or_else(|| known.clone())
         };
         Some(Self {
             instance_id: text(instance_id, &self.instance_id),
@@ -264,9 +265,9 @@ impl ConsumerGroupMut<'_> {
             let regex_change = (before.expression != metadata.expression)
                 .then(|| [before, &metadata].map(|it| it.expression().map(Box::<str>::from)));
             has_new_subscription = has_other_topics || regex_change.is_some();
-            let assignor = self.config.consumer.preferred_place(self.group);
+            let assignor = self.config.consumer.preferred_index(self.group);
             self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
-            if assignor != self.config.consumer.preferred_place(self.group) {
+            if assignor != self.config.consumer.preferred_index(self.group) {
                 bump = Some("assignor changed");
             }
             let mut has_other_matches = false;

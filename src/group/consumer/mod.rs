@@ -5,7 +5,6 @@ mod commit;
 mod config;
 mod describe;
 mod epoch;
-mod expressions;
 mod group;
 mod handle;
 mod heartbeat;
@@ -15,6 +14,7 @@ mod leave;
 mod members;
 mod reconcile;
 mod records;
+mod regex;
 mod request;
 mod rollback;
 mod target;
@@ -26,23 +26,23 @@ pub(super) use commit::assignment_epoch;
 pub use commit::may_commit;
 pub use config::{GroupSettings, MigrationPolicy};
 pub use describe::{ConsumerGroupDescription, ConsumerGroupState, ConsumerMemberDescription};
-pub use expressions::ResolvedExpressions;
 #[doc(hidden)]
 pub use inspect::InspectedConsumerMember;
 pub use reconcile::{MemberTarget, UnknownMemberState, reconcile};
+pub use regex::ResolvedExpressions;
 pub use request::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, TopicExpression,
 };
 
 pub(super) use config::ConsumerConfig;
 pub(super) use group::{
-    Change, ClassicMetadata, ConsumerGroup, Former, Member, MemberKey, MemberMetadata,
+    Change, ClassicMetadata, ConsumerGroup, Member, MemberKey, MemberMetadata, UndoEntry,
 };
 pub(super) use handle::ConsumerGroupMut;
 pub(super) use heartbeat::draw_member_id;
 pub(super) use leave::Removal;
 pub(super) use members::Sender;
 pub(super) use records::sorted_topics;
-pub(super) use rollback::{ConsumerUndo, DroppedTimers, TakenBack};
-pub(super) use timers::{ConsumerThen, Lapse, MemberTimer};
+pub(super) use rollback::{ConsumerUndo, DroppedTimers, RolledBack};
+pub(super) use timers::{ConsumerEvent, MemberTimer, TimeoutKind};
 pub(super) use usage::PARTITION_BYTES;

@@ -10,7 +10,7 @@ use super::assignment::{
 use crate::group::shared_list::SharedList;
 use crate::topic::{TopicId, TopicIdPartition};
 
-/// What a member shall own, and what it has said.
+/// A member's target, and what its request contains.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "a kernel's inputs")]
 pub struct MemberTarget<'a> {
@@ -18,30 +18,34 @@ pub struct MemberTarget<'a> {
     pub epoch: i32,
     /// The member's part of the target, in order.
     ///
-    /// Deviation: it is found by the member's id. Kafka looks for it by instance id, and finds none if that is new.
+    /// Deviation: it is found by the member's id. Kafka looks for it by instance id, and finds none
+    /// if that is new.
     pub partitions: &'a [TopicIdPartition],
     /// Whether this request has changed what the member subscribes to.
     pub has_new_subscription: bool,
     /// Whether the member subscribes to any topic, existing or not.
     pub is_subscribed: bool,
-    /// What the client says it owns; `None` if it does not say.
+    /// The owned partitions of the request; `None` if that field is null.
     pub owned: Option<OwnedReport<'a>>,
 }
 
-/// The member's state was written by a later version of Kafka, and the client has not said that it owns nothing. It has to drop its
-/// partitions and join again: `FENCED_MEMBER_EPOCH`.
+/// The member's state was written by a later version of Kafka, and the client has not reported that
+/// it owns nothing. It has to drop its partitions and join again: `FENCED_MEMBER_EPOCH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the member is in an unknown state, and must abandon all its partitions and join again")]
 #[non_exhaustive]
 pub struct UnknownMemberState;
 
-/// What a member becomes with its next heartbeat; `None` if it stays what it is. Kafka: `CurrentAssignmentBuilder`.
+/// What a member becomes with its next heartbeat; `None` if it stays what it is. Kafka:
+/// `CurrentAssignmentBuilder`.
 ///
-/// A member first gives up what it must, then moves to the epoch of the target, then gets what other members have let go. So no
-/// partition has two owners, and no member waits for another that it does not need.
+/// A member first revokes what it must, then moves to the epoch of the target, then gets what other
+/// members have released. So no partition has two owners, and no member waits for another that it
+/// does not need.
 ///
-/// `reads` says whether the member subscribes to a topic that exists; it is asked once for each run of partitions of a topic.
-/// `is_free` says whether no member owns a partition. O(partitions of the member); allocates only what the member becomes.
+/// `reads` returns whether the member subscribes to a topic that exists; it is asked once for each
+/// run of partitions of a topic. `is_free` returns whether no member owns a partition. O(partitions
+/// of the member); allocates only what the member becomes.
 ///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, MemberState, MemberTarget, reconcile};
@@ -184,7 +188,8 @@ fn fates<'a>(
     })
 }
 
-/// Takes away the topics that the member does not subscribe to any more, at once and whatever the target says.
+/// Takes away the topics that the member does not subscribe to any more, at once and whatever the
+/// target is.
 fn trim(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,

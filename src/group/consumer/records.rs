@@ -77,9 +77,9 @@ impl<'a> Change<'a> {
         }))
     }
 
-    /// Adds the record that says this of a group.
+    /// Adds the record of this change.
     pub(in crate::group) fn put(&self, group_id: &str, records: &mut Records) {
-        // Requests with texts that are too long for a key are refused before.
+        // Requests with strings that are too long for a key are refused before.
         self.put_record(group_id, records).unwrap_or_default();
     }
 
@@ -265,7 +265,7 @@ fn numbers<T>(owned: &[T], number: fn(&T) -> i32) -> Vec<i32> {
     owned.iter().map(number).collect()
 }
 
-/// Partitions that are in order, with their numbers and epochs, topic by topic.
+/// Partitions that are in order, with their indexes and epochs, topic by topic.
 fn by_topic<'n, T>(
     owned: &[T],
     numbers: &'n [i32],

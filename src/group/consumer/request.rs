@@ -1,4 +1,5 @@
-//! A heartbeat of the consumer protocol, what is wrong with it whatever the group, and its answer.
+//! A heartbeat of the consumer protocol, what is wrong with it whatever the group, and its
+//! response.
 
 use alloc::boxed::Box;
 use thiserror::Error;
@@ -14,13 +15,16 @@ pub(super) const JOIN: i32 = 0;
 /// That of a member that leaves.
 pub(super) const LEAVE: i32 = -1;
 
-/// `ConsumerGroupHeartbeat`: all that a member of the consumer protocol ever sends. `None` is null, which says that nothing has changed.
+/// `ConsumerGroupHeartbeat`: all that a member of the consumer protocol ever sends. `None` is null,
+/// which means that nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
+#[doc(alias = "ConsumerGroupHeartbeatRequest")]
 pub struct ConsumerHeartbeat<'a> {
     /// The group's id.
     pub group_id: &'a str,
-    /// The member's id; empty if the coordinator has to make one, which version 0 of the request permits.
+    /// The member's id; empty if the coordinator has to make one, which version 0 of the request
+    /// permits.
     pub member_id: &'a str,
     /// The member's epoch: 0 to join, -1 to leave, -2 if a static member leaves for a while.
     pub member_epoch: i32,
@@ -28,11 +32,13 @@ pub struct ConsumerHeartbeat<'a> {
     pub instance_id: Option<&'a str>,
     /// The rack of the client.
     pub rack_id: Option<&'a str>,
-    /// How long the member may take to give partitions up, in milliseconds; -1 if that has not changed.
+    /// How long the member may take to revoke partitions, in milliseconds; -1 if that has not
+    /// changed.
     pub rebalance_timeout_ms: i32,
     /// The topics that it subscribes to by name, in any order.
     pub topics: Option<&'a [&'a str]>,
-    /// The regular expression that matches more topics; an empty one takes the last one back.
+    /// The regular expression that matches more topics; an empty one unsubscribes from the last
+    /// one.
     pub expression: Option<TopicExpression<'a>>,
     /// The assignor that it votes for.
     pub assignor: Option<&'a str>,
@@ -46,20 +52,22 @@ pub struct ConsumerHeartbeat<'a> {
     pub version: i16,
 }
 
-/// A regular expression for the names of topics. The crate has no engine for them: the host has one, with the syntax of RE2, and
-/// matches whole names.
+/// A regular expression for the names of topics. The crate has no engine for them: the host has
+/// one, with the syntax of RE2, and matches whole names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that decides")]
+#[doc(alias = "SubscribedTopicRegex")]
 pub struct TopicExpression<'a> {
-    /// Its text.
+    /// The pattern.
     pub text: &'a str,
     /// Whether the host's engine takes it.
     pub compiles: bool,
 }
 
-/// The answer to a [`ConsumerHeartbeat`].
+/// The response to a [`ConsumerHeartbeat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the answer")]
+#[doc(alias = "ConsumerGroupHeartbeatResponse")]
 pub struct ConsumerHeartbeatAnswer {
     /// The id that the coordinator has made for the member; `None` for that of the request.
     pub new_member_id: Option<Box<str>>,
@@ -67,7 +75,8 @@ pub struct ConsumerHeartbeatAnswer {
     pub member_epoch: i32,
     /// When the next heartbeat is due, in milliseconds.
     pub heartbeat_interval_ms: i32,
-    /// The partitions that the member may use, in order; `None`, which is null, if that has not changed.
+    /// The partitions that the member may use, in order; `None`, which is null, if that has not
+    /// changed.
     pub assignment: Option<SharedList<OwnedPartition>>,
 }
 
@@ -124,16 +133,19 @@ pub enum ConsumerGroupError {
         /// The member's epoch.
         current: i32,
     },
-    /// A later version of Kafka wrote the member's state. It must drop its partitions and join again.
+    /// A later version of Kafka wrote the member's state. It must drop its partitions and join
+    /// again.
     #[error("the member is in an unknown state; it must abandon all its partitions and join again")]
     UnknownState,
     /// The host's engine does not take the regular expression.
     #[error("the regular expression is not valid")]
     Expression,
-    /// The assignor has failed, or the group has come to its last epoch, or a text is too long for the log.
+    /// The assignor has failed, or the group has come to its last epoch, or a string is too long
+    /// for the log.
     #[error("the coordinator has failed")]
     Failed,
-    /// What the request has written is not, or not known to be, in the log; or the coordinator is not ready.
+    /// What the request has written is not, or not known to be, in the log; or the coordinator is
+    /// not ready.
     #[error("the coordinator answers {code}")]
     Unavailable {
         /// The code.
@@ -142,7 +154,7 @@ pub enum ConsumerGroupError {
 }
 
 impl ConsumerGroupError {
-    /// The code that Kafka answers.
+    /// The code that Kafka returns.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Request { .. } => ErrorCode::InvalidRequest,
@@ -161,7 +173,7 @@ impl ConsumerGroupError {
     }
 }
 
-/// Whether there is nothing in a text but what Java trims.
+/// Whether there is nothing in a string but what Java trims.
 fn is_blank(text: &str) -> bool {
     text.bytes().all(|byte| byte <= b' ')
 }
@@ -170,7 +182,8 @@ impl ConsumerHeartbeat<'_> {
     /// Checks everything that does not depend on the group, in Kafka's order.
     ///
     /// # Errors
-    /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for texts that no record can hold.
+    /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for strings that no record
+    /// can hold.
     pub(super) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;
@@ -209,7 +222,8 @@ impl ConsumerHeartbeat<'_> {
         Ok(())
     }
 
-    /// Whether it says everything, as after an error or an answer that was lost: then the answer does too.
+    /// Whether it is a full request, as after an error or a lost response. The response then has
+    /// the assignment.
     pub(super) const fn is_full(&self) -> bool {
         self.rebalance_timeout_ms != -1
             && (self.topics.is_some() || self.expression.is_some())

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::describe::ConsumerGroupState;
-use super::group::{Change, Former, Member, MemberKey, MemberTimers};
+use super::group::{Change, Member, MemberKey, MemberTimers, UndoEntry};
 use crate::group::coordinator::{Group, GroupCoordinator, GroupEnv, Kind, Undo};
 use crate::group::subscriptions::Unused;
 use crate::group_record::{GroupRecord, GroupRecordError};
@@ -14,27 +14,29 @@ use crate::sort::{sort, sort_by_key};
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ConsumerUndo {
     pub(in crate::group) group: u32,
-    pub(in crate::group) former: Former,
+    pub(in crate::group) former: UndoEntry,
     /// The state of the group before the record.
     pub(in crate::group) state: ConsumerGroupState,
 }
 
 /// The group, and the member if any, that an undo entry concerns.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct TakenBack {
+pub(in crate::group) struct RolledBack {
     group: u32,
     member: Option<MemberKey>,
     /// The entry restores a whole group, or removes one.
     is_whole: bool,
 }
 
-impl From<&Undo> for TakenBack {
+impl From<&Undo> for RolledBack {
     fn from(undo: &Undo) -> Self {
         match undo {
             Undo::Group { number, .. } => Self { group: *number, member: None, is_whole: true },
             Undo::Consumer(ConsumerUndo { group, former, .. }) => {
                 let member = match former {
-                    Former::Member(member, _) | Former::LastOfMember(member, ..) => Some(*member),
+                    UndoEntry::Member(member, _) | UndoEntry::LastOfMember(member, ..) => {
+                        Some(*member)
+                    }
                     _ => None,
                 };
                 Self { group: *group, member, is_whole: false }
@@ -102,7 +104,7 @@ impl GroupCoordinator {
     }
 
     /// Rolls back one record. A member that the record had created goes with its timers.
-    pub(in crate::group) fn take_back_consumer(
+    pub(in crate::group) fn roll_back_consumer(
         &mut self,
         undo: ConsumerUndo,
         dropped: &mut Vec<DroppedTimers>,
@@ -112,7 +114,7 @@ impl GroupCoordinator {
         else {
             return debug_assert!(false, "undo entries are applied newest first");
         };
-        if let Former::NoMember(member) = former
+        if let UndoEntry::NoMember(member) = former
             && let Some(member) = group.member_mut(member)
         {
             // The timers of a classic member start only when its join is committed.
@@ -122,8 +124,8 @@ impl GroupCoordinator {
             }
             member.timers.cancel(&mut self.timers);
         }
-        let restored = if let Former::LastOfMember(key, ..) = former { Some(key) } else { None };
-        group.take_back(former);
+        let restored = if let UndoEntry::LastOfMember(key, ..) = former { Some(key) } else { None };
+        group.roll_back(former);
         if let Some((key, member)) = restored.and_then(|key| Some((key, group.member_mut(key)?))) {
             member.timers.resume(number, key, &mut self.timers);
         }
@@ -148,9 +150,9 @@ impl GroupCoordinator {
     /// Restores what no record holds, after a refused write was rolled back. `has_new_image` tells
     /// whether the metadata has changed since the write was made. O(changes log changes), and
     /// O(members) for a group that is restored as a whole.
-    pub(in crate::group) fn mend_groups(
+    pub(in crate::group) fn restore_groups(
         &mut self,
-        mut changes: Vec<TakenBack>,
+        mut changes: Vec<RolledBack>,
         has_new_image: bool,
         env: &GroupEnv<'_>,
     ) {
@@ -158,7 +160,7 @@ impl GroupCoordinator {
         sort_by_key(&mut changes, |change| self.groups.get(change.group).map(|group| &*group.id));
         for changes in changes.chunk_by(|one, next| one.group == next.group) {
             let Some(number) = changes.first().map(|change| change.group) else { continue };
-            self.mend_classic_sessions(number, env.now);
+            self.restore_classic_sessions(number, env.now);
             let Some(mut handle) = self.consumer(number, env) else { continue };
             let group = &mut *handle.group;
             if has_new_image {
@@ -190,7 +192,7 @@ impl GroupCoordinator {
     }
 
     /// The same for a group that has replaced another.
-    pub(in crate::group) fn follow_subscription(&mut self, number: u32) {
+    pub(in crate::group) fn resubscribe(&mut self, number: u32) {
         match self.groups.get(number) {
             Some(Group { id, kind: Kind::Consumer(group), .. }) => {
                 self.subscriptions.subscribe(id, group.topics());

@@ -1,4 +1,4 @@
-//! Who shall own what: the target assignment of a group.
+//! The target assignment of a group.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -31,8 +31,8 @@ fn record_size(ids: usize, target: &[TopicIdPartition]) -> RecordsSize {
 }
 
 impl ConsumerGroupMut<'_> {
-    /// Makes the target assignment of a group anew if it is out of date, and old enough. Only targets that change are written, and that
-    /// of a member that `update` has left without one.
+    /// Makes the target assignment of a group anew if it is out of date, and old enough. Only
+    /// targets that change are written, and that of a member that `update` has left without one.
     ///
     /// If the assignment exceeds the limits, a request that subscribes is refused. Other requests
     /// go on with the old assignment, and the group backs off.
@@ -93,9 +93,9 @@ impl ConsumerGroupMut<'_> {
     /// Writes the targets that have changed.
     ///
     /// Deviation: if they exceed one batch, they are split; in Kafka such a group is never assigned
-    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last, so
-    /// the group is assigned anew. And members first lose partitions and only then gain others, so
-    /// no partition is in two targets.
+    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last,
+    /// so the group is assigned anew. And members first lose partitions and only then gain others,
+    /// so no partition is in two targets.
     fn write_targets(&mut self, mut targets: Vec<(Box<str>, Target)>) {
         let group_id = self.id.len();
         let sizes = targets.iter().map(|(id, target)| record_size(group_id + id.len(), target));
@@ -124,8 +124,8 @@ impl ConsumerGroupMut<'_> {
 
     /// Whether the present target assignment is to be kept for a while.
     ///
-    /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock was set back is not assigned until
-    /// the clock has come so far again.
+    /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock
+    /// was set back is not assigned until the clock has come so far again.
     fn is_assigned_recently(&self) -> bool {
         let made = self.group.assignment_time();
         let until = made.saturating_add(self.settings.assignment_interval_ms.into());
@@ -133,16 +133,18 @@ impl ConsumerGroupMut<'_> {
     }
 }
 
-/// What an assignor is told of a group. Members are in the order of their ids, and so are topics.
+/// The input of an assignor. Members are in the order of their ids, and so are topics.
 ///
-/// Deviation: whether members subscribe to the same is found out anew each time. Kafka may say what held before an expression changed.
+/// Deviation: whether members subscribe to the same is found out anew each time. Kafka may pass
+/// what held before an expression changed.
 struct Input<'g> {
     topics: Vec<TopicSpec>,
     /// Lists of topics by their places. Members that subscribe to the same have the same list.
     lists: Vec<Vec<u32>>,
     members: Vec<MemberInput<'g>>,
     subscriptions: Subscriptions,
-    /// What members have in the present target: the partitions of a topic, and where they stand in `numbers`.
+    /// What members have in the present target: the partitions of a topic, and where they stand in
+    /// `numbers`.
     owned: Vec<(u32, Range<usize>)>,
     numbers: Vec<i32>,
 }
@@ -194,7 +196,7 @@ impl<'g> Input<'g> {
         input
     }
 
-    /// Adds the list of those of the named topics that exist. Returns its place.
+    /// Adds the list of those of the named topics that exist. Returns its index.
     fn add_list(
         &mut self,
         names: impl Iterator<Item = &'g TopicName>,
@@ -252,7 +254,7 @@ impl<'g> Input<'g> {
         assignor.assign(&GroupSpec { topics, members: &members, subscriptions })
     }
 
-    /// What the member at this place gets.
+    /// What the member at this index gets.
     fn partitions(
         &self,
         assignment: &GroupAssignment,

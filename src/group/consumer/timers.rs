@@ -6,9 +6,9 @@ use super::assignment::MemberState;
 use super::group::{ConsumerGroup, MemberKey, MemberTimers};
 use super::handle::ConsumerGroupMut;
 use super::leave::Removal;
-use crate::group::coordinator::{GroupCoordinator, GroupEnv, Then, TimerKey};
+use crate::group::coordinator::{DeferredEvent, GroupCoordinator, GroupEnv, TimerKey};
 use crate::group::journal::WriteFailure;
-use crate::group::migration::ClassicMemberThen;
+use crate::group::migration::ClassicMemberResponse;
 use crate::group::timers::{Timer, Timers};
 
 /// The back-off before a removal whose write was refused is tried again, in milliseconds.
@@ -16,7 +16,7 @@ const RETRY_MS: i32 = 500;
 
 /// The timeouts of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::group) enum Lapse {
+pub(in crate::group) enum TimeoutKind {
     /// It has sent no heartbeat.
     Session,
     /// It has not revoked its partitions.
@@ -35,7 +35,7 @@ pub(in crate::group) enum Lapse {
 pub(in crate::group) struct MemberTimer {
     pub(in crate::group) group: u32,
     pub(in crate::group) member: MemberKey,
-    pub(in crate::group) lapse: Lapse,
+    pub(in crate::group) timeout: TimeoutKind,
 }
 
 /// A timer that has fired. It has ids, since the keys may be reused before its write fails.
@@ -43,59 +43,64 @@ pub(in crate::group) struct MemberTimer {
 pub(in crate::group) struct FiredTimer {
     group: Box<str>,
     member: Box<str>,
-    lapse: Lapse,
+    timeout: TimeoutKind,
     epoch: i32,
 }
 
 /// What follows an operation on a consumer group when its write is committed, or has failed.
 #[derive(Clone, Debug)]
-pub(in crate::group) enum ConsumerThen {
+pub(in crate::group) enum ConsumerEvent {
     /// The timer is set again if the removal of its member is rolled back.
     TimerFired(FiredTimer),
     /// A heartbeat has started the join timer of a classic member.
     JoinRequested { group: Box<str>, member: Box<str> },
     /// A classic member gets its response.
-    Classic(Box<ClassicMemberThen>),
+    Classic(Box<ClassicMemberResponse>),
 }
 
 impl MemberTimers {
-    pub(in crate::group) fn of(&mut self, lapse: Lapse) -> &mut Option<Timer> {
-        match lapse {
-            Lapse::Session => &mut self.session,
-            Lapse::Rebalance => &mut self.rebalance,
-            Lapse::Join | Lapse::Sync => {
+    pub(in crate::group) fn of(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
+        match timeout {
+            TimeoutKind::Session => &mut self.session,
+            TimeoutKind::Rebalance => &mut self.rebalance,
+            TimeoutKind::Join | TimeoutKind::Sync => {
                 let [join, sync] = &mut **self.classic.get_or_insert_default();
-                if lapse == Lapse::Join { join } else { sync }
+                if timeout == TimeoutKind::Join { join } else { sync }
             }
         }
     }
 
-    pub(in crate::group) fn get(&self, lapse: Lapse) -> Option<&Timer> {
+    pub(in crate::group) fn get(&self, timeout: TimeoutKind) -> Option<&Timer> {
         let [join, sync] = self.classic.as_deref().unwrap_or(&[None, None]);
-        match lapse {
-            Lapse::Session => self.session.as_ref(),
-            Lapse::Rebalance => self.rebalance.as_ref(),
-            Lapse::Join => join.as_ref(),
-            Lapse::Sync => sync.as_ref(),
+        match timeout {
+            TimeoutKind::Session => self.session.as_ref(),
+            TimeoutKind::Rebalance => self.rebalance.as_ref(),
+            TimeoutKind::Join => join.as_ref(),
+            TimeoutKind::Sync => sync.as_ref(),
         }
     }
 
     /// The kinds of timers that may be set.
-    fn kinds(&self) -> impl Iterator<Item = Lapse> + use<> {
-        let classic = self.classic.as_ref().map(|_| [Lapse::Join, Lapse::Sync]);
-        [Lapse::Session, Lapse::Rebalance].into_iter().chain(classic.into_iter().flatten())
+    fn kinds(&self) -> impl Iterator<Item = TimeoutKind> + use<> {
+        let classic = self.classic.as_ref().map(|_| [TimeoutKind::Join, TimeoutKind::Sync]);
+        [TimeoutKind::Session, TimeoutKind::Rebalance]
+            .into_iter()
+            .chain(classic.into_iter().flatten())
     }
 
     pub(super) fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
-        for lapse in self.kinds() {
-            timers.cancel(self.of(lapse));
+        for timeout in self.kinds() {
+            timers.cancel(self.of(timeout));
         }
     }
 
     /// Queues the timers of a member that a rollback has restored. Overdue ones fire next.
     pub(super) fn resume(&mut self, group: u32, member: MemberKey, timers: &mut Timers<TimerKey>) {
-        for lapse in self.kinds() {
-            timers.resume(self.of(lapse), TimerKey::Consumer(MemberTimer { group, member, lapse }));
+        for timeout in self.kinds() {
+            timers.resume(
+                self.of(timeout),
+                TimerKey::Consumer(MemberTimer { group, member, timeout }),
+            );
         }
     }
 }
@@ -103,7 +108,7 @@ impl MemberTimers {
 impl ConsumerGroup {
     /// Where a timer is held. `None` if its member is gone.
     pub(in crate::group) fn timer(&mut self, timer: MemberTimer) -> Option<&mut Option<Timer>> {
-        self.member_mut(timer.member).map(|member| member.timers.of(timer.lapse))
+        self.member_mut(timer.member).map(|member| member.timers.of(timer.timeout))
     }
 
     /// Queues the timers of a group that a rollback has restored.
@@ -118,8 +123,8 @@ impl ConsumerGroup {
 
 impl ConsumerGroupMut<'_> {
     /// Lets a timer fire in `ms` milliseconds.
-    pub(in crate::group) fn set_timer(&mut self, member: MemberKey, lapse: Lapse, ms: i32) {
-        let timer = MemberTimer { group: self.key.number, member, lapse };
+    pub(in crate::group) fn set_timer(&mut self, member: MemberKey, timeout: TimeoutKind, ms: i32) {
+        let timer = MemberTimer { group: self.key.number, member, timeout };
         let held = self.group.timer(timer);
         debug_assert!(held.is_some(), "only members have timers");
         if let Some(held) = held {
@@ -127,9 +132,9 @@ impl ConsumerGroupMut<'_> {
         }
     }
 
-    pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, lapse: Lapse) {
+    pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, timeout: TimeoutKind) {
         if let Some(member) = self.group.member_mut(member) {
-            self.timers.cancel(member.timers.of(lapse));
+            self.timers.cancel(member.timers.of(timeout));
         }
     }
 
@@ -140,7 +145,7 @@ impl ConsumerGroupMut<'_> {
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
         let classic = self.group.member(key).and_then(|it| it.metadata().classic.as_ref());
         let ms = classic.map_or(self.settings.session_timeout_ms, |it| it.session_timeout_ms);
-        self.set_timer(key, Lapse::Session, ms);
+        self.set_timer(key, TimeoutKind::Session, ms);
     }
 
     /// Derives a member's timers from its state: it has a session, and a rebalance timer exactly
@@ -165,7 +170,7 @@ impl ConsumerGroupMut<'_> {
         let (timers, assignment) = (&member.timers, member.assignment());
         let is_running = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch;
         if assignment.state != MemberState::Unrevoked {
-            self.cancel_timer(key, Lapse::Rebalance);
+            self.cancel_timer(key, TimeoutKind::Rebalance);
         } else if (restarts || !is_running) && member.metadata().classic.is_none() {
             // A classic member has a join timer instead.
             self.start_revocation_timer(
@@ -177,7 +182,7 @@ impl ConsumerGroupMut<'_> {
     }
 
     fn start_revocation_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
-        self.set_timer(key, Lapse::Rebalance, ms);
+        self.set_timer(key, TimeoutKind::Rebalance, ms);
         if let Some(member) = self.group.member_mut(key) {
             member.timers.rebalance_epoch = epoch;
         }
@@ -207,59 +212,60 @@ impl GroupCoordinator {
         timer: MemberTimer,
         env: &mut GroupEnv<'_>,
     ) {
-        let MemberTimer { group: number, member: key, lapse } = timer;
+        let MemberTimer { group: number, member: key, timeout } = timer;
         let Some(mut handle) = self.consumer(number, env) else { return };
-        match lapse {
-            Lapse::Session | Lapse::Rebalance => handle.cancel_timer(key, lapse),
+        match timeout {
+            TimeoutKind::Session | TimeoutKind::Rebalance => handle.cancel_timer(key, timeout),
             // For a refusal that comes after the removal's write has timed out.
-            Lapse::Join | Lapse::Sync => handle.set_timer(key, lapse, RETRY_MS),
+            TimeoutKind::Join | TimeoutKind::Sync => handle.set_timer(key, timeout, RETRY_MS),
         }
         let Some(member) = handle.group.member(key) else { return };
         let current = member.assignment().epoch;
-        let epoch = if lapse == Lapse::Rebalance { member.timers.rebalance_epoch } else { current };
+        let epoch =
+            if timeout == TimeoutKind::Rebalance { member.timers.rebalance_epoch } else { current };
         let fired =
-            FiredTimer { group: handle.id.into(), member: member.id().into(), lapse, epoch };
+            FiredTimer { group: handle.id.into(), member: member.id().into(), timeout, epoch };
         if epoch == current
-            && self.remove_members(number, &[key], Removal::Timeout(lapse), env).is_err()
+            && self.remove_members(number, &[key], Removal::Timeout(timeout), env).is_err()
         {
             // The group has reached its last epoch.
             self.abandon();
             return self.retry_timer(&fired, env);
         }
-        self.decided(Some(Then::Consumer(ConsumerThen::TimerFired(fired))), env);
+        self.finish_operation(Some(DeferredEvent::Consumer(ConsumerEvent::TimerFired(fired))), env);
     }
 
     /// Sets a timer again that has not removed its member.
     fn retry_timer(&mut self, fired: &FiredTimer, env: &GroupEnv<'_>) {
         let Some(mut handle) = self.find_consumer(&fired.group, env) else { return };
-        match (handle.group.find(&fired.member), fired.lapse) {
-            (Some(key), Lapse::Rebalance) => {
+        match (handle.group.find(&fired.member), fired.timeout) {
+            (Some(key), TimeoutKind::Rebalance) => {
                 handle.start_revocation_timer(key, fired.epoch, RETRY_MS)
             }
-            (Some(key), lapse) => handle.set_timer(key, lapse, RETRY_MS),
+            (Some(key), timeout) => handle.set_timer(key, timeout, RETRY_MS),
             (None, _) => {}
         }
     }
 
     /// Completes an operation on a consumer group.
-    pub(in crate::group) fn follow_consumer(
+    pub(in crate::group) fn complete_consumer(
         &mut self,
-        then: ConsumerThen,
+        event: ConsumerEvent,
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
         // A timeout rolls nothing back: a member with the id of a removed one has joined again.
         let is_refused =
             !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
-        match then {
-            ConsumerThen::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
-            ConsumerThen::JoinRequested { group, member } if is_refused => {
+        match event {
+            ConsumerEvent::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
+            ConsumerEvent::JoinRequested { group, member } if is_refused => {
                 if let Some(mut group) = self.find_consumer(&group, env) {
-                    group.excuse_join(&member);
+                    group.cancel_needless_join_timer(&member);
                 }
             }
-            ConsumerThen::TimerFired(_) | ConsumerThen::JoinRequested { .. } => {}
-            ConsumerThen::Classic(then) => self.follow_classic_member(*then, result, env),
+            ConsumerEvent::TimerFired(_) | ConsumerEvent::JoinRequested { .. } => {}
+            ConsumerEvent::Classic(event) => self.complete_classic_member(*event, result, env),
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) const fn topic_bytes(name: &str) -> usize {
 }
 
 /// A regular expression in the index of its group.
-pub(super) const fn expression_bytes(regex: &str) -> usize {
+pub(super) const fn regex_bytes(regex: &str) -> usize {
     heap::allocation(regex.len()) + heap::tree_entry::<(Box<str>, Expression)>()
 }
 
@@ -74,7 +74,7 @@ impl ConsumerGroup {
         let regex = metadata.expression().filter(|regex| self.expression(regex).is_none());
         let bytes = metadata.heap_size()
             + self.new_topics_bytes(&metadata.topics)
-            + regex.map_or(0, expression_bytes);
+            + regex.map_or(0, regex_bytes);
         match self.find(member_id).and_then(|member| self.member(member)) {
             Some(member) => Usage::bytes(bytes.saturating_sub(member.metadata().heap_size())),
             None => Usage::member(bytes + size_of::<Member>() + member_bytes(member_id)),

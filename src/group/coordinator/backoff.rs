@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use tracing::warn;
 
 use super::{Group, GroupCoordinator, Kind, Undo};
-use crate::group::consumer::{ConsumerGroupError, ConsumerUndo, Former};
+use crate::group::consumer::{ConsumerGroupError, ConsumerUndo, UndoEntry};
 use crate::group::journal::Refusal;
 use crate::group::regex::LEAST_INTERVAL_MS;
 use crate::time::Monotonic;
@@ -77,10 +77,12 @@ impl GroupCoordinator {
             work.records += 1;
             match undo {
                 Undo::Group { .. }
-                | Undo::Consumer(ConsumerUndo { former: Former::Assigned(..), .. }) => {
+                | Undo::Consumer(ConsumerUndo { former: UndoEntry::Assigned(..), .. }) => {
                     work.is_rebalance = true;
                 }
-                Undo::Consumer(ConsumerUndo { former: Former::Expression(regex, _), .. }) => {
+                Undo::Consumer(ConsumerUndo {
+                    former: UndoEntry::Expression(regex, _), ..
+                }) => {
                     // Otherwise the record was a tombstone.
                     work.is_resolution |= matches!(
                         self.groups.get(undo.group()),

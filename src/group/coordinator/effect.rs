@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::existence::DeleteGroupError;
+use super::admin::DeleteGroupError;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, LeaveAnswer, SyncAnswer};
 use crate::group::consumer::{ConsumerGroupError, ConsumerHeartbeatAnswer};
 use crate::group::journal::WriteFailure;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{GroupCoordinator, GroupEnv, Kind, TimerKey, timer_of};
 use crate::group::classic::{ClassicGroupState, ClassicTimer};
-use crate::group::consumer::{Lapse, MemberTimer};
+use crate::group::consumer::{MemberTimer, TimeoutKind};
 use crate::group::offsets::InspectOffsets;
 use crate::group_record::GroupRecordError;
 
@@ -75,14 +75,14 @@ impl InspectGroups<'_> {
                 let is_joining = group.state == ClassicGroupState::PreparingRebalance;
                 (if is_joining { "join" } else { "sync" }, "")
             }
-            (TimerKey::Consumer(MemberTimer { member, lapse, .. }), Kind::Consumer(group))
+            (TimerKey::Consumer(MemberTimer { member, timeout, .. }), Kind::Consumer(group))
                 if group.is_member(member) =>
             {
-                let kind = match lapse {
-                    Lapse::Join => "join",
-                    Lapse::Rebalance => "rebalance",
-                    Lapse::Session => "session",
-                    Lapse::Sync => "sync",
+                let kind = match timeout {
+                    TimeoutKind::Join => "join",
+                    TimeoutKind::Rebalance => "rebalance",
+                    TimeoutKind::Session => "session",
+                    TimeoutKind::Sync => "sync",
                 };
                 (kind, group.member(member)?.id())
             }

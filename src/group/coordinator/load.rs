@@ -8,23 +8,25 @@ use super::{ForeignKind, GroupCoordinator, GroupEnv, Kind, Status};
 use crate::group_record::{GroupRecord, GroupRecordError};
 
 impl GroupCoordinator {
-    /// Takes the next record of the partition, from its start to its end. Once the partition is [loaded](Self::loaded), records are
-    /// ignored. O(bytes).
+    /// Takes the next record of the partition, from its start to its end. Once the partition is
+    /// [loaded](Self::loaded), records are ignored. O(bytes).
     ///
-    /// Whatever compaction leaves of a log is fine: old records, tombstones or none, and a log that is compacted while it is read.
-    /// The host of a compacted log should call [`replay_at`](Self::replay_at) instead.
+    /// Whatever compaction leaves of a log is fine: old records, tombstones or none, and a log that
+    /// is compacted while it is read. The host of a compacted log should call
+    /// [`replay_at`](Self::replay_at) instead.
     ///
     /// # Errors
-    /// [`GroupRecordError`]. Nothing changed; go on with the next record. [`stats`](Self::stats) says how many were left out.
-    /// Deviation: after a damaged record Kafka serves no group of the partition.
+    /// [`GroupRecordError`]. Nothing changed; go on with the next record. [`stats`](Self::stats)
+    /// counts how many were left out. Deviation: after a damaged record Kafka serves no group of
+    /// the partition.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
         self.replay_at(self.loading.offset.wrapping_add(1), key, value)
     }
 
     /// [`replay`](Self::replay), with the record's offset in the log.
     ///
-    /// Offsets show what compaction has removed. Without them, a group that recently changed to the classic protocol may rebalance
-    /// once more than it has to after a load.
+    /// Offsets show what compaction has removed. Without them, a group that recently changed to the
+    /// classic protocol may rebalance once more than it has to after a load.
     ///
     /// # Errors
     /// [`GroupRecordError`], as of `replay`.
@@ -99,9 +101,10 @@ impl GroupCoordinator {
     /// Further records are ignored.
     ///
     /// A new leader's high watermark is often behind the end of its log, and a second failover can
-    /// still lose the records in between. So the coordinator stays in `COORDINATOR_LOAD_IN_PROGRESS`,
-    /// and no session runs, until [`committed`](Self::committed) has reached `log_end_offset`. That
-    /// call, or this one, then costs as much as [`loaded`](Self::loaded).
+    /// still lose the records in between. So the coordinator stays in
+    /// `COORDINATOR_LOAD_IN_PROGRESS`, and no session runs, until [`committed`](Self::committed)
+    /// has reached `log_end_offset`. That call, or this one, then costs as much as
+    /// [`loaded`](Self::loaded).
     ///
     /// Deviation: Kafka serves at once, and holds each response back that depends on those records.
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64, env: &mut GroupEnv<'_>) {
@@ -126,21 +129,22 @@ impl GroupCoordinator {
         self.consumer_groups_are_loaded(env);
         for id in core::mem::take(&mut self.loading).downgraded {
             let number = self.groups.find(&id);
-            if let Some(mut turn) = number.and_then(|number| self.classic(number, env)) {
-                turn.resume_downgrade();
+            if let Some(mut handle) = number.and_then(|number| self.classic(number, env)) {
+                handle.resume_downgrade();
             }
         }
         self.loaded_bytes = self.quota().used.bytes;
-        self.decided(None, env);
+        self.finish_operation(None, env);
         let deleted = core::mem::take(&mut self.deleted_topics);
         self.delete_topics(&deleted, env);
     }
 }
 
-/// Groups that have turned from consumer into classic groups, as far as the log says so.
+/// Groups that have turned from consumer into classic groups, as far as the log shows.
 ///
-/// Deviation: the record of such a group says that it is stable, and does not name the members that have left. In Kafka nobody tells the
-/// others if the coordinator moves before their rebalance is over, and the partitions of those that have left have no reader.
+/// Deviation: the record of such a group has it stable, and does not name the members that have
+/// left. Kafka does not notify the others if the coordinator moves before their rebalance is over,
+/// and the partitions of those that have left have no reader.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loading {
     /// The offset of the record that is being read.
@@ -166,8 +170,9 @@ impl Loading {
         }
     }
 
-    /// A downgrade is one write, in which the classic group directly follows the end of the consumer group. After a gap the record is
-    /// that of a later generation, and compaction has removed the earlier ones.
+    /// A downgrade is one write, in which the classic group directly follows the end of the
+    /// consumer group. After a gap the record is that of a later generation, and compaction has
+    /// removed the earlier ones.
     fn classic_record(&mut self, id: &str, has_members: bool) {
         let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
         if has_members && self.ended.as_ref().is_some_and(follows) {

@@ -1,16 +1,16 @@
-//! One partition of `__consumer_offsets`: requests in, writes and answers out.
+//! One partition of `__consumer_offsets`: requests in, writes and responses out.
 
+mod admin;
 mod backoff;
+mod committed;
 mod config;
 mod effect;
 mod env;
-mod existence;
 mod foreign;
 mod inspect;
 mod load;
 mod offsets;
 mod output;
-mod replicated;
 mod stats;
 mod table;
 
@@ -20,24 +20,25 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+pub use admin::{DeleteGroupError, GroupFilter, ListedGroup};
+pub(super) use committed::CommittedGroup;
 pub use config::GroupConfig;
 pub use effect::{GroupAnswer, GroupEffect};
 pub use env::GroupEnv;
-pub use existence::{DeleteGroupError, GroupFilter, ListedGroup};
 pub(super) use foreign::{ForeignGroup, ForeignKind};
 #[doc(hidden)]
 pub use inspect::InspectGroups;
 pub use output::{GroupOutput, GroupResponse};
-pub(super) use replicated::ReplicatedGroup;
 pub use stats::GroupStats;
 
 pub(super) use backoff::Backoff;
 use load::Loading;
 use table::GroupTable;
 
-use super::classic::{ClassicGroup, ClassicThen, ClassicTimer};
+use super::classic::{ClassicEvent, ClassicGroup, ClassicTimer};
 use super::consumer::{
-    ConsumerGroup, ConsumerThen, ConsumerUndo, DroppedTimers, GroupSettings, MemberTimer, TakenBack,
+    ConsumerEvent, ConsumerGroup, ConsumerUndo, DroppedTimers, GroupSettings, MemberTimer,
+    RolledBack,
 };
 use super::heap;
 use super::inline_text::InlineText;
@@ -58,8 +59,9 @@ use crate::time::Monotonic;
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) id: InlineText<40>,
-    /// Tells it from a later group of the same name: results of writes are for the one that asked for them.
-    pub(super) born: u64,
+    /// Distinguishes it from a later group of the same name: results of writes are for the one that
+    /// asked for them.
+    pub(super) incarnation: u64,
     pub(super) kind: Kind,
     pub(super) backoff: Backoff,
 }
@@ -68,7 +70,7 @@ pub(super) struct Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupKey {
     pub(super) number: u32,
-    pub(super) born: u64,
+    pub(super) incarnation: u64,
 }
 
 impl Named for Group {
@@ -85,7 +87,7 @@ pub(super) enum Kind {
     Foreign(ForeignGroup),
 }
 
-/// Whom a timer concerns.
+/// The owner of a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimerKey {
     Classic(ClassicTimer),
@@ -93,7 +95,7 @@ pub(super) enum TimerKey {
 }
 
 impl TimerKey {
-    /// The number of its group.
+    /// The key of its group.
     const fn group(self) -> u32 {
         match self {
             Self::Classic(timer) => timer.group(),
@@ -102,10 +104,10 @@ impl TimerKey {
     }
 }
 
-/// Takes one change back.
+/// Rolls back one change.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
-    /// The group with this number is what it was: another one, or none.
+    /// The group with this key is what it was: another one, or none.
     Group {
         number: u32,
         before: Option<Box<Group>>,
@@ -114,7 +116,7 @@ pub(super) enum Undo {
 }
 
 impl Undo {
-    /// The number of the group that it changes.
+    /// The key of the group that it changes.
     const fn group(&self) -> u32 {
         match self {
             Self::Group { number, .. } | Self::Consumer(ConsumerUndo { group: number, .. }) => {
@@ -124,26 +126,27 @@ impl Undo {
     }
 }
 
-/// What follows when all that was written up to a decision is replicated, or when that has failed.
+/// What follows when all that was written up to an operation is committed, or when that has failed.
 #[derive(Clone, Debug)]
-pub(super) enum Then {
-    /// The request gets this answer, or the failure's code in an answer of its kind.
+pub(super) enum DeferredEvent {
+    /// The request gets this response, or the failure's code in a response of its kind.
     Answer {
         request: RequestId,
         answer: GroupAnswer,
     },
-    Classic(ClassicThen),
-    Consumer(ConsumerThen),
+    Classic(ClassicEvent),
+    Consumer(ConsumerEvent),
 }
 
 /// The uncommitted writes of a coordinator, with its offsets.
-pub(super) type GroupJournal = Journal<Undo, Then, OffsetStore>;
+pub(super) type GroupJournal = Journal<Undo, DeferredEvent, OffsetStore>;
 
-/// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator epoch.
+/// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator
+/// epoch.
 ///
-/// It decides, and keeps all groups in memory. The host has the log, the clock and the connections: it passes requests in, and carries
-/// out the [effects](GroupEffect) that come out, in their order. A request is answered when everything that its answer rests on is
-/// replicated.
+/// It decides, and keeps all groups in memory. The host has the log, the clock and the connections:
+/// it passes requests in, and carries out the [effects](GroupEffect) that come out, in their order.
+/// A request is answered when everything that its response rests on is replicated.
 ///
 /// The [module](super) lists what a host calls, and when.
 ///
@@ -210,7 +213,7 @@ pub(super) type GroupJournal = Journal<Undo, Then, OffsetStore>;
 /// let Some((_, GroupAnswer::ConsumerHeartbeat(Ok(answer)))) = answers.pop() else {
 ///     return Err("the member has not joined".into());
 /// };
-/// // The member reads both partitions from now on, and says epoch 2 in its next heartbeat.
+/// // The member reads both partitions from now on, and sends epoch 2 in its next heartbeat.
 /// assert_eq!(answer.member_epoch, 2);
 /// assert_eq!(answer.assignment.map(|partitions| partitions.len()), Some(2));
 ///
@@ -230,11 +233,11 @@ pub struct GroupCoordinator {
     status: Status,
     pub(super) groups: GroupTable,
     /// How many groups there have been.
-    born: u64,
+    incarnation: u64,
     pub(super) journal: GroupJournal,
     pub(super) timers: Timers<TimerKey>,
     pub(super) effects: VecDeque<GroupEffect>,
-    /// Groups that a refused write has taken back, until those who wait in them are answered.
+    /// Groups that a refused write has rolled back, until their awaiting requests have responses.
     pub(super) lost: Vec<Group>,
     /// What groups set for themselves.
     pub(super) own_settings: HashMap<Box<str>, GroupSettings, FixedState>,
@@ -254,7 +257,7 @@ pub struct GroupCoordinator {
     /// The last write with such tombstones.
     last_topic_deletion: GroupWriteId,
     /// Groups that may have lost their last member, or that are new.
-    pub(super) vacated: Vec<u32>,
+    pub(super) emptied: Vec<u32>,
     next_sweep: Option<Due>,
     /// Where the sweep goes on that is under way.
     sweep_cursor: Option<DueCursor>,
@@ -268,7 +271,7 @@ impl GroupCoordinator {
         let offsets = OffsetStore::new(&config.offsets);
         Self {
             groups: GroupTable::new(config.offsets.hash_seed),
-            born: 0,
+            incarnation: 0,
             journal: Journal::new(offsets, config.offsets.batch_max_bytes),
             own_settings: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
             subscriptions: Subscriptions::new(config.offsets.hash_seed),
@@ -284,21 +287,22 @@ impl GroupCoordinator {
             loaded_bytes: 0,
             deleted_topics: Vec::new(),
             last_topic_deletion: GroupWriteId(0),
-            vacated: Vec::new(),
+            emptied: Vec::new(),
             next_sweep: None,
             sweep_cursor: None,
             stats: GroupStats::default(),
         }
     }
 
-    /// Another broker leads the partition, or this one under another epoch. Requests that wait are answered `NOT_COORDINATOR`, and so
-    /// is whatever still comes. Carry the effects out and drop the coordinator.
+    /// Another broker leads the partition, or this one under another epoch. Requests that wait are
+    /// answered `NOT_COORDINATOR`, and so is whatever still comes. Carry the effects out and drop
+    /// the coordinator.
     pub fn close(&mut self, env: &mut GroupEnv<'_>) {
         self.status = Status::Closed;
         self.next_sweep = None;
         self.timers.clear();
         self.journal.close();
-        self.follow_failures(env);
+        self.complete_failed(env);
         self.close_classic_groups(env);
         self.timers.clear();
         self.journal.close();
@@ -322,11 +326,12 @@ impl GroupCoordinator {
         self.effects.pop_front().or_else(|| self.journal.poll_write().map(GroupEffect::Append))
     }
 
-    /// What became of a write: the offset of its first record, or the code with which the log refused it, so that nothing of it is
-    /// or will be in the log.
+    /// What became of a write: the offset of its first record, or the code with which the log
+    /// refused it, so that nothing of it is or will be in the log.
     ///
-    /// If neither is known, [close](Self::close) the coordinator and load the partition into a new one, once the write can no longer
-    /// reach the log. Drop a result that comes later: the new coordinator gives the same ids to other writes.
+    /// If neither is known, [close](Self::close) the coordinator and load the partition into a new
+    /// one, once the write can no longer reach the log. Drop a result that comes later: the new
+    /// coordinator gives the same ids to other writes.
     #[inline]
     pub fn appended(
         &mut self,
@@ -336,19 +341,19 @@ impl GroupCoordinator {
     ) {
         match self.journal.appended(write, result) {
             Some(refusal) => self.refused(write, refusal, env),
-            None => self.follow_up(env),
+            None => self.complete_deferred(env),
         }
     }
 
     fn refused(&mut self, write: GroupWriteId, refusal: Refusal<Undo>, env: &mut GroupEnv<'_>) {
-        let changed = refusal.undo.iter().map(TakenBack::from).collect();
+        let changed = refusal.undo.iter().map(RolledBack::from).collect();
         let wasted = self.wasted_work(&refusal);
-        let dropped = self.take_back_all(refusal.undo);
+        let dropped = self.roll_back_all(refusal.undo);
         self.inherit_timers(dropped);
         self.back_off(wasted, refusal.is_oversized, env.now);
-        self.follow_failures(env);
+        self.complete_failed(env);
         self.lost.clear();
-        self.mend_groups(changed, write <= self.last_write_before_image, env);
+        self.restore_groups(changed, write <= self.last_write_before_image, env);
     }
 
     /// The partition is committed up to this offset, exclusive: its high watermark. Responses wait
@@ -364,59 +369,66 @@ impl GroupCoordinator {
             self.loaded(env);
         }
         heap::trim(&mut self.effects);
-        self.follow_up(env);
+        self.complete_deferred(env);
     }
 
-    /// Ends a decision: what it wrote goes to the log, and `then` follows when that is replicated.
-    pub(super) fn decided(&mut self, then: Option<Then>, env: &mut GroupEnv<'_>) {
-        self.note(then, env);
-        self.follow_up(env);
+    /// Ends an operation: what it wrote goes to the log, and `event` follows when that is
+    /// committed.
+    pub(super) fn finish_operation(
+        &mut self,
+        event: Option<DeferredEvent>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.defer_operation(event, env);
+        self.complete_deferred(env);
     }
 
-    /// The same for a decision that follows from an earlier one, or from time. What follows on it is done after this call.
-    pub(super) fn note(&mut self, then: Option<Then>, env: &GroupEnv<'_>) {
-        let (decision, due) = self.end_decision(GroupWriteKind::Plain, env);
-        if let Some(then) = then {
-            self.journal.defer(decision, due, then);
+    /// The same for an operation that follows from an earlier one, or from time. What follows on it
+    /// is done after this call.
+    pub(super) fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
+        let (decision, due) = self.end_operation(GroupWriteKind::Plain, env);
+        if let Some(event) = event {
+            self.journal.defer(decision, due, event);
         }
     }
 
-    /// Ends a decision whose records are in a batch of this kind. Returns also until when a request may wait for it.
-    fn end_decision(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Operation, Due) {
-        if !self.vacated.is_empty() {
-            self.watch_vacated(env);
+    /// Ends an operation whose records are in a batch of this kind. Returns also until when a
+    /// request may wait for it.
+    fn end_operation(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Operation, Due) {
+        if !self.emptied.is_empty() {
+            self.watch_emptied(env);
         }
         let at = env.now.saturating_add(self.config.offsets.commit_timeout_ms.into());
         (self.journal.finish(kind, env.time), self.timers.due(at))
     }
 
-    /// Goes on with the decisions that are replicated.
-    fn follow_up(&mut self, env: &mut GroupEnv<'_>) {
-        while let Some(then) = self.journal.poll_committed() {
-            match then {
-                Then::Answer { request, answer } => self.reply(request, answer),
-                Then::Classic(then) => self.follow_classic(then, Ok(()), env),
-                Then::Consumer(then) => self.follow_consumer(then, Ok(()), env),
+    /// Completes the operations that are committed.
+    fn complete_deferred(&mut self, env: &mut GroupEnv<'_>) {
+        while let Some(event) = self.journal.poll_committed() {
+            match event {
+                DeferredEvent::Answer { request, answer } => self.reply(request, answer),
+                DeferredEvent::Classic(event) => self.complete_classic(event, Ok(()), env),
+                DeferredEvent::Consumer(event) => self.complete_consumer(event, Ok(()), env),
             }
         }
     }
 
-    /// Goes on with the decisions that have failed, and then with what follows from that.
-    fn follow_failures(&mut self, env: &mut GroupEnv<'_>) {
-        while let Some((then, failure)) = self.journal.poll_failed() {
-            match then {
-                Then::Answer { request, answer } => {
+    /// Completes the operations that have failed, and then with what follows from that.
+    fn complete_failed(&mut self, env: &mut GroupEnv<'_>) {
+        while let Some((event, failure)) = self.journal.poll_failed() {
+            match event {
+                DeferredEvent::Answer { request, answer } => {
                     self.reply(request, answer.refused(failure));
                 }
-                Then::Classic(then) => self.follow_classic(then, Err(failure), env),
-                Then::Consumer(then) => self.follow_consumer(then, Err(failure), env),
+                DeferredEvent::Classic(event) => self.complete_classic(event, Err(failure), env),
+                DeferredEvent::Consumer(event) => self.complete_consumer(event, Err(failure), env),
             }
         }
-        self.follow_up(env);
+        self.complete_deferred(env);
     }
 
-    /// Answers a request when all that was written so far is replicated.
-    pub(super) fn reply_when_replicated(
+    /// Responds to a request when all that was written so far is committed.
+    pub(super) fn reply_when_committed(
         &mut self,
         request: RequestId,
         answer: GroupAnswer,
@@ -425,11 +437,11 @@ impl GroupCoordinator {
         if self.journal.is_idle() {
             self.reply(request, answer);
         } else {
-            self.decided(Some(Then::Answer { request, answer }), env);
+            self.finish_operation(Some(DeferredEvent::Answer { request, answer }), env);
         }
     }
 
-    /// Answers a request at once.
+    /// Responds to a request at once.
     pub(super) fn reply(&mut self, request: RequestId, answer: GroupAnswer) {
         self.effects.push_back(GroupEffect::Answer { request, answer });
     }
@@ -441,8 +453,8 @@ impl GroupCoordinator {
         earlier(earlier(self.timers.next(), waiting), self.next_sweep.map(Due::at))
     }
 
-    /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone. Call it until
-    /// [`next_deadline`](Self::next_deadline) lies ahead.
+    /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone.
+    /// Call it until [`next_deadline`](Self::next_deadline) lies ahead.
     #[inline]
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
         let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= env.now);
@@ -471,14 +483,19 @@ impl GroupCoordinator {
             (Some((_, TimerKey::Consumer(timer))), _) => self.member_timed_out(timer, env),
             (None, None) => {}
         }
-        self.follow_failures(env);
+        self.complete_failed(env);
     }
 
-    /// Makes a group of this kind, in place of the one that has the id. Returns its number, and what takes that back: a live
-    /// change hands it to the [journal](Journal::changed), a load drops it.
+    /// Makes a group of this kind, in place of the one that has the id. Returns its key, and the
+    /// undo entry: a live change hands it to the [journal](Journal::changed), a load drops it.
     pub(super) fn put_group(&mut self, id: &str, kind: Kind) -> (u32, Undo) {
-        self.born += 1;
-        let group = Group { id: id.into(), born: self.born, kind, backoff: Backoff::default() };
+        self.incarnation += 1;
+        let group = Group {
+            id: id.into(),
+            incarnation: self.incarnation,
+            kind,
+            backoff: Backoff::default(),
+        };
         let found =
             self.groups.find(id).and_then(|number| Some((number, self.groups.get_mut(number)?)));
         let (number, before) = match found {
@@ -486,13 +503,13 @@ impl GroupCoordinator {
             None => (self.groups.insert(id, group), None),
         };
         if before.is_some() {
-            self.follow_subscription(number);
+            self.resubscribe(number);
         }
-        self.vacated.push(number);
+        self.emptied.push(number);
         (number, Undo::Group { number, before })
     }
 
-    /// Forgets a group, with its timers. Returns what takes that back.
+    /// Forgets a group, with its timers. Returns the undo entry.
     pub(super) fn remove_group(&mut self, number: u32) -> Option<Undo> {
         let before = self.groups.remove(number).map(Box::new);
         if let Some(group) = &before {
@@ -501,18 +518,18 @@ impl GroupCoordinator {
         before.map(|before| Undo::Group { number, before: Some(before) })
     }
 
-    /// Drops what the decision that is being made has written, and takes back what it has changed.
+    /// Drops what the current operation has written, and rolls back what it has changed.
     pub(super) fn abandon(&mut self) {
         let undone = self.journal.abandon();
-        self.take_back_all(undone);
+        self.roll_back_all(undone);
         self.lost.clear();
     }
 
-    fn take_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
+    fn roll_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
         let mut dropped = Vec::new();
         let groups: Vec<u32> = undone.iter().map(Undo::group).collect();
         for undo in undone {
-            self.take_back(undo, &mut dropped);
+            self.roll_back(undo, &mut dropped);
         }
         for group in groups {
             self.roll_back_topics(group);
@@ -520,7 +537,7 @@ impl GroupCoordinator {
         dropped
     }
 
-    fn take_back(&mut self, undo: Undo, dropped: &mut Vec<DroppedTimers>) {
+    fn roll_back(&mut self, undo: Undo, dropped: &mut Vec<DroppedTimers>) {
         match undo {
             Undo::Group { number, before } => {
                 if let Some(group) = self.groups.remove(number) {
@@ -530,15 +547,16 @@ impl GroupCoordinator {
                 if let Some(before) = before {
                     self.groups.put_back(number, *before);
                     self.resume_timers(number);
-                    self.follow_subscription(number);
-                    self.vacated.push(number);
+                    self.resubscribe(number);
+                    self.emptied.push(number);
                 }
             }
-            Undo::Consumer(undo) => self.take_back_consumer(undo, dropped),
+            Undo::Consumer(undo) => self.roll_back_consumer(undo, dropped),
         }
     }
 
-    /// Takes up the timers of a group that is back. What was queued for them has gone in the meantime, or goes unheeded.
+    /// Takes up the timers of a group that is back. What was queued for them has gone in the
+    /// meantime, or goes unheeded.
     fn resume_timers(&mut self, number: u32) {
         let Some(group) = self.groups.get_mut(number) else { return };
         match &mut group.kind {

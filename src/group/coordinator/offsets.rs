@@ -4,8 +4,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use tracing::info;
 
-use super::replicated::ReplicatedGroup;
-use super::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then, Undo};
+use super::committed::CommittedGroup;
+use super::{DeferredEvent, Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Undo};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::{ConsumerGroup, assignment_epoch};
 use crate::group::offsets::{
@@ -90,10 +90,10 @@ impl GroupCoordinator {
             self.journal.changed(undo);
         }
         if committed.renews_session
-            && let Some(mut turn) = number.and_then(|number| self.classic(number, env))
-            && let Some(seat) = turn.group.members.find(caller.member_id)
+            && let Some(mut handle) = number.and_then(|number| self.classic(number, env))
+            && let Some(seat) = handle.group.members.find(caller.member_id)
         {
-            turn.renew_session(seat);
+            handle.renew_session(seat);
         }
         let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
         let answer = OffsetsAnswer::Commit(Ok(committed.refused));
@@ -129,14 +129,14 @@ impl GroupCoordinator {
     ) {
         let group = if fetch.require_stable {
             let number = self.groups.find(fetch.group_id);
-            number.and_then(|number| self.groups.get(number)).map(ReplicatedGroup::of)
+            number.and_then(|number| self.groups.get(number)).map(CommittedGroup::of)
         } else {
-            self.replicated_group(fetch.group_id)
+            self.committed_group(fetch.group_id)
         };
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let fetched = served.and_then(|()| {
             let member_id = fetch.member_id.unwrap_or_default();
-            let Some(ReplicatedGroup { kind: Kind::Consumer(group), later, .. }) = &group else {
+            let Some(CommittedGroup { kind: Kind::Consumer(group), later, .. }) = &group else {
                 let kind = group.as_ref().map(|group| group.kind);
                 return with_view(kind, member_id, None, |view| {
                     self.journal.store.fetch(fetch, view, Some(env.image))
@@ -152,7 +152,7 @@ impl GroupCoordinator {
         let waits = fetch.require_stable && fetched.is_ok();
         let answer = GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched));
         if waits {
-            self.reply_when_replicated(request, answer, env);
+            self.reply_when_committed(request, answer, env);
         } else {
             self.reply(request, answer);
         }
@@ -192,7 +192,7 @@ impl GroupCoordinator {
             self.deleted_topics.extend_from_slice(topics);
         } else if self.serve().is_ok() && self.delete_offsets_of_topics(topics, true) {
             self.deleted_topics.extend_from_slice(topics);
-            self.decided(None, env);
+            self.finish_operation(None, env);
             self.last_topic_deletion = self.journal.last_write();
         }
     }
@@ -214,7 +214,7 @@ impl GroupCoordinator {
         let is_uncommitted = self.journal.is_pending(self.last_topic_deletion);
         if self.delete_offsets_of_topics(&topics, false) || is_uncommitted {
             self.deleted_topics = topics;
-            self.decided(None, env);
+            self.finish_operation(None, env);
             self.last_topic_deletion = self.journal.last_write();
         }
     }
@@ -278,16 +278,16 @@ impl GroupCoordinator {
         for id in simple {
             self.put_simple_group(&id, env.time);
         }
-        self.vacated = self.groups.numbered().map(|(number, _)| number).collect();
-        for &number in &self.vacated {
+        self.emptied = self.groups.numbered().map(|(number, _)| number).collect();
+        for &number in &self.emptied {
             if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(number)
                 && group.changed == Some(NOT_LOADED)
             {
                 group.changed = Some(env.time);
             }
         }
-        self.watch_vacated(env);
-        self.vacated = Vec::new();
+        self.watch_emptied(env);
+        self.emptied = Vec::new();
         self.plan_sweep(env);
     }
 
@@ -298,8 +298,8 @@ impl GroupCoordinator {
     }
 
     /// Lets sweeps look at groups that have become empty.
-    pub(super) fn watch_vacated(&mut self, env: &GroupEnv<'_>) {
-        while let Some(number) = self.vacated.pop() {
+    pub(super) fn watch_emptied(&mut self, env: &GroupEnv<'_>) {
+        while let Some(number) = self.emptied.pop() {
             let Some(group) = self.groups.get_mut(number) else { continue };
             if let Kind::Consumer(consumer) = &mut group.kind
                 && consumer.is_empty()
@@ -322,7 +322,7 @@ impl GroupCoordinator {
         if cursor.is_none() && !self.deleted_topics.is_empty() {
             self.retry_topic_deletions(env);
         }
-        if !self.vacated.is_empty() || !self.journal.store.is_nothing_due(env.time) {
+        if !self.emptied.is_empty() || !self.journal.store.is_nothing_due(env.time) {
             self.expire_due(cursor, env);
         }
         self.plan_sweep(env);
@@ -335,7 +335,7 @@ impl GroupCoordinator {
     }
 
     fn expire_due(&mut self, mut cursor: Option<DueCursor>, env: &mut GroupEnv<'_>) {
-        self.watch_vacated(env);
+        self.watch_emptied(env);
         let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
         while let Some((next, id, offsets)) = self.journal.store.next_due(cursor, env.time) {
             if work >= SWEEP_OFFSETS {
@@ -350,7 +350,7 @@ impl GroupCoordinator {
         for id in due {
             self.expire(Text::from(&*id), env);
         }
-        self.decided(None, env);
+        self.finish_operation(None, env);
     }
 
     fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
@@ -371,7 +371,7 @@ impl GroupCoordinator {
             info!(group = %id, "deleted a group that is empty and has no offsets");
             self.journal.store.forget(id);
             if let Some(number) = number {
-                self.bury(number);
+                self.delete_group(number);
             }
             return;
         }
@@ -396,13 +396,13 @@ impl GroupCoordinator {
         answer: OffsetsAnswer,
         env: &mut GroupEnv<'_>,
     ) {
-        let (decision, due) = self.end_decision(kind, env);
+        let (decision, due) = self.end_operation(kind, env);
         self.journal.defer(
             decision,
             due,
-            Then::Answer { request, answer: GroupAnswer::Offsets(answer) },
+            DeferredEvent::Answer { request, answer: GroupAnswer::Offsets(answer) },
         );
-        self.follow_up(env);
+        self.complete_deferred(env);
     }
 }
 

@@ -7,13 +7,13 @@ use tracing::info;
 
 use super::embedded::{CONSUMER, assignment_bytes};
 use crate::group::classic::{
-    ClassicGroup, ClassicGroupState, ClassicThen, Downgrade, JoinGroup, Member, Parked,
-    SKIP_ASSIGNMENT, Turn, rebalance_timeout,
+    Awaiting, ClassicEvent, ClassicGroup, ClassicGroupMut, ClassicGroupState, Downgrade, JoinGroup,
+    Member, SKIP_ASSIGNMENT, rebalance_timeout,
 };
 use crate::group::consumer::{
-    ConsumerGroup, ConsumerGroupMut, Lapse, MemberKey, MemberState, Removal,
+    ConsumerGroup, ConsumerGroupMut, MemberKey, MemberState, Removal, TimeoutKind,
 };
-use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Kind, Then};
+use crate::group::coordinator::{DeferredEvent, GroupAnswer, GroupCoordinator, GroupEnv, Kind};
 use crate::request_id::RequestId;
 
 /// The cause of a downgrade.
@@ -42,8 +42,8 @@ impl ConsumerGroup {
                 && assigned.eq(member.target().iter().copied())
                 && member
                     .timers
-                    .get(Lapse::Join)
-                    .or_else(|| member.timers.get(Lapse::Sync))
+                    .get(TimeoutKind::Join)
+                    .or_else(|| member.timers.get(TimeoutKind::Sync))
                     .is_none()
         };
         self.assignment_epoch() == self.epoch()
@@ -58,14 +58,14 @@ impl GroupCoordinator {
         number: u32,
         classic: ClassicGroup,
         env: &GroupEnv<'_>,
-    ) -> Option<Turn<'_>> {
+    ) -> Option<ClassicGroupMut<'_>> {
         let id = self.groups.get(number)?.id.clone();
         let (number, undo) = self.put_group(&id, Kind::Classic(classic));
         self.journal.changed(undo);
-        let mut turn = self.classic(number, env)?;
-        turn.write_group();
-        turn.each_member(Turn::renew_session);
-        Some(turn)
+        let mut handle = self.classic(number, env)?;
+        handle.write_group();
+        handle.each_member(ClassicGroupMut::renew_session);
+        Some(handle)
     }
 
     /// Finishes the downgrade that a static member has caused. Returns what its request waits for.
@@ -80,18 +80,18 @@ impl GroupCoordinator {
         JoinerDowngrade { classic, needs_rebalance }: JoinerDowngrade,
         join: &JoinGroup<'_>,
         env: &GroupEnv<'_>,
-    ) -> Option<Then> {
-        let mut turn = self.finish_downgrade(number, classic, env)?;
-        let seat = turn.group.leader?;
+    ) -> Option<DeferredEvent> {
+        let mut handle = self.finish_downgrade(number, classic, env)?;
+        let seat = handle.group.leader?;
         if !needs_rebalance && join.version >= SKIP_ASSIGNMENT {
-            let mut answer = turn.group.joined(seat, true);
+            let mut answer = handle.group.joined(seat, true);
             answer.skip_assignment = true;
-            return Some(Then::Answer { request, answer: GroupAnswer::Join(answer) });
+            return Some(DeferredEvent::Answer { request, answer: GroupAnswer::Join(answer) });
         }
-        turn.group.members.set_join(seat, Some(Parked::new(request)));
-        turn.rebalance("the group was downgraded");
-        let group = turn.key;
-        Some(Then::Classic(ClassicThen::Parked { group, seat, request }))
+        handle.group.members.set_join(seat, Some(Awaiting::new(request)));
+        handle.rebalance("the group was downgraded");
+        let group = handle.key;
+        Some(DeferredEvent::Classic(ClassicEvent::Awaiting { group, seat, request }))
     }
 }
 
@@ -155,7 +155,8 @@ impl ConsumerGroupMut<'_> {
             let Some(about) = &metadata.classic else { continue };
             let subscription = about.protocols.first().map(|protocol| &*protocol.metadata);
             let owned = member.assignment().owned().map(|owned| owned.partition);
-            let told = assignment_bytes(subscription.unwrap_or_default(), owned, self.image);
+            let synced_assignment =
+                assignment_bytes(subscription.unwrap_or_default(), owned, self.image);
             let mut seat = Member::idle(
                 metadata.instance_id.as_deref().map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
@@ -163,7 +164,7 @@ impl ConsumerGroupMut<'_> {
                 about.protocols.clone(),
                 Bytes::new(),
             );
-            seat.told = Some(told);
+            seat.synced_assignment = Some(synced_assignment);
             classic.members.insert(&member.id().into(), about.session_timeout_ms, seat);
         }
         classic.protocol = classic.elect_protocol();

@@ -1,4 +1,4 @@
-//! What consumers of the classic protocol say in the bytes that they bring, and are told in those that they get.
+//! The embedded protocol: the subscriptions and assignments of classic members.
 
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::downgrade::JoinerDowngrade;
 use super::embedded::{CONSUMER, known_partitions};
-use super::sync::ClassicMemberThen;
+use super::sync::ClassicMemberResponse;
 use crate::codec::SHORT_TEXT_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicGroupError, JoinAnswer, JoinGroup, Protocol};
@@ -14,7 +14,7 @@ use crate::group::consumer::{
     ClassicMetadata, ConsumerGroupError, ConsumerGroupMut, MemberKey, MemberMetadata,
     MigrationPolicy, Sender, draw_member_id, sorted_topics,
 };
-use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEnv, Then};
+use crate::group::coordinator::{DeferredEvent, GroupAnswer, GroupCoordinator, GroupEnv};
 use crate::group::protocol::Subscription;
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -25,7 +25,7 @@ const MEMBER_ID_REQUIRED: i16 = 4;
 
 /// What is left to do for a `JoinGroup` that a consumer group has accepted.
 enum Joined {
-    Respond(Then),
+    Respond(DeferredEvent),
     Downgrade(Box<JoinerDowngrade>),
 }
 
@@ -44,15 +44,15 @@ impl GroupCoordinator {
     ) {
         let unknown = || (ClassicGroupError::UnknownMember, None);
         let group = self.consumer(number, env).ok_or_else(unknown);
-        let then = match group.and_then(|mut group| group.join(request, join, env.random)) {
-            Ok(Joined::Respond(then)) => Ok(then),
+        let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
+            Ok(Joined::Respond(event)) => Ok(event),
             Ok(Joined::Downgrade(it)) => {
                 self.downgrade_by_joiner(request, number, *it, join, env).ok_or_else(unknown)
             }
             Err(refusal) => Err(refusal),
         };
-        match then {
-            Ok(then) => self.decided(Some(then), env),
+        match event {
+            Ok(event) => self.finish_operation(Some(event), env),
             Err((error, member_id)) => {
                 self.abandon();
                 self.reply(request, GroupAnswer::Join(JoinAnswer::refused(error, member_id)));
@@ -128,7 +128,7 @@ impl ConsumerGroupMut<'_> {
         };
         let update = self.update_metadata(request, sender, member_id, true, updated);
         let update = update.map_err(failed)?;
-        self.raise_epoch(update.bump).map_err(failed)?;
+        self.bump_epoch_if_due(update.bump).map_err(failed)?;
         if downgrades {
             return Ok(Joined::Downgrade(Box::new(self.downgrade_for(member_id, generation))));
         }
@@ -151,7 +151,7 @@ impl ConsumerGroupMut<'_> {
             member_id: Some(member_id.clone()),
             members: Vec::new(),
         };
-        let then = ClassicMemberThen {
+        let event = ClassicMemberResponse {
             request,
             group: self.key,
             member_id,
@@ -159,7 +159,7 @@ impl ConsumerGroupMut<'_> {
             sync_ms: Some(join.rebalance_timeout()),
             answer: GroupAnswer::Join(response),
         };
-        Ok(Joined::Respond(then.into()))
+        Ok(Joined::Respond(event.into()))
     }
 
     /// Whether the group is downgraded if this member rejoins with the classic protocol.

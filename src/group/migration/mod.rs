@@ -1,4 +1,5 @@
-//! Members of the classic protocol in consumer groups, and groups that change from one protocol to the other while they have members.
+//! Members of the classic protocol in consumer groups, and groups that change from one protocol to
+//! the other while they have members.
 //!
 //! | | when | file |
 //! | --- | --- | --- |
@@ -6,7 +7,8 @@
 //! | mixed group | members of both protocols share the topics | [`join`], [`sync`] |
 //! | downgrade | the last member of the consumer protocol goes | [`downgrade`] |
 //!
-//! The log says a move in one write: tombstones of what the group was, then what it is. Compaction keeps that order.
+//! A migration is one write: tombstones of what the group was, then what it is. Compaction keeps
+//! that order.
 
 mod downgrade;
 mod embedded;
@@ -14,4 +16,4 @@ mod join;
 mod sync;
 mod upgrade;
 
-pub(super) use sync::ClassicMemberThen;
+pub(super) use sync::ClassicMemberResponse;

@@ -9,18 +9,18 @@ use crate::group::classic::{
     ClassicGroupError, Heartbeat, LeaveAnswer, LeaveGroup, SyncAnswer, SyncGroup, rebalance_timeout,
 };
 use crate::group::consumer::{
-    ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerThen, Lapse, MemberKey,
-    MemberState, MemberTimer, Removal,
+    ConsumerEvent, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, MemberKey, MemberState,
+    MemberTimer, Removal, TimeoutKind,
 };
 use crate::group::coordinator::{
-    GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Kind, Then, Undo,
+    DeferredEvent, GroupAnswer, GroupCoordinator, GroupEnv, GroupKey, Kind, Undo,
 };
 use crate::group::journal::WriteFailure;
 use crate::request_id::RequestId;
 
-/// The answer to a member of the classic protocol, and its time-outs from then on.
+/// The response to a member of the classic protocol, and its timeouts from then on.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct ClassicMemberThen {
+pub(in crate::group) struct ClassicMemberResponse {
     pub(super) request: RequestId,
     pub(super) group: GroupKey,
     pub(super) member_id: Arc<str>,
@@ -30,9 +30,9 @@ pub(in crate::group) struct ClassicMemberThen {
     pub(super) answer: GroupAnswer,
 }
 
-impl From<ClassicMemberThen> for Then {
-    fn from(then: ClassicMemberThen) -> Self {
-        Self::Consumer(ConsumerThen::Classic(Box::new(then)))
+impl From<ClassicMemberResponse> for DeferredEvent {
+    fn from(event: ClassicMemberResponse) -> Self {
+        Self::Consumer(ConsumerEvent::Classic(Box::new(event)))
     }
 }
 
@@ -86,7 +86,7 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         request: RequestId,
         sync: &SyncGroup<'_>,
-    ) -> Result<Then, ClassicGroupError> {
+    ) -> Result<DeferredEvent, ClassicGroupError> {
         let (group, unknown) = (&*self.group, ClassicGroupError::UnknownMember);
         let key = group.classic_member(sync.member_id, sync.instance_id, sync.generation)?;
         let member = group.member(key).ok_or(unknown)?;
@@ -94,7 +94,7 @@ impl ConsumerGroupMut<'_> {
         let first = classic.protocols.first().ok_or(unknown)?;
         // Deviation: a member that joined before the upgrade names the protocol that its classic
         // group had selected. Kafka accepts only its first one, and responds with a fatal error.
-        let has_joined_here = member.timers.get(Lapse::Sync).is_some();
+        let has_joined_here = member.timers.get(TimeoutKind::Sync).is_some();
         let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
         let is_accepted =
             |name| classic.protocols.iter().take(accepted).any(|it| &*it.name == name);
@@ -115,7 +115,7 @@ impl ConsumerGroupMut<'_> {
             protocol: sync.protocol.map(Arc::from),
             assignment: assignment_bytes(&first.metadata, assigned, self.image),
         };
-        let then = ClassicMemberThen {
+        let event = ClassicMemberResponse {
             request,
             group: self.key,
             member_id: member.id().into(),
@@ -123,18 +123,19 @@ impl ConsumerGroupMut<'_> {
             sync_ms: None,
             answer: GroupAnswer::Sync(Ok(response)),
         };
-        Ok(then.into())
+        Ok(event.into())
     }
 
-    /// Gives a member its rebalance timeout to join again, unless that runs. Returns whether it did.
+    /// Gives a member its rebalance timeout to join again, unless that runs. Returns whether it
+    /// did.
     fn start_join_timer(&mut self, key: MemberKey) -> bool {
-        let member = self.group.member(key).filter(|it| it.timers.get(Lapse::Join).is_none());
+        let member = self.group.member(key).filter(|it| it.timers.get(TimeoutKind::Join).is_none());
         let Some(metadata) = member.map(crate::group::consumer::Member::metadata) else {
             return false;
         };
         let Some(classic) = &metadata.classic else { return false };
         let ms = rebalance_timeout(metadata.rebalance_timeout_ms, classic.session_timeout_ms);
-        self.set_timer(key, Lapse::Join, ms);
+        self.set_timer(key, TimeoutKind::Join, ms);
         true
     }
 
@@ -142,9 +143,9 @@ impl ConsumerGroupMut<'_> {
     /// write was the reason to join. O(target of the member).
     ///
     /// Deviation: Kafka fences the member when the timer fires.
-    pub(in crate::group) fn excuse_join(&mut self, member_id: &str) {
+    pub(in crate::group) fn cancel_needless_join_timer(&mut self, member_id: &str) {
         if let Some(key) = self.group.find(member_id).filter(|&key| !self.group.must_rejoin(key)) {
-            self.cancel_timer(key, Lapse::Join);
+            self.cancel_timer(key, TimeoutKind::Join);
         }
     }
 }
@@ -161,13 +162,13 @@ impl GroupCoordinator {
     ) {
         let group = self.consumer(number, env).ok_or(ClassicGroupError::UnknownMember);
         match group.and_then(|mut group| group.sync_classic_member(request, sync)) {
-            Ok(then) => self.decided(Some(then), env),
+            Ok(event) => self.finish_operation(Some(event), env),
             Err(error) => self.reply(request, GroupAnswer::Sync(Err(error))),
         }
     }
 
     /// `Heartbeat`: renews the member's session, and returns whether it has to join again.
-    pub(in crate::group) fn hear_classic_member(
+    pub(in crate::group) fn handle_classic_heartbeat(
         &mut self,
         number: u32,
         heartbeat: &Heartbeat<'_>,
@@ -180,7 +181,7 @@ impl GroupCoordinator {
         // Deviation: in Kafka the heartbeat of a classic member never computes a target. Without
         // another member, a change waits until one joins.
         if !handle.group.has_consumer_member()
-            && handle.raise_epoch(None).and_then(|()| handle.assign(None)).is_err()
+            && handle.bump_epoch_if_due(None).and_then(|()| handle.assign(None)).is_err()
         {
             self.abandon();
             handle = self.consumer(number, env).ok_or(ClassicGroupError::UnknownMember)?;
@@ -190,44 +191,48 @@ impl GroupCoordinator {
         }
         if handle.start_join_timer(key) && !self.journal.is_idle() {
             let (group, member) = (group_id.into(), member_id.into());
-            self.note(Some(Then::Consumer(ConsumerThen::JoinRequested { group, member })), env);
+            self.defer_operation(
+                Some(DeferredEvent::Consumer(ConsumerEvent::JoinRequested { group, member })),
+                env,
+            );
         }
         Err(ClassicGroupError::Rebalancing)
     }
 
     /// Cancels a timer in a group that a downgrade has replaced, in case that is rolled back.
     /// O(uncommitted changes).
-    fn cancel_displaced_timer(&mut self, key: GroupKey, member_id: &str, lapse: Lapse) {
+    fn cancel_displaced_timer(&mut self, key: GroupKey, member_id: &str, timeout: TimeoutKind) {
         let displaced = self.journal.changes_mut().find_map(|undo| match undo {
-            Undo::Group { before: Some(group), .. } if group.born == key.born => {
+            Undo::Group { before: Some(group), .. } if group.incarnation == key.incarnation => {
                 Some(&mut group.kind)
             }
             _ => None,
         });
         if let Some(Kind::Consumer(group)) = displaced
             && let Some(member) = group.find(member_id)
-            && let Some(timer) = group.timer(MemberTimer { group: key.number, member, lapse })
+            && let Some(timer) = group.timer(MemberTimer { group: key.number, member, timeout })
         {
             self.timers.cancel(timer);
         }
     }
 
     /// Responds to a classic member once all that the response rests on is committed.
-    pub(in crate::group) fn follow_classic_member(
+    pub(in crate::group) fn complete_classic_member(
         &mut self,
-        then: ClassicMemberThen,
+        event: ClassicMemberResponse,
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let ClassicMemberThen { request, group, member_id, session_ms, sync_ms, answer } = then;
-        let ended = if sync_ms.is_some() { Lapse::Join } else { Lapse::Sync };
+        let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, answer } =
+            event;
+        let ended = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
         match self.consumer(group.number, env).filter(|handle| handle.key == group) {
             Some(mut handle) => match (handle.group.find(&member_id), result) {
                 (Some(key), Ok(())) => {
                     handle.cancel_timer(key, ended);
-                    handle.set_timer(key, Lapse::Session, session_ms);
+                    handle.set_timer(key, TimeoutKind::Session, session_ms);
                     if let Some(sync_ms) = sync_ms {
-                        handle.set_timer(key, Lapse::Sync, sync_ms);
+                        handle.set_timer(key, TimeoutKind::Sync, sync_ms);
                     }
                 }
                 // Deviation: the join may still be committed. Kafka gives the member no session.

@@ -40,7 +40,7 @@ struct Converted {
 enum Claim {
     /// It reads the partition, and is to go on.
     Keeps,
-    /// It may still read the partition, and is to give it up.
+    /// It may still read the partition, and has to revoke it.
     Releases,
     /// Its last `JoinGroup` has the partition as owned, and it may not have revoked it yet.
     Reported,
@@ -55,16 +55,19 @@ impl Claim {
 }
 
 impl GroupCoordinator {
-    /// Makes a consumer group of a classic group, with all its members, for a member of the consumer protocol that joins. If that is
-    /// refused later, the classic group is back as it was. Returns whether the group needs a new
-    /// target: a rebalance was under way, or a partition had no consumer.
+    /// Makes a consumer group of a classic group, with all its members, for a member of the
+    /// consumer protocol that joins. If that is refused later, the classic group is back as it was.
+    /// Returns whether the group needs a new target: a rebalance was under way, or a partition had
+    /// no consumer.
     ///
-    /// Deviation: Kafka fails, and ends the new consumer for good, during the first rebalance of a group, if a member does not support
-    /// the protocol of the last generation, and if the leader has given a partition to two members.
+    /// Deviation: Kafka fails, and ends the new consumer for good, during the first rebalance of a
+    /// group, if a member does not support the protocol of the last generation, and if the leader
+    /// has given a partition to two members.
     ///
     /// # Errors
-    /// `NoGroup`, if the policy, the size or the members of the group do not permit it. `Unavailable`, until the members of a
-    /// group that was loaded right after a downgrade have joined again.
+    /// `NoGroup`, if the policy, the size or the members of the group do not permit it.
+    /// `Unavailable`, until the members of a group that was loaded right after a downgrade have
+    /// joined again.
     pub(in crate::group) fn upgrade(
         &mut self,
         number: u32,
@@ -81,18 +84,19 @@ impl GroupCoordinator {
             return Err(refused);
         }
         group.backoff.may_rebalance(env.now)?;
-        // Deviation: Kafka takes the target for what members read, and gives a partition to a second reader.
-        if !classic.knows_readers() {
+        // Deviation: Kafka takes the target for what members read, and gives a partition to a
+        // second reader.
+        if !classic.knows_owners() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
         let (members, is_moving) = convert(classic, env.image).ok_or(refused)?;
         // Members are never in epoch 0, which is that of clients that join.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
-        let was_settled = classic.state == ClassicGroupState::Stable
+        let was_reconciled = classic.state == ClassicGroupState::Stable
             && !is_moving
             && classic.members.have_all_synced()
-            && classic.members.iter().all(|(_, _, member)| member.told.is_some());
+            && classic.members.iter().all(|(_, _, member)| member.synced_assignment.is_some());
 
         let partitions = members.iter().map(|member| member.owned.len()).sum::<usize>();
         let bytes = members.iter().map(|member| member.metadata.heap_size()).sum::<usize>();
@@ -127,10 +131,11 @@ impl GroupCoordinator {
                 handle.sync_timers(member);
             }
         }
-        Ok(!was_settled || !is_covered(handle.group, env.image))
+        Ok(!was_reconciled || !is_covered(handle.group, env.image))
     }
 
-    /// Puts an empty consumer group in the place of a classic one, and writes that the classic one is gone.
+    /// Replaces a classic group with an empty consumer group, and writes that the classic one is
+    /// gone.
     pub(in crate::group) fn replace_classic_group(&mut self, id: &str) -> u32 {
         let record = GroupRecord::GroupMetadata { group_id: id.into(), value: None };
         self.journal.records().put_record(&record).unwrap_or_default();
@@ -140,11 +145,11 @@ impl GroupCoordinator {
         number
     }
 
-    /// Tells the members that wait in a classic group to join again: it has become a consumer group.
+    /// Asks the members that wait in a classic group to join again: it has become a consumer group.
     ///
-    /// Deviation: only now that the move is decided. In Kafka a consumer that is refused again and again keeps a classic group from
-    /// ever ending its rebalance.
-    pub(in crate::group) fn dismiss_waiting_members(&mut self) {
+    /// Deviation: only now that the upgrade is decided. In Kafka a consumer that is refused again
+    /// and again keeps a classic group from ever ending its rebalance.
+    pub(in crate::group) fn release_awaiting_members(&mut self) {
         let former = self.journal.draft().filter_map(|undo| match undo {
             Undo::Group { before: Some(group), .. } => Some(&mut group.kind),
             _ => None,
@@ -152,7 +157,7 @@ impl GroupCoordinator {
         let mut answers = Vec::new();
         for kind in former {
             if let Kind::Classic(classic) = kind {
-                break_off(classic, &mut answers);
+                take_awaiting(classic, &mut answers);
             }
         }
         for (request, answer) in answers {
@@ -160,9 +165,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// Gives sessions to the members of a classic group that is back because the log has refused its upgrade. A member whose session
-    /// ended while it waited has none, and was [dismissed](Self::dismiss_waiting_members).
-    pub(in crate::group) fn mend_classic_sessions(&mut self, group: u32, now: Monotonic) {
+    /// Gives sessions to the members of a classic group that is back because the log has refused
+    /// its upgrade. A member whose session ended while it waited has none, and was
+    /// [dismissed](Self::release_awaiting_members).
+    pub(in crate::group) fn restore_classic_sessions(&mut self, group: u32, now: Monotonic) {
         let Some(Group { kind: Kind::Classic(classic), .. }) = self.groups.get_mut(group) else {
             return;
         };
@@ -176,9 +182,11 @@ impl GroupCoordinator {
     }
 }
 
-/// Whether each partition of a group's topics is in the target of a member that subscribes to it. No two targets overlap.
+/// Whether each partition of a group's topics is in the target of a member that subscribes to it.
+/// No two targets overlap.
 ///
-/// Deviation: Kafka does not ask. If a static member causes the move, an unfinished assignment stays the target.
+/// Deviation: Kafka does not ask. If a static member causes the upgrade, an unfinished assignment
+/// stays the target.
 fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     let topics = group.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
@@ -193,8 +201,8 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     read.count() == partitions.sum::<usize>()
 }
 
-/// Takes the requests that wait in a group, with their answers.
-fn break_off(
+/// Takes the requests that wait in a group, with their responses.
+fn take_awaiting(
     group: &mut ClassicGroup,
     answers: &mut Vec<(crate::request_id::RequestId, GroupAnswer)>,
 ) {
@@ -212,8 +220,8 @@ fn break_off(
     }
 }
 
-/// The members by id, and whether one of them keeps a partition that it has to give up. `None` if what one of them says cannot be
-/// read, or if its assignor has said more than the coordinator can keep.
+/// The members by id, and whether one of them keeps a partition that it has to revoke. `None` if
+/// the subscription of one of them cannot be read, or if its assignor has added user data.
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut seats: Vec<_> = group.members.iter().collect();
@@ -247,7 +255,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
     claimed.sort_unstable();
     let mut is_moving = false;
     for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // Of members that were all assigned the partition, the first owns it. Otherwise the one that most certainly reads it does.
+        // Of members that were all assigned the partition, the first owns it. Otherwise the one
+        // that most certainly reads it does.
         let is_held = rivals.iter().any(|&(.., claim)| claim.is_leaving());
         let &(partition, place, claim) =
             rivals.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
@@ -269,8 +278,8 @@ fn claims(
     let assigned = partitions_in(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || known_partitions(subscription.owned.iter(), image);
-    let (read, unsure) = match &member.told {
-        Some(told) => (partitions_in(told, image)?, reported()),
+    let (read, unsure) = match &member.synced_assignment {
+        Some(synced_assignment) => (partitions_in(synced_assignment, image)?, reported()),
         None => (reported(), Vec::new()),
     };
     let read = read

@@ -1,10 +1,11 @@
-//! How a record changes a consumer group, and how that is taken back.
+//! How a record changes a consumer group, and how that is rolled back.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 
 use super::{
-    ConsumerGroup, FIRST_EPOCH, Held, Member, MemberKey, MemberMetadata, NOTHING_OWNED, Standing,
+    AssignmentState, ConsumerGroup, FIRST_EPOCH, Member, MemberCounts, MemberKey, MemberMetadata,
+    NOTHING_OWNED,
 };
 use crate::group::consumer::assignment::{CurrentAssignment, OwnedPartition};
 use crate::group::consumer::index::Resolution;
@@ -15,7 +16,7 @@ use crate::group::topic_hash::MetadataHash;
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
-/// What stands in a record of the group, or a tombstone in place of it.
+/// The value of a record of the group, or its tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum Change<'a> {
     /// The group's epoch, with the hash of what it subscribes to.
@@ -32,7 +33,7 @@ pub(in crate::group) enum Change<'a> {
 
 /// What a change has replaced.
 #[derive(Clone, Debug)]
-pub(in crate::group) enum Former {
+pub(in crate::group) enum UndoEntry {
     Epoch {
         epoch: i32,
         metadata_hash: MetadataHash,
@@ -41,7 +42,7 @@ pub(in crate::group) enum Former {
     Legacy(bool),
     Assigned(i32, Timestamp),
     Expression(Box<str>, Option<Resolution>),
-    /// The member with this number is new.
+    /// The member with this key is new.
     NoMember(MemberKey),
     Member(MemberKey, MemberField),
     /// The last thing that the log held under the member's id.
@@ -53,7 +54,7 @@ pub(in crate::group) enum Former {
 pub(in crate::group) enum MemberField {
     Metadata(Option<Box<MemberMetadata>>),
     Target(Option<SharedList<TopicIdPartition>>),
-    Held(Option<Held>),
+    AssignmentState(Option<AssignmentState>),
 }
 
 impl Change<'_> {
@@ -71,7 +72,7 @@ impl Change<'_> {
     }
 }
 
-impl HeapSize for Former {
+impl HeapSize for UndoEntry {
     fn heap_size(&self) -> usize {
         match self {
             Self::Epoch { .. } | Self::Legacy(_) | Self::Assigned(..) | Self::NoMember(_) => 0,
@@ -91,46 +92,46 @@ impl HeapSize for MemberField {
         match self {
             Self::Metadata(Some(it)) => heap::array::<MemberMetadata>(1) + it.heap_size(),
             Self::Target(Some(target)) => heap::array::<TopicIdPartition>(target.len()),
-            Self::Held(Some(Held { assignment, .. })) => {
+            Self::AssignmentState(Some(AssignmentState { assignment, .. })) => {
                 heap::array::<OwnedPartition>(assignment.assigned.len())
                     + heap::array::<OwnedPartition>(assignment.pending.len())
             }
-            Self::Metadata(None) | Self::Target(None) | Self::Held(None) => 0,
+            Self::Metadata(None) | Self::Target(None) | Self::AssignmentState(None) => 0,
         }
     }
 }
 
 impl MemberField {
     const fn is_none(&self) -> bool {
-        matches!(self, Self::Metadata(None) | Self::Target(None) | Self::Held(None))
+        matches!(self, Self::Metadata(None) | Self::Target(None) | Self::AssignmentState(None))
     }
 }
 
 impl ConsumerGroup {
-    /// Changes the group as a record says. Returns what was there before, or `None` if nothing changed. O(size of the record), and
-    /// O(members) for one that joins or leaves.
-    pub(in crate::group) fn apply(&mut self, change: Change<'_>) -> Option<Former> {
+    /// Applies a record. Returns what was there before, or `None` if nothing changed. O(size of the
+    /// record), and O(members) for one that joins or leaves.
+    pub(in crate::group) fn apply(&mut self, change: Change<'_>) -> Option<UndoEntry> {
         match change {
             Change::Epoch(change) => {
                 let (epoch, metadata_hash) = (self.epoch(), self.metadata.metadata_hash());
-                let former = Former::Epoch { epoch, metadata_hash, has_epoch: self.has_epoch };
+                let former = UndoEntry::Epoch { epoch, metadata_hash, has_epoch: self.has_epoch };
                 self.has_epoch = change.is_some();
                 let (epoch, hash) = change.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
                 self.metadata.load(epoch, hash);
                 Some(former)
             }
             Change::Legacy(is_present) => {
-                Some(Former::Legacy(core::mem::replace(&mut self.has_legacy_record, is_present)))
+                Some(UndoEntry::Legacy(core::mem::replace(&mut self.has_legacy_record, is_present)))
             }
             Change::Assigned(change) => {
-                let former = Former::Assigned(self.assignment_epoch, self.assignment_time);
+                let former = UndoEntry::Assigned(self.assignment_epoch, self.assignment_time);
                 (self.assignment_epoch, self.assignment_time) =
                     change.unwrap_or_else(|| (FIRST_EPOCH, Timestamp::default()));
                 Some(former)
             }
             Change::Expression(text, resolution) => {
                 let former = self.index.resolve(text, resolution);
-                Some(Former::Expression(text.into(), former))
+                Some(UndoEntry::Expression(text.into(), former))
             }
             Change::Metadata(id, metadata) => {
                 self.change_member(id, |_| MemberField::Metadata(metadata))
@@ -138,7 +139,7 @@ impl ConsumerGroup {
             Change::Target(id, target) => self.change_member(id, |_| MemberField::Target(target)),
             Change::Assignment(id, assignment) => self.change_member(id, |member| {
                 let (before, earlier) = (member.assignment().epoch, member.earlier_epoch());
-                MemberField::Held(assignment.map(|assignment| Held {
+                MemberField::AssignmentState(assignment.map(|assignment| AssignmentState {
                     earlier_epoch: if assignment.epoch == before { earlier } else { Some(before) },
                     assignment,
                 }))
@@ -146,31 +147,31 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes back the last change that was not taken back.
-    pub(in crate::group) fn take_back(&mut self, former: Former) {
+    /// Rolls back the latest change.
+    pub(in crate::group) fn roll_back(&mut self, former: UndoEntry) {
         match former {
-            Former::Epoch { epoch, metadata_hash, has_epoch } => {
+            UndoEntry::Epoch { epoch, metadata_hash, has_epoch } => {
                 self.metadata.load(epoch, metadata_hash);
                 self.has_epoch = has_epoch;
             }
-            Former::Legacy(is_present) => self.has_legacy_record = is_present,
-            Former::Assigned(epoch, time) => {
+            UndoEntry::Legacy(is_present) => self.has_legacy_record = is_present,
+            UndoEntry::Assigned(epoch, time) => {
                 (self.assignment_epoch, self.assignment_time) = (epoch, time);
             }
-            Former::Expression(text, resolution) => _ = self.index.resolve(&text, resolution),
-            Former::NoMember(MemberKey(number)) => {
+            UndoEntry::Expression(text, resolution) => _ = self.index.resolve(&text, resolution),
+            UndoEntry::NoMember(MemberKey(number)) => {
                 for field in [
                     MemberField::Metadata(None),
                     MemberField::Target(None),
-                    MemberField::Held(None),
+                    MemberField::AssignmentState(None),
                 ] {
                     self.exchange(number, field);
                 }
                 let removed = self.members.remove(number);
                 self.member_bytes -= removed.map_or(0, |member| member_bytes(member.id()));
             }
-            Former::Member(MemberKey(number), field) => _ = self.exchange(number, field),
-            Former::LastOfMember(MemberKey(number), member, field) => {
+            UndoEntry::Member(MemberKey(number), field) => _ = self.exchange(number, field),
+            UndoEntry::LastOfMember(MemberKey(number), member, field) => {
                 self.member_bytes += member_bytes(member.id());
                 self.members.put_back(number, *member);
                 self.exchange(number, field);
@@ -178,20 +179,22 @@ impl ConsumerGroup {
         }
     }
 
-    /// The group without its last changes, which are given newest first. O(size of the group) if there are any.
-    pub(in crate::group) fn before(&self, changes: &[&Former]) -> Cow<'_, Self> {
+    /// The group without its last changes, which are given newest first. O(size of the group) if
+    /// there are any.
+    pub(in crate::group) fn before(&self, changes: &[&UndoEntry]) -> Cow<'_, Self> {
         let mut group = Cow::Borrowed(self);
         for &former in changes {
-            group.to_mut().take_back(former.clone());
+            group.to_mut().roll_back(former.clone());
         }
         group
     }
 
-    /// The epoch that a member had [before](Self::before) these changes, and whether it spoke the classic protocol. O(changes).
+    /// The epoch that a member had [before](Self::before) these changes, and whether it used the
+    /// classic protocol. O(changes).
     pub(in crate::group) fn member_before(
         &self,
         id: &str,
-        changes: &[&Former],
+        changes: &[&UndoEntry],
     ) -> Option<(i32, bool)> {
         let mut number = self.members.find(id);
         let now = number.and_then(|number| self.members.get(number));
@@ -199,12 +202,12 @@ impl ConsumerGroup {
         let mut held = now.and_then(|member| member.held.as_ref());
         for former in changes {
             let field = match former {
-                Former::NoMember(MemberKey(new)) if number == Some(*new) => {
+                UndoEntry::NoMember(MemberKey(new)) if number == Some(*new) => {
                     (number, metadata, held) = (None, None, None);
                     continue;
                 }
-                Former::Member(MemberKey(member), field) if number == Some(*member) => field,
-                Former::LastOfMember(MemberKey(gone), member, field) if member.id() == id => {
+                UndoEntry::Member(MemberKey(member), field) if number == Some(*member) => field,
+                UndoEntry::LastOfMember(MemberKey(gone), member, field) if member.id() == id => {
                     number = Some(*gone);
                     field
                 }
@@ -212,7 +215,7 @@ impl ConsumerGroup {
             };
             match field {
                 MemberField::Metadata(former) => metadata = former.as_deref(),
-                MemberField::Held(former) => held = former.as_ref(),
+                MemberField::AssignmentState(former) => held = former.as_ref(),
                 MemberField::Target(_) => {}
             }
         }
@@ -225,7 +228,7 @@ impl ConsumerGroup {
         &mut self,
         id: &str,
         change: impl FnOnce(&Member) -> MemberField,
-    ) -> Option<Former> {
+    ) -> Option<UndoEntry> {
         let Some(number) = self.members.find(id) else {
             let member = Member::new(id);
             let field = change(&member);
@@ -235,24 +238,24 @@ impl ConsumerGroup {
             self.member_bytes += member_bytes(id);
             let number = self.members.find_or_insert(id, || member);
             self.exchange(number, field);
-            return Some(Former::NoMember(MemberKey(number)));
+            return Some(UndoEntry::NoMember(MemberKey(number)));
         };
         let field = change(self.members.get(number)?);
         let former = self.exchange(number, field)?;
         let is_left =
             self.members.get(number).is_some_and(|it| it.is_member() || it.target.is_some());
         if is_left {
-            return Some(Former::Member(MemberKey(number), former));
+            return Some(UndoEntry::Member(MemberKey(number), former));
         }
         let member = self.members.remove(number)?;
         self.member_bytes -= member_bytes(id);
-        Some(Former::LastOfMember(MemberKey(number), Box::new(member), former))
+        Some(UndoEntry::LastOfMember(MemberKey(number), Box::new(member), former))
     }
 
-    /// Puts a value in the place of a member's present one, which is returned, and lets all that follows from it follow.
+    /// Replaces a field of a member, updates the indexes, and returns the former value.
     fn exchange(&mut self, number: u32, field: MemberField) -> Option<MemberField> {
         let member = self.members.get_mut(number)?;
-        let before = member.standing();
+        let before = member.counts();
         let former = match field {
             MemberField::Target(target) => {
                 let partitions = target.as_deref().unwrap_or_default().len();
@@ -266,27 +269,27 @@ impl ConsumerGroup {
                 self.index.metadata_changed(number, &former, &member.metadata);
                 MemberField::Metadata(has_metadata.then(|| Box::new(former)))
             }
-            MemberField::Held(held) => {
+            MemberField::AssignmentState(held) => {
                 let former = core::mem::replace(&mut member.held, held);
                 let owned = former.as_ref().map_or(&NOTHING_OWNED, |held| &held.assignment);
                 self.index.assignment_changed(owned, member.assignment());
-                MemberField::Held(former)
+                MemberField::AssignmentState(former)
             }
         };
-        self.follow_member(number, before);
+        self.recount_member(number, before);
         Some(former)
     }
 
     /// Whether it is a member, and how far it has come.
-    fn follow_member(&mut self, number: u32, before: Standing) {
+    fn recount_member(&mut self, number: u32, before: MemberCounts) {
         let Some(member) = self.members.get(number) else { return };
-        let now = member.standing();
-        if before.settled != now.settled {
-            if let Some(epoch) = before.settled {
-                self.settled.remove(&epoch);
+        let now = member.counts();
+        if before.reconciled != now.reconciled {
+            if let Some(epoch) = before.reconciled {
+                self.reconciled.remove(&epoch);
             }
-            if let Some(epoch) = now.settled {
-                self.settled.add(epoch);
+            if let Some(epoch) = now.reconciled {
+                self.reconciled.add(epoch);
             }
         }
         self.away += usize::from(now.is_away);

@@ -1,4 +1,4 @@
-//! A consumer group: what its records say, and what follows from them.
+//! A consumer group: its records, and what follows from them.
 
 mod changes;
 
@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-pub(in crate::group) use changes::{Change, Former};
+pub(in crate::group) use changes::{Change, UndoEntry};
 
 use super::assignment::{CurrentAssignment, MemberState};
 use super::index::{Expression, Index};
@@ -23,7 +23,7 @@ use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// The epoch of a group, and of its target, before any record says another one.
+/// The epoch of a group, and of its target, before any record has one.
 pub(super) const FIRST_EPOCH: i32 = 1;
 
 /// The epoch of a static member that is away.
@@ -50,7 +50,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) assignor: Option<Box<str>>,
 }
 
-/// What a member of the classic protocol has said in its last `JoinGroup`.
+/// What a member of the classic protocol has sent in its last `JoinGroup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ClassicMetadata {
     pub(in crate::group) session_timeout_ms: i32,
@@ -59,7 +59,7 @@ pub(in crate::group) struct ClassicMetadata {
 }
 
 impl MemberMetadata {
-    /// That of a member that has said nothing yet.
+    /// That of a member without a record.
     pub(super) fn new() -> Self {
         Self {
             instance_id: None,
@@ -82,9 +82,9 @@ impl MemberMetadata {
 
 /// What a member owns, and the epoch before its present one.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct Held {
+pub(in crate::group) struct AssignmentState {
     assignment: CurrentAssignment,
-    /// No record says it: after a load it is what the records that were left gave.
+    /// No record holds it: after a load it is what the records that were left gave.
     earlier_epoch: Option<i32>,
 }
 
@@ -94,7 +94,7 @@ pub(in crate::group) struct Member {
     pub(in crate::group) timers: MemberTimers,
     id: InlineText<56>,
     has_metadata: bool,
-    held: Option<Held>,
+    held: Option<AssignmentState>,
     metadata: MemberMetadata,
     /// None differs from an empty one, which has a record.
     target: Option<SharedList<TopicIdPartition>>,
@@ -117,13 +117,13 @@ impl Named for Member {
     }
 }
 
-/// What the counts of a group say of a member.
+/// What a member contributes to the counts of its group.
 #[derive(Clone, Copy)]
-struct Standing {
+struct MemberCounts {
     is_member: bool,
     is_away: bool,
     /// The epoch in which it is stable.
-    settled: Option<i32>,
+    reconciled: Option<i32>,
 }
 
 static NOTHING_OWNED: CurrentAssignment = CurrentAssignment::NEW;
@@ -175,26 +175,26 @@ impl Member {
         self.has_metadata || self.held.is_some()
     }
 
-    fn standing(&self) -> Standing {
+    fn counts(&self) -> MemberCounts {
         let is_member = self.is_member();
         let assignment = self.assignment();
-        let is_settled = is_member && assignment.state == MemberState::Stable;
-        Standing {
+        let is_reconciled = is_member && assignment.state == MemberState::Stable;
+        MemberCounts {
             is_member,
             is_away: is_member && self.is_away(),
-            settled: is_settled.then_some(assignment.epoch),
+            reconciled: is_reconciled.then_some(assignment.epoch),
         }
     }
 }
 
-/// A consumer group (KIP-848). Its state is what its records say; nothing but [`apply`](Self::apply) and
-/// [`take_back`](Self::take_back) changes that.
+/// A consumer group (KIP-848). Its state is that of its records; nothing but [`apply`](Self::apply)
+/// and [`roll_back`](Self::roll_back) changes that.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ConsumerGroup {
     members: Registry<Member>,
     pub(in crate::group) metadata: GroupMetadata,
     assignment_epoch: i32,
-    /// Whether a record says its epoch. Without that it goes when nothing else is left.
+    /// Whether a record holds its epoch. Without that it goes when nothing else is left.
     has_epoch: bool,
     has_legacy_record: bool,
     /// Members by id.
@@ -202,12 +202,12 @@ pub(in crate::group) struct ConsumerGroup {
     index: Index,
     assignment_time: Timestamp,
     /// How many members are stable, by their epochs.
-    settled: Counts<i32>,
+    reconciled: Counts<i32>,
     /// How many members are away.
     away: usize,
     /// The sum of [`member_bytes`](super::usage::member_bytes).
     member_bytes: usize,
-    /// When its last member has left, or when it was loaded without any. No record says it.
+    /// When its last member has left, or when it was loaded without any. No record holds it.
     pub(in crate::group) empty_since: Option<Timestamp>,
 }
 
@@ -232,7 +232,7 @@ impl ConsumerGroup {
             assignment_time: Timestamp::default(),
             members: Registry::new(hash_seed),
             order: Vec::new(),
-            settled: Counts::default(),
+            reconciled: Counts::default(),
             away: 0,
             index: Index::new(hash_seed),
             member_bytes: 0,
@@ -249,7 +249,7 @@ impl ConsumerGroup {
         self.order.is_empty()
     }
 
-    /// How many of its members speak the classic protocol.
+    /// How many of its members use the classic protocol.
     pub(in crate::group) const fn classic_members(&self) -> usize {
         self.index.classic_members as usize
     }
@@ -294,8 +294,8 @@ impl ConsumerGroup {
                 && members().map(Member::id).is_sorted()
                 && count(&|it| it.metadata.classic.is_some()) == self.classic_members()
                 && count(&Member::is_away) == self.away
-                && count(&|it| it.standing().settled == Some(epoch))
-                    == self.settled.of(&epoch) as usize
+                && count(&|it| it.counts().reconciled == Some(epoch))
+                    == self.reconciled.of(&epoch) as usize
                 && members().all(is_indexed)
     }
 
@@ -357,8 +357,8 @@ impl ConsumerGroup {
     }
 
     /// Whether all members have what they may have of the target.
-    pub(in crate::group) fn is_settled(&self) -> bool {
-        self.settled.of(&self.assignment_epoch) as usize == self.len()
+    pub(in crate::group) fn is_reconciled(&self) -> bool {
+        self.reconciled.of(&self.assignment_epoch) as usize == self.len()
     }
 
     /// Whether no member owns a partition. O(1).
@@ -376,7 +376,8 @@ impl ConsumerGroup {
         self.index.topics()
     }
 
-    /// Whether a member subscribes to this topic, by name or through a resolved expression. O(log topics).
+    /// Whether a member subscribes to this topic, by name or through a resolved expression. O(log
+    /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.index.has_topic(topic)
     }
@@ -395,14 +396,14 @@ impl ConsumerGroup {
         self.index.expressions.get(expression)
     }
 
-    /// All expressions, by their text.
+    /// All expressions, by their pattern.
     pub(super) fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
         self.index.expressions.iter().map(|(text, expression)| (&**text, expression))
     }
 
     /// How many expressions members use.
-    pub(super) const fn used_expressions(&self) -> usize {
-        self.index.used_expressions
+    pub(super) const fn subscribed_regexes(&self) -> usize {
+        self.index.subscribed_regexes
     }
 
     /// How many expressions have a resolution.

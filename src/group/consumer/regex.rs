@@ -1,4 +1,4 @@
-//! Regular expressions: who uses them, and when the host is asked for their topics.
+//! Regular expressions: their subscribers, and when the host is asked for their topics.
 
 use alloc::vec::Vec;
 use tracing::warn;
@@ -18,12 +18,15 @@ use crate::topic::TopicName;
 /// The topics that match the regular expressions of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that decides")]
+#[doc(alias = "ResolvedRegularExpression")]
 pub struct ResolvedExpressions<'a> {
-    /// The [offset](crate::metadata::MetadataImage::offset) of the image in which they were looked up.
+    /// The [offset](crate::metadata::MetadataImage::offset) of the image in which they were looked
+    /// up.
     pub image_offset: i64,
     /// When the look-up began.
     pub started: Timestamp,
-    /// Every expression that was asked for, in any order, with its topics. One that matches nothing has an empty list.
+    /// Every expression that was asked for, in any order, with its topics. One that matches nothing
+    /// has an empty list.
     pub topics: &'a [(&'a str, &'a [&'a str])],
 }
 
@@ -32,7 +35,7 @@ impl ConsumerGroup {
     /// needs it from before a request.
     pub(super) fn regexes(&self) -> GroupRegexes {
         GroupRegexes {
-            subscribed: self.used_expressions(),
+            subscribed: self.subscribed_regexes(),
             resolved: self.resolved(),
             last_resolution: self.last_resolution(),
             has_new: false,
@@ -47,9 +50,9 @@ impl ConsumerGroup {
 }
 
 impl GroupCoordinator {
-    /// What became of a [look-up](GroupEffect::Resolve) of topics: which topics match each expression; `None` if that is not known.
-    /// Members get the result with their next heartbeats. After a failure, here or in the log, the
-    /// group asks again in 10 seconds at the earliest.
+    /// What became of a [look-up](GroupEffect::Resolve) of topics: which topics match each
+    /// expression; `None` if that is not known. Members get the result with their next heartbeats.
+    /// After a failure, here or in the log, the group asks again in 10 seconds at the earliest.
     ///
     /// O(topics found), and O(names log names) for those that are new.
     pub fn resolved(
@@ -72,7 +75,7 @@ impl GroupCoordinator {
         if matches!(result, Some(Err(_))) {
             self.abandon();
         }
-        self.decided(None, env);
+        self.finish_operation(None, env);
     }
 }
 
@@ -111,13 +114,13 @@ impl ConsumerGroupMut<'_> {
 
     /// Asks the host for the topics of all regexes of the group, if that is due.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) {
-        let subscribed = self.group.used_expressions();
+        let subscribed = self.group.subscribed_regexes();
         if subscribed == 0 || !self.backoff.may_resolve(self.now) {
             return;
         }
         let is_running = self.resolving.contains(self.id);
         let regexes = GroupRegexes { subscribed, is_running, ..before };
-        if self.config.consumer.expression_refresh.is_due(regexes, self.new_topics, self.time) {
+        if self.config.consumer.regex_refresh.is_due(regexes, self.new_topics, self.time) {
             let used = self.group.expressions().filter(|(_, regex)| regex.subscribers > 0);
             let expressions = used.map(|(regex, _)| regex.into()).collect();
             self.resolving.insert(self.id.into());

@@ -1,4 +1,4 @@
-//! Which groups there are: lists, deletions, and groups that nobody needs.
+//! Which groups there are: lists, deletions, and unused groups.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use thiserror::Error;
 
 use super::{
-    ForeignKind, Group, GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv, Kind,
-    ReplicatedGroup, Then,
+    CommittedGroup, DeferredEvent, ForeignKind, Group, GroupAnswer, GroupCoordinator, GroupEffect,
+    GroupEnv, Kind,
 };
 use crate::error_code::ErrorCode;
 use crate::group_record::GroupRecord;
@@ -19,7 +19,7 @@ use crate::request_id::RequestId;
 pub struct ListedGroup<'a> {
     /// The group's id.
     pub group_id: &'a str,
-    /// What kind of work its members share; empty if nobody has joined yet.
+    /// What kind of work its members share; empty if no member has joined yet.
     pub protocol_type: &'a str,
     /// Its state.
     pub state: &'static str,
@@ -59,13 +59,13 @@ pub enum DeleteGroupError {
     /// This coordinator does not serve the group at the moment, or could not write.
     #[error("the coordinator is not available: {code}")]
     Coordinator {
-        /// What the client is told.
+        /// The code for the response.
         code: ErrorCode,
     },
 }
 
 impl DeleteGroupError {
-    /// The code that Kafka answers.
+    /// The code that Kafka returns.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NoSuchGroup => ErrorCode::GroupIdNotFound,
@@ -75,7 +75,7 @@ impl DeleteGroupError {
     }
 }
 
-impl<'a> ReplicatedGroup<'a> {
+impl<'a> CommittedGroup<'a> {
     fn listed(&self) -> ListedGroup<'a> {
         let group_id = self.id;
         match self.kind {
@@ -102,14 +102,14 @@ impl<'a> ReplicatedGroup<'a> {
 }
 
 impl GroupCoordinator {
-    /// `ListGroups`: each group that passes. What has just changed is shown so when that is replicated. O(groups + filter), and
-    /// O(changes that are not committed).
+    /// `ListGroups`: each group that passes. What has just changed is shown so when that is
+    /// committed. O(groups + filter), and O(changes that are not committed).
     ///
     /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
     ///
     /// # Errors
-    /// The code for all groups: the partition is being loaded, or is coordinated elsewhere. The latter is left out of the merged list
-    /// of a broker.
+    /// The code for all groups: the partition is being loaded, or is coordinated elsewhere. The
+    /// latter is left out of the merged list of a broker.
     pub fn list<'a>(
         &'a self,
         filter: &'a GroupFilter<'a>,
@@ -117,7 +117,7 @@ impl GroupCoordinator {
         self.serve()?;
         // A filter may be long, and there are few states and types.
         let mut verdicts = BTreeMap::new();
-        Ok(self.replicated_groups().map(|group| group.listed()).filter(move |group| {
+        Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
             *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))
         }))
     }
@@ -148,10 +148,13 @@ impl GroupCoordinator {
                 && let Some(number) = self.groups.find(id)
             {
                 self.delete_offsets_of(id);
-                self.bury(number);
+                self.delete_group(number);
             }
         }
-        self.decided(Some(Then::Answer { request, answer: GroupAnswer::Delete(judged) }), env);
+        self.finish_operation(
+            Some(DeferredEvent::Answer { request, answer: GroupAnswer::Delete(judged) }),
+            env,
+        );
     }
 
     fn may_delete(&self, group_id: &str) -> Result<(), DeleteGroupError> {
@@ -168,7 +171,7 @@ impl GroupCoordinator {
     }
 
     /// Forgets a group, and writes so.
-    pub(in crate::group) fn bury(&mut self, number: u32) {
+    pub(in crate::group) fn delete_group(&mut self, number: u32) {
         let Some(Group { id, kind, .. }) = self.groups.get(number) else { return };
         match kind {
             Kind::Consumer(group) => group.put_tombstones(id, self.journal.records()),
