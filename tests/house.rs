@@ -241,6 +241,8 @@ fn the_lower_parts_of_group_import_no_higher_one() {
         assert!(files.clone().next().is_some(), "there is no src/{part}");
         for (path, text) in files {
             for (number, line) in library_lines(text) {
+                // `crate::coordinator` is a module that all state machines share.
+                let line = &line.replace("crate::coordinator::", "");
                 let import = forbidden
                     .iter()
                     .find(|it| has_word(line, it) && line.contains(&format!("{it}::")));

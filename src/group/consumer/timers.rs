@@ -240,7 +240,7 @@ impl GroupCoordinator {
         let Some(mut handle) = self.find_consumer(&fired.group, env) else { return };
         match (handle.group.find(&fired.member), fired.timeout) {
             (Some(key), TimeoutKind::Rebalance) => {
-                handle.start_revocation_timer(key, fired.epoch, RETRY_MS)
+                handle.start_revocation_timer(key, fired.epoch, RETRY_MS);
             }
             (Some(key), timeout) => handle.set_timer(key, timeout, RETRY_MS),
             (None, _) => {}
