@@ -27,7 +27,7 @@ pub struct ClusterImage {
 #[derive(Clone)]
 struct Topic {
     name: TopicName,
-    /// The replicas of each partition, from partition 0. Invariant: no more than `i32::MAX` of them.
+    /// By index. Invariant: no more than `i32::MAX` of them.
     partitions: VectorSync<Arc<[i32]>>,
 }
 
@@ -37,7 +37,7 @@ impl ClusterImage {
         Self::default()
     }
 
-    /// Changes the image. Returns what is different now.
+    /// Changes the image. Returns the changes.
     ///
     /// Either all changes take effect, in their order, or none does. A topic may be deleted and
     /// created again under its name. O(*c* log *n*) for *c* changes to *n* topics, partitions and
@@ -45,7 +45,7 @@ impl ClusterImage {
     ///
     /// # Errors
     ///
-    /// The first [`ImageError`]. The image is as it was.
+    /// The first [`ImageError`]. The image is unchanged.
     pub fn apply(&mut self, delta: &ImageDelta) -> Result<ImageChanges, ImageError> {
         if delta.offset < self.offset {
             return Err(ImageError::OffsetGoesBack { offset: delta.offset, image: self.offset });
@@ -191,8 +191,8 @@ impl ClusterImage {
     }
 }
 
-/// No replica on a negative broker id, and none twice on a broker. A partition may have none: some hosts keep data
-/// elsewhere than on brokers.
+/// Rejects negative and duplicate broker ids. A partition may have no replicas, since some hosts
+/// store data outside of brokers.
 fn check_replicas(id: TopicId, partition: i32, replicas: &[i32]) -> Result<(), ImageError> {
     let mut seen = BTreeSet::new();
     match replicas.iter().find(|&&broker| broker < 0 || !seen.insert(broker)) {
@@ -201,7 +201,7 @@ fn check_replicas(id: TopicId, partition: i32, replicas: &[i32]) -> Result<(), I
     }
 }
 
-/// The topics and brokers that a delta may have changed: what to compare in the images before and after.
+/// The topics and brokers that a delta may have changed. Only these are compared afterwards.
 #[derive(Default)]
 struct Touched {
     topics: BTreeSet<TopicId>,
@@ -241,7 +241,7 @@ impl Partitions for Topic {
     }
 }
 
-/// Each look-up costs O(log *n*).
+/// Each lookup costs O(log *n*).
 impl MetadataImage for ClusterImage {
     fn offset(&self) -> i64 {
         self.offset
@@ -293,7 +293,7 @@ mod tests {
         delta
     }
 
-    /// Orders with the partitions [1, 2] and [2, 3]; broker 1 in a rack, broker 2 without; offset 10.
+    /// Offset 10: `orders` with the replicas [1, 2] and [2, 3]; broker 1 with a rack, 2 without.
     fn image() -> ClusterImage {
         let mut image = ClusterImage::new();
         let changes = image.apply(&delta(10, |d| {
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_of_nothing_knows_nothing() {
+    fn an_empty_image_has_no_topics_or_brokers() {
         let image = ClusterImage::new();
         assert_eq!((image.offset(), image.topic_count()), (0, 0));
         assert!(image.topic_by_id(ORDERS).is_none() && image.topic_by_name("orders").is_none());
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_may_be_deleted_and_created_anew_under_its_name() {
+    fn a_topic_may_be_deleted_and_recreated_under_its_name() {
         let mut image = image();
         let recreate = delta(11, |d| {
             d.delete_topic(ORDERS).create_topic(USERS, "orders").add_partition(USERS, 0, &[3])
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rack_changes_when_a_broker_registers_anew_or_leaves() {
+    fn a_rack_changes_when_a_broker_registers_again_or_unregisters() {
         let mut image = image();
         let changes = image
             .apply(&delta(11, |d| {
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_keeps_its_answers() {
+    fn a_clone_is_unaffected_by_later_deltas() {
         let mut image = image();
         let before = image.clone();
         image
@@ -428,67 +428,67 @@ mod tests {
     }
 
     /// The error for a delta that is tried on [`image`].
-    fn refusal(describe: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageError {
+    fn rejection(describe: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageError {
         image().apply(&delta(11, describe)).unwrap_err()
     }
 
     #[test]
-    fn a_delta_to_an_earlier_offset_is_refused() {
+    fn a_delta_to_an_earlier_offset_is_rejected() {
         let back = ImageError::OffsetGoesBack { offset: 9, image: 10 };
         assert_eq!(image().apply(&ImageDelta::new(9)), Err(back));
         assert_eq!(image().apply(&ImageDelta::new(10)), Ok(ImageChanges::default()));
     }
 
     #[test]
-    fn topics_that_cannot_be_created_or_are_not_there_are_refused() {
+    fn invalid_and_unknown_topics_are_rejected() {
         let name = TopicName::from("zero");
         assert_eq!(
-            refusal(|d| d.create_topic(TopicId::ZERO, "zero")),
+            rejection(|d| d.create_topic(TopicId::ZERO, "zero")),
             ImageError::ZeroTopicId { name }
         );
         assert_eq!(
-            refusal(|d| d.create_topic(USERS, "")),
+            rejection(|d| d.create_topic(USERS, "")),
             ImageError::EmptyTopicName { id: USERS }
         );
         let exists = ImageError::TopicExists { name: "orders".into(), id: USERS, existing: ORDERS };
-        assert_eq!(refusal(|d| d.create_topic(USERS, "orders")), exists);
+        assert_eq!(rejection(|d| d.create_topic(USERS, "orders")), exists);
         let in_use = ImageError::TopicIdInUse {
             id: ORDERS,
             name: "users".into(),
             existing: "orders".into(),
         };
-        assert_eq!(refusal(|d| d.create_topic(ORDERS, "users")), in_use);
+        assert_eq!(rejection(|d| d.create_topic(ORDERS, "users")), in_use);
         let unknown = ImageError::UnknownTopic { id: USERS };
-        assert_eq!(refusal(|d| d.delete_topic(USERS)), unknown);
-        assert_eq!(refusal(|d| d.add_partition(USERS, 0, &[])), unknown);
-        assert_eq!(refusal(|d| d.set_replicas(USERS, 0, &[])), unknown);
+        assert_eq!(rejection(|d| d.delete_topic(USERS)), unknown);
+        assert_eq!(rejection(|d| d.add_partition(USERS, 0, &[])), unknown);
+        assert_eq!(rejection(|d| d.set_replicas(USERS, 0, &[])), unknown);
     }
 
     #[test]
-    fn partitions_out_of_order_or_not_there_are_refused() {
+    fn out_of_order_and_unknown_partitions_are_rejected() {
         let id = ORDERS;
         for partition in [i32::MIN, -1, 0, 1, 3, i32::MAX] {
-            let error = refusal(|d| d.add_partition(id, partition, &[1]));
+            let error = rejection(|d| d.add_partition(id, partition, &[1]));
             assert_eq!(error, ImageError::NotNextPartition { id, partition, next: 2 });
         }
         for partition in [i32::MIN, -1, 2, i32::MAX] {
-            let error = refusal(|d| d.set_replicas(id, partition, &[1]));
+            let error = rejection(|d| d.set_replicas(id, partition, &[1]));
             assert_eq!(error, ImageError::UnknownPartition { id, partition, count: 2 });
         }
     }
 
     #[test]
-    fn brokers_that_cannot_be_or_are_not_there_are_refused() {
+    fn invalid_and_unknown_brokers_are_rejected() {
         let id = ORDERS;
         let twice = ImageError::InvalidReplica { id, partition: 1, broker: 1 };
-        assert_eq!(refusal(|d| d.set_replicas(id, 1, &[1, 4, 1])), twice);
+        assert_eq!(rejection(|d| d.set_replicas(id, 1, &[1, 4, 1])), twice);
         let negative = ImageError::InvalidReplica { id, partition: 2, broker: -4 };
-        assert_eq!(refusal(|d| d.add_partition(id, 2, &[1, -4])), negative);
+        assert_eq!(rejection(|d| d.add_partition(id, 2, &[1, -4])), negative);
         assert_eq!(
-            refusal(|d| d.register_broker(-1, None)),
+            rejection(|d| d.register_broker(-1, None)),
             ImageError::NegativeBrokerId { broker: -1 }
         );
-        assert_eq!(refusal(|d| d.unregister_broker(3)), ImageError::UnknownBroker { broker: 3 });
+        assert_eq!(rejection(|d| d.unregister_broker(3)), ImageError::UnknownBroker { broker: 3 });
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What changes an image, what became different, and why a change is refused.
+//! Deltas of an image, the changes that they cause, and their errors.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,6 +13,7 @@ use crate::topic::{TopicId, TopicName};
 /// records. [`ClusterImage::apply`](super::ClusterImage::apply) checks all changes together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
+#[doc(alias = "MetadataDelta")]
 pub struct ImageDelta {
     pub(super) offset: i64,
     pub(super) changes: Vec<Change>,
@@ -45,7 +46,7 @@ impl ImageDelta {
         self.push(Change::DeleteTopic { id })
     }
 
-    /// Adds the next partition of a topic: its number is the number of partitions so far. Kafka:
+    /// Adds the next partition of a topic: its index is the number of partitions so far. Kafka:
     /// `PartitionRecord`.
     pub fn add_partition(&mut self, id: TopicId, partition: i32, replicas: &[i32]) -> &mut Self {
         self.push(Change::AddPartition { id, partition, replicas: replicas.into() })
@@ -194,7 +195,7 @@ pub enum ImageError {
     UnknownPartition {
         /// The topic's id.
         id: TopicId,
-        /// The partition's number.
+        /// The partition's index.
         partition: i32,
         /// How many partitions the topic has.
         count: i32,
@@ -206,7 +207,7 @@ pub enum ImageError {
     InvalidReplica {
         /// The topic's id.
         id: TopicId,
-        /// The partition's number.
+        /// The partition's index.
         partition: i32,
         /// The broker's id.
         broker: i32,

@@ -1,4 +1,4 @@
-//! What a machine may ask of the cluster's metadata.
+//! The queries that state machines make of the cluster's metadata.
 
 use crate::topic::TopicId;
 use alloc::vec::Vec;
@@ -29,8 +29,8 @@ pub trait Partitions: Sync {
     /// How many partitions the topic has; not negative.
     fn count(&self) -> i32;
 
-    /// The brokers that hold a replica of this partition, the preferred leader first; `None` if the topic has no such
-    /// partition.
+    /// The brokers that hold a replica of this partition, the preferred leader first; `None` if
+    /// the topic has no such partition.
     fn replicas(&self, partition: i32) -> Option<&[i32]>;
 }
 
@@ -74,8 +74,8 @@ impl<'a> TopicView<'a> {
         self.partitions.count()
     }
 
-    /// The brokers that hold a replica of this partition, the preferred leader first; `None` if the topic has no such
-    /// partition.
+    /// The brokers that hold a replica of this partition, the preferred leader first; `None` if
+    /// the topic has no such partition.
     pub fn replicas(self, partition: i32) -> Option<&'a [i32]> {
         self.partitions.replicas(partition)
     }

@@ -1,11 +1,13 @@
-//! What the host knows of the cluster. It is an argument of the machines.
+//! The cluster's metadata, which the host passes to the state machines.
 //!
-//! Two traits say what the machines need, for hosts that keep metadata in their own way:
+//! Two traits define what the state machines need, for hosts that keep metadata in their own way:
 //! [`TopicNames`] maps topic ids to names, and [`MetadataImage`] has topics with their partitions,
 //! and brokers with their racks, as of one offset of the metadata log. Both are borrowed for a call
 //! and never stored.
 //!
-//! [`ClusterImage`] is an image for hosts that have none. A clone is O(1) and does not change when [`ImageDelta`]s change the original, so each reader can keep the image that it started with. [`ImageChanges`] says what a delta changed.
+//! [`ClusterImage`] is an image for hosts that have none. A clone is O(1) and does not change when
+//! [`ImageDelta`]s change the original, so each reader can keep the image that it started with.
+//! [`ImageChanges`] lists what a delta changed.
 //!
 //! ```
 //! use kafka_coordination::TopicId;

@@ -5,11 +5,12 @@ use alloc::collections::BTreeMap;
 use core::hash::BuildHasher;
 use hashbrown::HashMap;
 
-/// What the broker's metadata knows of topic ids, at one moment.
+/// Resolves topic ids to names, as of one version of the broker's metadata.
 ///
-/// Implemented for closures, for maps, for [`ClusterImage`](super::ClusterImage), and for `()`, which knows no topic.
+/// Implemented for closures, for maps, for [`ClusterImage`](super::ClusterImage), and for `()`,
+/// which resolves no id.
 pub trait TopicNames {
-    /// The name of the topic with this id, if the metadata knows it.
+    /// The name of the topic with this id, if it exists.
     fn topic_name(&self, id: TopicId) -> Option<TopicName>;
 }
 
@@ -45,7 +46,7 @@ impl<S: BuildHasher> TopicNames for std::collections::HashMap<TopicId, TopicName
     }
 }
 
-/// A trait object passes wherever a type that knows names does.
+/// A trait object can be passed wherever an implementation is expected.
 impl TopicNames for &(dyn TopicNames + '_) {
     fn topic_name(&self, id: TopicId) -> Option<TopicName> {
         (**self).topic_name(id)
@@ -58,21 +59,21 @@ mod tests {
 
     const ORDERS: TopicId = TopicId::from_u128(7);
 
-    fn knows_orders_alone(names: &impl TopicNames) -> bool {
+    fn resolves_only_orders(names: &impl TopicNames) -> bool {
         names.topic_name(ORDERS).as_deref() == Some("orders")
             && names.topic_name(TopicId::from_u128(8)).is_none()
     }
 
     #[test]
-    fn closures_maps_and_objects_know_names() {
+    fn closures_maps_and_trait_objects_resolve_ids() {
         let entry = (ORDERS, TopicName::from("orders"));
         let tree = BTreeMap::from([entry.clone()]);
         let table: HashMap<_, _, foldhash::fast::FixedState> = [entry].into_iter().collect();
-        assert!(knows_orders_alone(&tree));
-        assert!(knows_orders_alone(&table));
-        assert!(knows_orders_alone(&|id| (id == ORDERS).then(|| TopicName::from("orders"))));
+        assert!(resolves_only_orders(&tree));
+        assert!(resolves_only_orders(&table));
+        assert!(resolves_only_orders(&|id| (id == ORDERS).then(|| TopicName::from("orders"))));
         let object: &dyn TopicNames = &tree;
-        assert!(knows_orders_alone(&object));
+        assert!(resolves_only_orders(&object));
         assert_eq!(().topic_name(ORDERS), None);
     }
 }
