@@ -1,5 +1,8 @@
 //! Ids of 16 bytes as Kafka writes them: 22 characters of URL-safe base64 without padding.
 
+use crate::random::Random;
+use core::num::{NonZeroU32, NonZeroU128};
+
 /// The alphabet of URL-safe base64 (RFC 4648, section 5).
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -18,6 +21,23 @@ pub(crate) struct Read {
 pub(crate) struct WrongCharacter {
     pub(crate) byte: u8,
     pub(crate) position: usize,
+}
+
+/// A new id, as Kafka makes them: a random UUID (version 4) whose string does not start with `-`,
+/// which a command line would take for an option.
+pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
+    /// Version 4 and the variant, and nothing drawn.
+    const FIXED: NonZeroU128 = NonZeroU128::new(0x4 << 76 | 0b10 << 62).unwrap();
+    const DRAWN: u128 = !(0xf << 76 | 0b11 << 62);
+    const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
+    // One id in 64 starts with `-`, so only a broken generator reaches this limit.
+    const MAX_DRAWS: usize = 16;
+    let draw = || {
+        let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
+        FIXED | draws.fold(0, |bits, draw| bits << 16 | draw) & DRAWN
+    };
+    let mut draws = core::iter::repeat_with(draw).take(MAX_DRAWS);
+    draws.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
 }
 
 /// The characters of an id.

@@ -110,6 +110,8 @@ mod coordinator;
 mod error_code;
 mod id_text;
 mod leader_epoch;
+#[cfg(feature = "cluster")]
+mod log_directory;
 mod random;
 mod request_id;
 mod slab;
@@ -121,6 +123,8 @@ mod transaction_version;
 pub use coordinator::{CoordinatorError, Coordinators, partition_of};
 pub use error_code::{ErrorCode, UnknownErrorName};
 pub use leader_epoch::{EpochEntry, InvalidEpochEntry, LeaderEpochs, OffsetAndEpoch};
+#[cfg(feature = "cluster")]
+pub use log_directory::LogDirectoryId;
 pub use random::{Random, SeededRandom};
 pub use request_id::RequestId;
 #[cfg(feature = "std")]

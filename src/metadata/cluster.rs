@@ -3,9 +3,12 @@
 use super::delta::{Change, ChangedTopic, ImageChanges, ImageDelta, ImageError};
 use super::image::{MetadataImage, Partitions, TopicView};
 use super::names::TopicNames;
+#[cfg(not(feature = "cluster"))]
+use super::plain::{BrokerRegistration, PartitionRegistration};
+#[cfg(feature = "cluster")]
+use super::{BrokerRegistration, PartitionRegistration, queries::ClusterState};
 use crate::topic::{TopicId, TopicName};
 use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
 use core::fmt;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 
@@ -14,21 +17,27 @@ use rpds::{RedBlackTreeMapSync, VectorSync};
 /// A clone is O(1), shares everything, and does not change with the original. A delta copies only
 /// the paths to what it changes: it costs as much on an image of 100,000 topics as on a small one,
 /// apart from the logarithm.
+///
+/// With the feature `cluster` it holds the whole content of the metadata log, and a
+/// `MetadataLoader` builds it. What a delta creates has plain values then: a partition is led by
+/// its first replica, with all replicas in sync and epochs of 0; a broker is alive and has no
+/// listener.
 #[derive(Clone, Default)]
 pub struct ClusterImage {
-    offset: i64,
-    topics: RedBlackTreeMapSync<TopicId, Topic>,
+    pub(super) offset: i64,
+    pub(super) topics: RedBlackTreeMapSync<TopicId, Topic>,
     /// Invariant: holds exactly the names of `topics`, each with the id of its topic.
-    ids: RedBlackTreeMapSync<TopicName, TopicId>,
-    /// The registered brokers, each with its rack.
-    brokers: RedBlackTreeMapSync<i32, Option<Arc<str>>>,
+    pub(super) ids: RedBlackTreeMapSync<TopicName, TopicId>,
+    pub(super) brokers: RedBlackTreeMapSync<i32, BrokerRegistration>,
+    #[cfg(feature = "cluster")]
+    pub(super) state: ClusterState,
 }
 
 #[derive(Clone)]
-struct Topic {
-    name: TopicName,
+pub(super) struct Topic {
+    pub(super) name: TopicName,
     /// By index. Invariant: no more than `i32::MAX` of them.
-    partitions: VectorSync<Arc<[i32]>>,
+    pub(super) partitions: VectorSync<PartitionRegistration>,
 }
 
 impl ClusterImage {
@@ -73,32 +82,50 @@ impl ClusterImage {
 
     /// All registered brokers with their racks, by id.
     pub fn brokers(&self) -> impl Iterator<Item = (i32, Option<&str>)> {
-        self.brokers.iter().map(|(&broker, rack)| (broker, rack.as_deref()))
+        self.brokers.iter().map(|(&id, broker)| (id, broker.rack()))
     }
 
     fn change(&mut self, change: &Change, touched: &mut Touched) -> Result<(), ImageError> {
-        match change {
-            Change::CreateTopic { id, name } => self.create_topic(*id, name, touched),
-            Change::DeleteTopic { id } => self.delete_topic(*id, touched),
-            Change::AddPartition { id, partition, replicas } => {
-                self.add_partition(*id, *partition, replicas, touched)
+        match *change {
+            Change::CreateTopic { id, ref name } => {
+                self.create_topic(id, name)?;
+                touched.topics.insert(id);
             }
-            Change::SetReplicas { id, partition, replicas } => {
-                self.set_replicas(*id, *partition, replicas, touched)
+            Change::DeleteTopic { id } => {
+                self.delete_topic(id)?;
+                touched.topics.insert(id);
             }
-            Change::RegisterBroker { broker, rack } => {
-                self.register_broker(*broker, rack.as_ref(), touched)
+            Change::AddPartition { id, partition, ref replicas } => {
+                let registration = PartitionRegistration::with_replicas(replicas);
+                self.topic_mut(id)?.add_partition(id, partition, registration)?;
+                touched.topics.insert(id);
             }
-            Change::UnregisterBroker { broker } => self.unregister_broker(*broker, touched),
+            Change::SetReplicas { id, partition, ref replicas } => {
+                let registration = self.topic_mut(id)?.partition_mut(id, partition)?;
+                check_replicas(id, partition, replicas)?;
+                if registration.replicas() != &**replicas {
+                    *registration = PartitionRegistration::with_replicas(replicas);
+                    touched.topics.insert(id);
+                }
+            }
+            Change::RegisterBroker { broker, ref rack } => {
+                if broker < 0 {
+                    return Err(ImageError::NegativeBrokerId { broker });
+                }
+                self.brokers.insert_mut(broker, BrokerRegistration::with_rack(rack.clone()));
+                touched.brokers.insert(broker);
+            }
+            Change::UnregisterBroker { broker } => {
+                if !self.brokers.remove_mut(&broker) {
+                    return Err(ImageError::UnknownBroker { broker });
+                }
+                touched.brokers.insert(broker);
+            }
         }
+        Ok(())
     }
 
-    fn create_topic(
-        &mut self,
-        id: TopicId,
-        name: &TopicName,
-        touched: &mut Touched,
-    ) -> Result<(), ImageError> {
+    pub(super) fn create_topic(&mut self, id: TopicId, name: &TopicName) -> Result<(), ImageError> {
         if id.is_zero() {
             return Err(ImageError::ZeroTopicId { name: name.clone() });
         }
@@ -118,98 +145,86 @@ impl ClusterImage {
         self.ids.insert_mut(name.clone(), id);
         self.topics
             .insert_mut(id, Topic { name: name.clone(), partitions: VectorSync::new_sync() });
-        touched.topics.insert(id);
         Ok(())
     }
 
-    fn delete_topic(&mut self, id: TopicId, touched: &mut Touched) -> Result<(), ImageError> {
-        let topic = self.topics.get(&id).ok_or(ImageError::UnknownTopic { id })?;
-        self.ids.remove_mut(&topic.name);
+    /// Returns the topic's name.
+    pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<TopicName, ImageError> {
+        let name = self.topics.get(&id).ok_or(ImageError::UnknownTopic { id })?.name.clone();
+        self.ids.remove_mut(&name);
         self.topics.remove_mut(&id);
-        touched.topics.insert(id);
-        Ok(())
+        #[cfg(feature = "cluster")]
+        self.state.configs.remove(super::ConfigResourceType::TOPIC, &name);
+        Ok(name)
     }
 
-    fn add_partition(
+    pub(super) fn topic_mut(&mut self, id: TopicId) -> Result<&mut Topic, ImageError> {
+        self.topics.get_mut(&id).ok_or(ImageError::UnknownTopic { id })
+    }
+}
+
+impl Topic {
+    #[inline]
+    pub(super) fn add_partition(
         &mut self,
         id: TopicId,
         partition: i32,
-        replicas: &Arc<[i32]>,
-        touched: &mut Touched,
+        registration: PartitionRegistration,
     ) -> Result<(), ImageError> {
-        let topic = self.topics.get_mut(&id).ok_or(ImageError::UnknownTopic { id })?;
-        let next = topic.count();
+        let next = self.count();
         if partition != next || next == i32::MAX {
             return Err(ImageError::NotNextPartition { id, partition, next });
         }
-        check_replicas(id, partition, replicas)?;
-        topic.partitions.push_back_mut(Arc::clone(replicas));
-        touched.topics.insert(id);
+        check_replicas(id, partition, registration.replicas())?;
+        self.partitions.push_back_mut(registration);
         Ok(())
     }
 
-    fn set_replicas(
+    pub(super) fn partition_mut(
         &mut self,
         id: TopicId,
         partition: i32,
-        replicas: &Arc<[i32]>,
-        touched: &mut Touched,
-    ) -> Result<(), ImageError> {
-        let topic = self.topics.get_mut(&id).ok_or(ImageError::UnknownTopic { id })?;
-        let count = topic.count();
-        let slot =
-            usize::try_from(partition).ok().and_then(|index| topic.partitions.get_mut(index));
-        let slot = slot.ok_or(ImageError::UnknownPartition { id, partition, count })?;
-        check_replicas(id, partition, replicas)?;
-        if slot != replicas {
-            *slot = Arc::clone(replicas);
-            touched.topics.insert(id);
-        }
-        Ok(())
-    }
-
-    fn register_broker(
-        &mut self,
-        broker: i32,
-        rack: Option<&Arc<str>>,
-        touched: &mut Touched,
-    ) -> Result<(), ImageError> {
-        if broker < 0 {
-            return Err(ImageError::NegativeBrokerId { broker });
-        }
-        self.brokers.insert_mut(broker, rack.cloned());
-        touched.brokers.insert(broker);
-        Ok(())
-    }
-
-    fn unregister_broker(&mut self, broker: i32, touched: &mut Touched) -> Result<(), ImageError> {
-        if !self.brokers.remove_mut(&broker) {
-            return Err(ImageError::UnknownBroker { broker });
-        }
-        touched.brokers.insert(broker);
-        Ok(())
+    ) -> Result<&mut PartitionRegistration, ImageError> {
+        let count = self.count();
+        let found =
+            usize::try_from(partition).ok().and_then(|index| self.partitions.get_mut(index));
+        found.ok_or(ImageError::UnknownPartition { id, partition, count })
     }
 }
 
 /// Rejects negative and duplicate broker ids. A partition may have no replicas, since some hosts
 /// store data outside of brokers.
-fn check_replicas(id: TopicId, partition: i32, replicas: &[i32]) -> Result<(), ImageError> {
+#[inline]
+pub(super) fn check_replicas(
+    id: TopicId,
+    partition: i32,
+    replicas: &[i32],
+) -> Result<(), ImageError> {
+    /// Up to this many replicas are compared pairwise, which allocates nothing.
+    const FEW: usize = 16;
     let mut seen = BTreeSet::new();
-    match replicas.iter().find(|&&broker| broker < 0 || !seen.insert(broker)) {
-        Some(&broker) => Err(ImageError::InvalidReplica { id, partition, broker }),
-        None => Ok(()),
+    for (index, &broker) in replicas.iter().enumerate() {
+        let is_duplicate = if replicas.len() <= FEW {
+            replicas.iter().take(index).any(|&earlier| earlier == broker)
+        } else {
+            !seen.insert(broker)
+        };
+        if broker < 0 || is_duplicate {
+            return Err(ImageError::InvalidReplica { id, partition, broker });
+        }
     }
+    Ok(())
 }
 
 /// The topics and brokers that a delta may have changed. Only these are compared afterwards.
 #[derive(Default)]
-struct Touched {
-    topics: BTreeSet<TopicId>,
-    brokers: BTreeSet<i32>,
+pub(super) struct Touched {
+    pub(super) topics: BTreeSet<TopicId>,
+    pub(super) brokers: BTreeSet<i32>,
 }
 
 impl Touched {
-    fn difference(self, before: &ClusterImage, after: &ClusterImage) -> ImageChanges {
+    pub(super) fn difference(self, before: &ClusterImage, after: &ClusterImage) -> ImageChanges {
         let mut changes = ImageChanges::default();
         for id in self.topics {
             let named = |image: &ClusterImage| {
@@ -237,7 +252,7 @@ impl Partitions for Topic {
     }
 
     fn replicas(&self, partition: i32) -> Option<&[i32]> {
-        self.partitions.get(usize::try_from(partition).ok()?).map(|replicas| &**replicas)
+        self.partitions.get(usize::try_from(partition).ok()?).map(PartitionRegistration::replicas)
     }
 }
 
@@ -256,7 +271,7 @@ impl MetadataImage for ClusterImage {
     }
 
     fn rack(&self, broker: i32) -> Option<&str> {
-        self.brokers.get(&broker)?.as_deref()
+        self.brokers.get(&broker)?.rack()
     }
 }
 

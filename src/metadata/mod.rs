@@ -28,13 +28,69 @@
 //! assert_eq!(image.rack(replicas[0]), Some("north"));
 //! # Ok::<(), kafka_coordination::metadata::ImageError>(())
 //! ```
+#![cfg_attr(
+    feature = "cluster",
+    doc = "
+# From the metadata log
+
+With the feature `cluster`, a [`MetadataLoader`] builds the image from the batches and snapshots
+that a [`Replica`](crate::kraft::Replica) fetches from Kafka's controllers. Each [`ImageUpdate`]
+lists what has changed: for this broker's replicas, for group coordinators, and in configs. A
+[`ListenerView`] finds leaders and coordinators. [`record`] has the records of the log.
+"
+)]
 
 mod cluster;
 mod delta;
 mod image;
 mod names;
+#[cfg(not(feature = "cluster"))]
+mod plain;
 
 pub use cluster::ClusterImage;
 pub use delta::{ChangedTopic, ImageChanges, ImageDelta, ImageError};
 pub use image::{MetadataImage, Partitions, TopicView};
 pub use names::TopicNames;
+
+#[cfg(feature = "cluster")]
+mod access;
+#[cfg(feature = "cluster")]
+mod batch;
+#[cfg(feature = "cluster")]
+mod configs;
+#[cfg(feature = "cluster")]
+mod error;
+#[cfg(feature = "cluster")]
+pub(crate) mod features;
+#[cfg(feature = "cluster")]
+mod loader;
+#[cfg(feature = "cluster")]
+mod node;
+#[cfg(feature = "cluster")]
+mod partition;
+#[cfg(feature = "cluster")]
+mod queries;
+#[cfg(feature = "cluster")]
+pub mod record;
+#[cfg(feature = "cluster")]
+mod replay;
+#[cfg(feature = "cluster")]
+mod snapshot;
+#[cfg(feature = "cluster")]
+mod update;
+#[cfg(feature = "cluster")]
+mod view;
+
+#[cfg(feature = "cluster")]
+pub use {
+    configs::ConfigResourceType,
+    error::{Fault, LoadError, ReplayError},
+    features::METADATA_VERSIONS,
+    loader::{LoaderStats, MetadataLoader},
+    node::{
+        BrokerRegistration, ControllerRegistration, Listener, SecurityProtocol, SupportedFeature,
+    },
+    partition::PartitionRegistration,
+    update::{ChangedPartition, ImageUpdate, LocalChanges, LocalReplica},
+    view::{BrokerNode, CoordinatorPartitions, CoordinatorType, ListenerView},
+};

@@ -4,7 +4,7 @@ use crate::id_text;
 use crate::random::Random;
 use core::cmp::Ordering;
 use core::fmt;
-use core::num::{NonZeroU32, NonZeroU128};
+use core::num::NonZeroU128;
 use core::str::FromStr;
 use thiserror::Error;
 use uuid::Uuid;
@@ -130,20 +130,7 @@ impl DirectoryId {
     /// A new id, as Kafka makes them: a random UUID (version 4) whose string does not start with
     /// `-`, which a command line would take for an option.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
-        /// Version 4 and the variant, and nothing drawn.
-        const FIXED: NonZeroU128 = NonZeroU128::new(0x4 << 76 | 0b10 << 62).unwrap();
-        const DRAWN: u128 = !(0xf << 76 | 0b11 << 62);
-        const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
-        // One id in 64 starts with `-`, so a sound generator practically never needs this many
-        // draws.
-        const MAX_DRAWS: usize = 16;
-        let draw = || {
-            let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
-            Self(FIXED | draws.fold(0, |bits, draw| bits << 16 | draw) & DRAWN)
-        };
-        let starts_with_dash = |id: &Self| id_text::write(id.as_u128()).starts_with(b"-");
-        let mut draws = core::iter::repeat_with(draw).take(MAX_DRAWS);
-        draws.find(|id| !starts_with_dash(id)).unwrap_or(Self(FIXED))
+        Self(id_text::random(random))
     }
 
     /// The id's 128 bits.
@@ -173,6 +160,22 @@ impl Ord for DirectoryId {
 impl PartialOrd for DirectoryId {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
+    }
+}
+
+#[cfg(feature = "cluster")]
+impl From<DirectoryId> for crate::LogDirectoryId {
+    fn from(id: DirectoryId) -> Self {
+        Self::from_u128(id.as_u128())
+    }
+}
+
+#[cfg(feature = "cluster")]
+impl TryFrom<crate::LogDirectoryId> for DirectoryId {
+    type Error = ParseDirectoryIdError;
+
+    fn try_from(id: crate::LogDirectoryId) -> Result<Self, ParseDirectoryIdError> {
+        Self::from_u128(id.as_u128()).ok_or(ParseDirectoryIdError::Zero)
     }
 }
 

@@ -1,0 +1,97 @@
+//! ACLs, client quotas, SCRAM credentials and delegation tokens. The crate does not interpret them.
+
+use super::error::ReplayError;
+use super::record::{
+    ClientQuotaRecord, EntityEntry, List, MetadataRecord, RemoveAccessControlEntryRecord,
+    RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
+};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound;
+use rpds::RedBlackTreeMapSync;
+
+/// Identifies an entry: the bytes of the record that removes it.
+///
+/// So keys sort by record type, in the order of a snapshot: quotas, ACLs, credentials, tokens.
+pub(super) type Key = Arc<[u8]>;
+
+/// The bytes of the record that set each entry. Without `Debug`, since credentials are secret.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct AccessRecords(RedBlackTreeMapSync<Key, Arc<[u8]>>);
+
+impl AccessRecords {
+    /// Applies a record that sets or removes an entry. Returns the entry's key.
+    pub(super) fn replay(&mut self, record: &MetadataRecord<'_>) -> Result<Key, ReplayError> {
+        match *record {
+            MetadataRecord::AccessControlEntry(acl) => {
+                self.set(&RemoveAccessControlEntryRecord { id: acl.id }.into(), record)
+            }
+            MetadataRecord::UserScramCredential(credential) => {
+                let (name, mechanism) = (credential.name, credential.mechanism);
+                self.set(&RemoveUserScramCredentialRecord { name, mechanism }.into(), record)
+            }
+            MetadataRecord::DelegationToken(token) => {
+                self.set(&RemoveDelegationTokenRecord { token_id: token.token_id }.into(), record)
+            }
+            MetadataRecord::ClientQuota(quota) => {
+                // An entity is a map from type to name, so its entries may come in any order.
+                let mut by_type = BTreeMap::new();
+                by_type.extend(quota.entity.iter().map(|entry| (entry.entity_type, entry)));
+                let entity: Vec<EntityEntry<'_>> = by_type.into_values().collect();
+                let quota = ClientQuotaRecord { entity: List::from(&*entity), ..quota };
+                let removal = ClientQuotaRecord { value: 0.0, remove: true, ..quota }.into();
+                if quota.remove { self.remove(&removal) } else { self.set(&removal, &quota.into()) }
+            }
+            _ => self.remove(record),
+        }
+    }
+
+    fn set(
+        &mut self,
+        removal: &MetadataRecord<'_>,
+        record: &MetadataRecord<'_>,
+    ) -> Result<Key, ReplayError> {
+        let key = Key::from(removal.to_bytes(0)?);
+        self.0.insert_mut(Arc::clone(&key), record.to_bytes(0)?.into());
+        Ok(key)
+    }
+
+    fn remove(&mut self, removal: &MetadataRecord<'_>) -> Result<Key, ReplayError> {
+        let key = Key::from(removal.to_bytes(0)?);
+        match (self.0.remove_mut(&key), removal) {
+            (false, MetadataRecord::RemoveAccessControlEntry(acl)) => {
+                Err(ReplayError::UnknownAcl { id: acl.id })
+            }
+            _ => Ok(key),
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.0.keys()
+    }
+
+    /// The bytes of the record that set this entry.
+    pub(super) fn get(&self, key: &Key) -> Option<&[u8]> {
+        self.0.get(key).map(|value| &**value)
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
+        self.0.values().filter_map(|value| decode(value))
+    }
+
+    pub(super) fn has_acls(&self) -> bool {
+        let lowest = MetadataRecord::from(RemoveAccessControlEntryRecord::default()).to_bytes(0);
+        let lowest = Key::from(lowest.unwrap_or_default());
+        let mut from_acls = self.0.range((Bound::Included(lowest), Bound::Unbounded));
+        let first = from_acls.next().and_then(|(_, value)| decode(value));
+        matches!(first, Some(MetadataRecord::AccessControlEntry(_)))
+    }
+}
+
+/// Decodes a key or a value.
+pub(super) fn decode(bytes: &[u8]) -> Option<MetadataRecord<'_>> {
+    let decoded = MetadataRecord::decode(bytes);
+    debug_assert!(decoded.is_ok(), "the bytes were encoded by this module");
+    Some(decoded.ok()?.0)
+}

@@ -1,0 +1,20 @@
+//! Names of features, and the levels of `metadata.version` from which something exists.
+
+use core::ops::RangeInclusive;
+
+/// The levels of `metadata.version` whose records the loader understands: those of Kafka 4.4.0.
+pub const METADATA_VERSIONS: RangeInclusive<i16> = 7..=33;
+
+pub(crate) const METADATA_VERSION: &str = "metadata.version";
+pub(crate) const KRAFT_VERSION: &str = "kraft.version";
+pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
+pub(crate) const ELR_VERSION: &str = "eligible.leader.replicas.version";
+
+/// Registrations have the flag of a migration from `ZooKeeper`.
+pub(crate) const MIGRATION: i16 = 8;
+/// Registrations and partitions have log directories (KIP-858).
+pub(crate) const DIRECTORIES: i16 = 17;
+/// Partitions have eligible leader replicas (KIP-966).
+pub(crate) const ELR: i16 = 23;
+/// Log directories can be cordoned (KIP-1066).
+pub(crate) const CORDONING: i16 = 30;

@@ -1,0 +1,253 @@
+//! From the metadata log to published images.
+
+use super::batch::Batch;
+use super::cluster::ClusterImage;
+use super::error::{Fault, LoadError, ReplayError};
+use super::record::MetadataRecord;
+use super::snapshot::{self, note};
+use super::update::{Dirty, ImageUpdate, Position};
+use alloc::vec::Vec;
+use core::{fmt, mem};
+use tracing::{error, info};
+
+/// Builds [`ClusterImage`]s from the committed batches and the snapshots of the metadata log.
+/// Kafka: `MetadataLoader`, `MetadataBatchLoader`.
+///
+/// | `kraft::ReplicaEffect` | call |
+/// | --- | --- |
+/// | `Deliver` | [`load_batches`](Self::load_batches), then [`publish`](Self::publish) |
+/// | `LoadSnapshot` | [`load_snapshot`](Self::load_snapshot), then [`publish`](Self::publish) |
+///
+/// A batch is one decision of the controller, and takes effect as a whole. So does a metadata
+/// transaction (KIP-868), which may span batches. With the feature `std` the loader verifies the
+/// checksums of batches; without it the host must.
+///
+#[cfg_attr(feature = "std", doc = "```")]
+#[cfg_attr(not(feature = "std"), doc = "```text")]
+/// use kafka_coordination::kraft::log::encode_data_batch;
+/// use kafka_coordination::metadata::MetadataLoader;
+/// use kafka_coordination::metadata::record::{MetadataRecord, PartitionRecord, TopicRecord};
+/// use kafka_coordination::{Timestamp, TopicId};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// // What the controller writes for a new topic.
+/// let (topic_id, replicas) = (TopicId::from_u128(7), (&[1, 2]).into());
+/// let topic = MetadataRecord::from(TopicRecord { name: "orders".into(), topic_id });
+/// let partition =
+///     PartitionRecord { topic_id, replicas, isr: replicas, leader: 1, ..Default::default() };
+/// let values = [topic.to_bytes(0)?, MetadataRecord::from(partition).to_bytes(2)?];
+/// let mut batch = Vec::new();
+/// encode_data_batch(0, 1, Timestamp::from_millis(0), values, &mut batch)?;
+///
+/// let mut loader = MetadataLoader::new();
+/// for fault in loader.load_batches(&batch)? {
+///     eprintln!("{fault}");
+/// }
+/// let update = loader.publish().ok_or("nothing new")?;
+/// assert_eq!(update.offset(), 1);
+/// assert_eq!(update.topics().created()[0].name.as_str(), "orders");
+/// assert_eq!(update.local(1).leaders[0].registration.isr(), [1, 2]);
+/// assert_eq!(update.local(2).followers.len(), 1);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Default)]
+pub struct MetadataLoader {
+    published: ClusterImage,
+    /// All records outside of the open transaction.
+    committed: Draft,
+    /// Where `committed` ends; `None` before the first record.
+    position: Option<Position>,
+    is_unpublished: bool,
+    /// `committed` with the records of the open transaction.
+    transaction: Option<Draft>,
+    stats: LoaderStats,
+}
+
+/// An image that is not published yet.
+#[derive(Clone, Default)]
+struct Draft {
+    image: ClusterImage,
+    /// What may differ from the image that this one started as.
+    dirty: Dirty,
+}
+
+/// Counters of a [`MetadataLoader`], for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LoaderStats {
+    /// The offset of the next record to load.
+    pub next_offset: i64,
+    /// Batches loaded.
+    pub batches: u64,
+    /// Snapshots loaded. Kafka: `HandleLoadSnapshotCount`.
+    pub snapshots: u64,
+    /// Records skipped. Kafka: `metadata-load-error-count`.
+    pub faults: u64,
+    /// Images published.
+    pub publications: u64,
+}
+
+impl MetadataLoader {
+    /// A loader at offset 0 of the log, with an empty image.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Loads committed batches: the bytes of any number of whole ones, in order. Records that are
+    /// loaded already are ignored. Returns the records that had to be skipped.
+    ///
+    /// O(bytes), plus O(log *n*) for each record. A `ClearElrRecord` visits the partitions that it
+    /// refers to. A `NoOpRecord` allocates nothing.
+    ///
+    /// # Errors
+    /// [`LoadError`]. None of the batches is loaded then.
+    pub fn load_batches(&mut self, bytes: &[u8]) -> Result<Vec<Fault>, LoadError> {
+        // Validating first is cheaper than keeping a copy of the image to roll back to.
+        let (mut rest, mut next_offset) = (bytes, self.stats.next_offset);
+        while !rest.is_empty() {
+            let batch = Batch::split(&mut rest, next_offset)?;
+            let base_offset = batch.0.header().base_offset;
+            if base_offset > next_offset {
+                return Err(LoadError::Gap { base_offset, next_offset });
+            }
+            batch.values()?.try_for_each(|value| value?.decode().map(drop))?;
+            next_offset = next_offset.max(batch.end_offset());
+        }
+        let (mut rest, mut faults) = (bytes, Vec::new());
+        while !rest.is_empty() {
+            let batch = Batch::split(&mut rest, self.stats.next_offset)?;
+            if batch.end_offset() > self.stats.next_offset {
+                self.apply(batch, &mut faults)?;
+            }
+        }
+        Ok(self.report(faults))
+    }
+
+    /// Replaces the image by the content of a snapshot file, and drops an open transaction.
+    /// `end_offset` and `epoch` are the snapshot's id. Returns the records that had to be skipped.
+    ///
+    /// A snapshot that ends before [`next_offset`](Self::next_offset) is ignored, and so is the
+    /// bootstrap checkpoint, which was never committed. O(bytes + *n* log *n*).
+    ///
+    /// # Errors
+    /// [`LoadError`].
+    pub fn load_snapshot(
+        &mut self,
+        end_offset: i64,
+        epoch: i32,
+        bytes: &[u8],
+    ) -> Result<Vec<Fault>, LoadError> {
+        if end_offset < self.stats.next_offset.max(1) {
+            return Ok(Vec::new());
+        }
+        let (image, faults) = snapshot::read(bytes)?;
+        info!(end_offset, epoch, topics = image.topic_count(), "loaded a metadata snapshot");
+        self.committed = Draft { dirty: Dirty::all([&self.published, &image]), image };
+        self.transaction = None;
+        self.advance(Position { offset: end_offset - 1, epoch, ends_batch: true });
+        self.stats.snapshots += 1;
+        Ok(self.report(faults))
+    }
+
+    /// Publishes what was loaded since the last call, if anything was. O(1).
+    ///
+    /// While a transaction is open, the image is the one from before it began.
+    pub fn publish(&mut self) -> Option<ImageUpdate> {
+        let position = self.position.filter(|_| mem::take(&mut self.is_unpublished))?;
+        let Draft { image, dirty } = &mut self.committed;
+        image.offset = position.offset;
+        let previous = mem::replace(&mut self.published, image.clone());
+        self.stats.publications += 1;
+        let has_faults = self.stats.faults > 0;
+        Some(ImageUpdate::new(previous, image.clone(), position, has_faults, mem::take(dirty)))
+    }
+
+    /// The image that was published last.
+    pub const fn image(&self) -> &ClusterImage {
+        &self.published
+    }
+
+    /// The offset of the next record to load.
+    pub const fn next_offset(&self) -> i64 {
+        self.stats.next_offset
+    }
+
+    /// Whether a metadata transaction is open.
+    pub const fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// The counters. O(1).
+    pub const fn stats(&self) -> LoaderStats {
+        self.stats
+    }
+
+    /// Applies a batch that has been validated.
+    fn apply(&mut self, batch: Batch<'_>, faults: &mut Vec<Fault>) -> Result<(), LoadError> {
+        let (epoch, last) = (batch.0.header().partition_leader_epoch, batch.end_offset() - 1);
+        for value in batch.values()? {
+            let value = value?;
+            if value.offset >= self.stats.next_offset {
+                let record = value.decode()?;
+                note(faults, value, &record, self.replay(&record, value.offset));
+                self.advance(Position { offset: value.offset, epoch, ends_batch: false });
+            }
+        }
+        self.advance(Position { offset: last, epoch, ends_batch: true });
+        self.stats.batches += 1;
+        Ok(())
+    }
+
+    /// Deviation: Kafka publishes the records of an aborted transaction if another record follows
+    /// the abort before the next publication.
+    fn replay(&mut self, record: &MetadataRecord<'_>, offset: i64) -> Result<(), ReplayError> {
+        match (record, &mut self.transaction) {
+            (MetadataRecord::BeginTransaction(_), None) => {
+                let image = self.committed.image.clone();
+                self.transaction = Some(Draft { image, dirty: Dirty::default() });
+            }
+            (MetadataRecord::EndTransaction(_), Some(transaction)) => {
+                self.committed.image = mem::take(&mut transaction.image);
+                self.committed.dirty.extend(mem::take(&mut transaction.dirty));
+                self.transaction = None;
+            }
+            (MetadataRecord::AbortTransaction(abort), Some(_)) => {
+                info!(offset, reason = ?abort.reason, "a metadata transaction was aborted");
+                self.transaction = None;
+            }
+            (_, transaction) => {
+                let Draft { image, dirty } = transaction.as_mut().unwrap_or(&mut self.committed);
+                image.replay(record, dirty)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the log is loaded up to `position`.
+    fn advance(&mut self, position: Position) {
+        self.stats.next_offset = position.offset.saturating_add(1);
+        if self.transaction.is_none() {
+            self.position = Some(position);
+            self.is_unpublished = true;
+        }
+    }
+
+    fn report(&mut self, faults: Vec<Fault>) -> Vec<Fault> {
+        for Fault { offset, record_type, error } in &faults {
+            error!(offset, %record_type, %error, "skipped a metadata record");
+            self.stats.faults += 1;
+        }
+        faults
+    }
+}
+
+impl fmt::Debug for MetadataLoader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MetadataLoader")
+            .field("published", &self.published)
+            .field("is_in_transaction", &self.is_in_transaction())
+            .field("stats", &self.stats)
+            .finish_non_exhaustive()
+    }
+}

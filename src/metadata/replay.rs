@@ -1,0 +1,195 @@
+//! The effect of each record on the image. Kafka: `MetadataDelta.replay`.
+
+use super::cluster::{ClusterImage, Topic, check_replicas};
+use super::configs::ConfigResourceType;
+use super::delta::ImageError;
+use super::error::ReplayError;
+use super::features::{KRAFT_VERSION, METADATA_VERSION, METADATA_VERSIONS};
+use super::image::Partitions as _;
+use super::node::{BrokerRegistration, ControllerRegistration, shared};
+use super::partition::PartitionRegistration;
+use super::record::{
+    BrokerRegistrationChangeRecord, FeatureLevelRecord, List, MetadataRecord,
+    PartitionChangeRecord, PartitionRecord, Text,
+};
+use super::update::Dirty;
+use crate::topic::{TopicId, TopicName};
+use alloc::vec::Vec;
+
+impl ClusterImage {
+    /// Applies a record, and notes in `dirty` what it may have changed. An error changes nothing.
+    ///
+    /// Deviation: in Kafka, a partition record of an unknown topic loses all records since the last
+    /// publication, and a removed topic keeps the configs that were set since then.
+    pub(super) fn replay(
+        &mut self,
+        record: &MetadataRecord<'_>,
+        dirty: &mut Dirty,
+    ) -> Result<(), ReplayError> {
+        match record {
+            MetadataRecord::Topic(topic) => {
+                self.create_topic(topic.topic_id, &shared(topic.name).into())?;
+                dirty.add_topic(topic.topic_id);
+            }
+            MetadataRecord::RemoveTopic(topic) => {
+                let name = self.delete_topic(topic.topic_id)?;
+                dirty.add_topic(topic.topic_id);
+                dirty.configs.insert((ConfigResourceType::TOPIC, name.as_str().into()));
+            }
+            MetadataRecord::Partition(partition) => {
+                self.topic_mut(partition.topic_id)?.set_partition(partition)?;
+                dirty.add_partition(partition.topic_id, partition.partition_id);
+            }
+            MetadataRecord::PartitionChange(change) => self.change_partition(change, dirty)?,
+            MetadataRecord::ClearElr(clear) => self.clear_elr(clear.topic_name, dirty)?,
+
+            MetadataRecord::RegisterBroker(broker) => {
+                self.brokers.insert_mut(broker.broker_id, BrokerRegistration::from_record(broker)?);
+                dirty.brokers.insert(broker.broker_id);
+            }
+            MetadataRecord::UnregisterBroker(broker) => {
+                self.brokers.remove_mut(&broker.broker_id);
+                dirty.brokers.insert(broker.broker_id);
+            }
+            MetadataRecord::BrokerRegistrationChange(change) => {
+                self.change_broker(change, dirty)?
+            }
+            MetadataRecord::FenceBroker(broker) => {
+                self.change_broker(&fencing(broker.id, broker.epoch, 1), dirty)?;
+            }
+            MetadataRecord::UnfenceBroker(broker) => {
+                self.change_broker(&fencing(broker.id, broker.epoch, -1), dirty)?;
+            }
+            MetadataRecord::RegisterController(controller) => {
+                let registration = ControllerRegistration::from_record(controller);
+                self.state.controllers.insert_mut(controller.controller_id, registration);
+            }
+            MetadataRecord::UnregisterController(controller) => {
+                self.state.controllers.remove_mut(&controller.controller_id);
+            }
+
+            MetadataRecord::Config(config) => {
+                let kind = ConfigResourceType(config.resource_type);
+                let (resource, value) = (shared(config.resource_name), config.value.0.map(shared));
+                self.state.configs.set(kind, &resource, shared(config.name), value);
+                dirty.configs.insert((kind, resource));
+            }
+            MetadataRecord::FeatureLevel(feature) => self.set_feature(feature)?,
+            MetadataRecord::ProducerIds(ids) => {
+                self.state.next_producer_id = Some(ids.next_producer_id);
+            }
+            MetadataRecord::AccessControlEntry(_)
+            | MetadataRecord::RemoveAccessControlEntry(_)
+            | MetadataRecord::ClientQuota(_)
+            | MetadataRecord::UserScramCredential(_)
+            | MetadataRecord::RemoveUserScramCredential(_)
+            | MetadataRecord::DelegationToken(_)
+            | MetadataRecord::RemoveDelegationToken(_) => {
+                dirty.access.insert(self.state.access.replay(record)?);
+            }
+
+            MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
+            // The loader handles these where they are valid.
+            MetadataRecord::BeginTransaction(_)
+            | MetadataRecord::EndTransaction(_)
+            | MetadataRecord::AbortTransaction(_) => return Err(ReplayError::Transaction),
+        }
+        Ok(())
+    }
+
+    fn change_partition(
+        &mut self,
+        change: &PartitionChangeRecord<'_>,
+        dirty: &mut Dirty,
+    ) -> Result<(), ReplayError> {
+        let (id, index) = (change.topic_id, change.partition_id);
+        let partition = self.topic_mut(id)?.partition_mut(id, index)?;
+        let changed = partition.merge(change)?;
+        check_replicas(id, index, changed.replicas())?;
+        *partition = changed;
+        dirty.add_partition(id, index);
+        Ok(())
+    }
+
+    /// O(partitions of the topic), or of all topics if the name is empty.
+    fn clear_elr(&mut self, name: Text<'_>, dirty: &mut Dirty) -> Result<(), ReplayError> {
+        let topics: Vec<TopicId> = if name.is_empty() {
+            self.topics.keys().copied().collect()
+        } else {
+            let name = TopicName::from(shared(name));
+            Vec::from([*self.ids.get(&name).ok_or(ReplayError::UnknownTopicName { name })?])
+        };
+        for topic_id in topics {
+            let with_elr = self.partitions(topic_id).filter(|(_, partition)| {
+                !partition.elr().is_empty() || !partition.last_known_elr().is_empty()
+            });
+            for partition_id in with_elr.map(|(index, _)| index).collect::<Vec<_>>() {
+                let change = PartitionChangeRecord {
+                    topic_id,
+                    partition_id,
+                    eligible_leader_replicas: Some(List::default()),
+                    last_known_elr: Some(List::default()),
+                    ..PartitionChangeRecord::default()
+                };
+                self.change_partition(&change, dirty)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn change_broker(
+        &mut self,
+        change: &BrokerRegistrationChangeRecord<'_>,
+        dirty: &mut Dirty,
+    ) -> Result<(), ReplayError> {
+        let broker = change.broker_id;
+        let changed =
+            self.broker(broker).ok_or(ImageError::UnknownBroker { broker })?.merge(change)?;
+        self.brokers.insert_mut(broker, changed);
+        dirty.brokers.insert(broker);
+        Ok(())
+    }
+
+    fn set_feature(&mut self, feature: &FeatureLevelRecord<'_>) -> Result<(), ReplayError> {
+        let (name, level) = (shared(feature.name), feature.feature_level);
+        match (&*name, level) {
+            (METADATA_VERSION, _) if !METADATA_VERSIONS.contains(&level) => {
+                return Err(ReplayError::UnsupportedMetadataVersion { level });
+            }
+            (KRAFT_VERSION, _) => {}
+            (_, 0) => _ = self.state.features.remove_mut(&name),
+            _ => self.state.features.insert_mut(name, level),
+        }
+        Ok(())
+    }
+}
+
+impl Topic {
+    pub(super) fn partition(&self, index: i32) -> Option<&PartitionRegistration> {
+        self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// Adds the next partition, or replaces an existing one.
+    #[inline]
+    pub(super) fn set_partition(
+        &mut self,
+        record: &PartitionRecord<'_>,
+    ) -> Result<(), ReplayError> {
+        let (id, index) = (record.topic_id, record.partition_id);
+        let partition = PartitionRegistration::from_record(record)?;
+        if (0..self.count()).contains(&index) {
+            check_replicas(id, index, partition.replicas())?;
+            *self.partition_mut(id, index)? = partition;
+            return Ok(());
+        }
+        Ok(self.add_partition(id, index, partition)?)
+    }
+}
+
+fn fencing(
+    broker_id: i32,
+    broker_epoch: i64,
+    fenced: i8,
+) -> BrokerRegistrationChangeRecord<'static> {
+    BrokerRegistrationChangeRecord { broker_id, broker_epoch, fenced, ..Default::default() }
+}

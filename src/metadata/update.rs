@@ -1,0 +1,314 @@
+//! A published image, and its difference from the previous one.
+
+use super::access;
+use super::cluster::{ClusterImage, Topic, Touched};
+use super::configs::ConfigResourceType;
+use super::delta::ImageChanges;
+use super::image::Partitions as _;
+use super::partition::PartitionRegistration;
+use super::record::MetadataRecord;
+use crate::topic::{TopicId, TopicName};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+/// What may differ between two images. Only this is compared, so an update costs what changed.
+#[derive(Clone, Default)]
+pub(super) struct Dirty {
+    /// The indexes of partitions; `None` for the whole topic.
+    topics: BTreeMap<TopicId, Option<BTreeSet<i32>>>,
+    pub(super) brokers: BTreeSet<i32>,
+    pub(super) configs: BTreeSet<(ConfigResourceType, Arc<str>)>,
+    pub(super) access: BTreeSet<access::Key>,
+}
+
+impl Dirty {
+    /// Everything in either image.
+    pub(super) fn all(images: [&ClusterImage; 2]) -> Self {
+        let mut dirty = Self::default();
+        for image in images {
+            dirty.topics.extend(image.topics.keys().map(|&id| (id, None)));
+            dirty.brokers.extend(image.brokers.keys());
+            let configs = image.state.configs.iter();
+            dirty.configs.extend(configs.map(|(kind, name, _)| (kind, Arc::clone(name))));
+            dirty.access.extend(image.state.access.keys().cloned());
+        }
+        dirty
+    }
+
+    pub(super) fn add_topic(&mut self, id: TopicId) {
+        self.topics.insert(id, None);
+    }
+
+    pub(super) fn add_partition(&mut self, id: TopicId, index: i32) {
+        if let Some(indexes) = self.topics.entry(id).or_insert(Some(BTreeSet::new())) {
+            indexes.insert(index);
+        }
+    }
+
+    /// O(`other`).
+    pub(super) fn extend(&mut self, other: Self) {
+        for (id, indexes) in other.topics {
+            match indexes {
+                Some(indexes) => {
+                    indexes.into_iter().for_each(|index| self.add_partition(id, index))
+                }
+                None => self.add_topic(id),
+            }
+        }
+        self.brokers.extend(other.brokers);
+        self.configs.extend(other.configs);
+        self.access.extend(other.access);
+    }
+}
+
+/// A point in the metadata log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    /// The offset of the last record.
+    pub(super) offset: i64,
+    /// The leader epoch of the last record.
+    pub(super) epoch: i32,
+    /// Whether that record is the last of its batch.
+    pub(super) ends_batch: bool,
+}
+
+/// An image that the [`MetadataLoader`](super::MetadataLoader) published, with what has changed
+/// since the previous one. Kafka: the arguments of `MetadataPublisher.onMetadataUpdate`.
+///
+/// States between the two images are not visible: epochs may jump, and a topic that was created
+/// and deleted in between does not appear. Each list costs O(*c* log *n*) for *c* changes. After a
+/// snapshot, and in [`from_empty`](Self::from_empty), it costs O(*n*).
+#[derive(Clone)]
+#[must_use = "the next update lists only the changes since this one"]
+pub struct ImageUpdate {
+    previous: ClusterImage,
+    image: ClusterImage,
+    position: Position,
+    has_faults: bool,
+    dirty: Dirty,
+}
+
+/// A partition that differs between two images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChangedPartition<'a> {
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// The topic's name.
+    pub topic: &'a TopicName,
+    /// The partition's index.
+    pub partition: i32,
+    /// The partition in the previous image; `None` if it is new.
+    pub before: Option<&'a PartitionRegistration>,
+    /// The partition in the new image; `None` if its topic was deleted.
+    pub after: Option<&'a PartitionRegistration>,
+}
+
+/// What an update means for the replicas of one broker. Kafka: `LocalReplicaChanges`.
+///
+/// Apply the lists in the order of the fields. A topic that was deleted and created again is among
+/// the deleted with its old id, and in another list with its new one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LocalChanges<'a> {
+    /// Replicas that the broker no longer has, each with its previous registration.
+    pub deleted: Vec<LocalReplica<'a>>,
+    /// Partitions that the broker leads, and that are new or have a new partition epoch.
+    pub leaders: Vec<LocalReplica<'a>>,
+    /// Partitions that the broker follows, and that are new or have a new partition epoch.
+    pub followers: Vec<LocalReplica<'a>>,
+}
+
+impl<'a> LocalChanges<'a> {
+    /// The [`leaders`](Self::leaders) with a new leader epoch. Only these load a coordinator.
+    pub fn elected(&self) -> impl Iterator<Item = &LocalReplica<'a>> {
+        self.leaders.iter().filter(|replica| replica.has_new_leader_epoch)
+    }
+}
+
+/// A replica of one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LocalReplica<'a> {
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// The topic's name.
+    pub topic: &'a TopicName,
+    /// The partition's index.
+    pub partition: i32,
+    /// The partition's replicas, leader, ISR and epochs.
+    pub registration: &'a PartitionRegistration,
+    /// Whether the partition is new or deleted, or its leader epoch has changed.
+    pub has_new_leader_epoch: bool,
+}
+
+impl ImageUpdate {
+    pub(super) const fn new(
+        previous: ClusterImage,
+        image: ClusterImage,
+        position: Position,
+        has_faults: bool,
+        dirty: Dirty,
+    ) -> Self {
+        Self { previous, image, position, has_faults, dirty }
+    }
+
+    /// The same image as the difference from an empty one.
+    ///
+    /// A starting broker ignores updates until it has caught up, since they would make it create,
+    /// lead and delete replicas of the past. Then it applies this one.
+    #[allow(clippy::wrong_self_convention, reason = "it names where the difference starts")]
+    pub fn from_empty(&self) -> Self {
+        let previous = ClusterImage::new();
+        let dirty = Dirty::all([&previous, &self.image]);
+        Self { previous, image: self.image.clone(), dirty, ..*self }
+    }
+
+    /// The new image.
+    pub const fn image(&self) -> &ClusterImage {
+        &self.image
+    }
+
+    /// The previous image.
+    pub const fn previous(&self) -> &ClusterImage {
+        &self.previous
+    }
+
+    /// The offset of the last record in the image.
+    pub const fn offset(&self) -> i64 {
+        self.position.offset
+    }
+
+    /// The leader epoch of the last record in the image.
+    pub const fn epoch(&self) -> i32 {
+        self.position.epoch
+    }
+
+    /// The end offset and the epoch of a snapshot of this image, whose content is
+    /// [`ClusterImage::snapshot_records`].
+    ///
+    /// `None` if no snapshot may be written: the image ends within a batch, or the loader has had a
+    /// [`Fault`](super::Fault), which a snapshot would make permanent.
+    pub fn snapshot_id(&self) -> Option<(i64, i32)> {
+        let Position { offset, epoch, ends_batch } = self.position;
+        (ends_batch && !self.has_faults).then_some((offset.saturating_add(1), epoch))
+    }
+
+    /// What group coordinators need to know: topics that were created or deleted, or have new
+    /// partitions or other replicas, and brokers with another rack. Leaders and ISRs do not count.
+    pub fn topics(&self) -> ImageChanges {
+        let is_changed = |id: TopicId, indexes| {
+            let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
+            let has_other_replicas = |changed: ChangedPartition<'_>| {
+                changed.before.map(PartitionRegistration::replicas)
+                    != changed.after.map(PartitionRegistration::replicas)
+            };
+            before.map(|topic| &topic.name) != after.map(|topic| &topic.name)
+                || compare(id, before, after, indexes).any(has_other_replicas)
+        };
+        let topics = self.dirty.topics.iter();
+        let topics = topics.filter(|&(&id, indexes)| is_changed(id, indexes.as_ref()));
+        let touched = Touched {
+            topics: topics.map(|(&id, _)| id).collect(),
+            brokers: self.dirty.brokers.clone(),
+        };
+        touched.difference(&self.previous, &self.image)
+    }
+
+    /// The partitions that differ in any way, by topic id and index.
+    pub fn partitions(&self) -> impl Iterator<Item = ChangedPartition<'_>> {
+        self.dirty.topics.iter().flat_map(|(&id, indexes)| {
+            let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
+            // An id that now has another name belongs to another topic.
+            let is_reused = before.zip(after).is_some_and(|(old, new)| old.name != new.name);
+            let replaced = compare(id, before.filter(|_| is_reused), None, None);
+            replaced.chain(compare(id, before.filter(|_| !is_reused), after, indexes.as_ref()))
+        })
+    }
+
+    /// The replicas that this broker must delete, lead and follow.
+    ///
+    /// Deviation: after a snapshot, Kafka reports all of a broker's replicas as new, and does not
+    /// delete those that were moved away in the meantime.
+    pub fn local(&self, broker: i32) -> LocalChanges<'_> {
+        let is_local = |partition: &&PartitionRegistration| partition.replicas().contains(&broker);
+        let mut changes = LocalChanges::default();
+        for ChangedPartition { topic_id, topic, partition, before, after } in self.partitions() {
+            let differs =
+                |epoch: fn(&PartitionRegistration) -> i32| before.map(epoch) != after.map(epoch);
+            let (list, registration) = match (before.filter(is_local), after.filter(is_local)) {
+                (Some(before), None) => (&mut changes.deleted, before),
+                (_, Some(after)) if differs(PartitionRegistration::partition_epoch) => {
+                    let leads = after.leader() == Some(broker);
+                    (if leads { &mut changes.leaders } else { &mut changes.followers }, after)
+                }
+                _ => continue,
+            };
+            let has_new_leader_epoch = differs(PartitionRegistration::leader_epoch);
+            list.push(LocalReplica {
+                topic_id,
+                topic,
+                partition,
+                registration,
+                has_new_leader_epoch,
+            });
+        }
+        changes
+    }
+
+    /// The brokers whose registration is new, changed or gone, by id.
+    pub fn brokers(&self) -> impl Iterator<Item = i32> {
+        let brokers = self.dirty.brokers.iter().copied();
+        brokers.filter(|&id| self.previous.broker(id) != self.image.broker(id))
+    }
+
+    /// The resources whose configs have changed, by type and name.
+    pub fn configs(&self) -> impl Iterator<Item = (ConfigResourceType, &str)> {
+        let (before, after) = (&self.previous.state.configs, &self.image.state.configs);
+        let resources = self.dirty.configs.iter().map(|(kind, name)| (*kind, &**name));
+        resources.filter(|&(kind, name)| before.get(kind, name) != after.get(kind, name))
+    }
+
+    /// Whether the level of a feature has changed.
+    pub fn has_feature_changes(&self) -> bool {
+        let (before, after) = (&self.previous.state.features, &self.image.state.features);
+        !before.ptr_eq(after) && before != after
+    }
+
+    /// The changes of [`ClusterImage::access_records`], as records that set or remove an entry.
+    pub fn access_records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
+        self.dirty.access.iter().filter_map(|removal| {
+            let after = self.image.state.access.get(removal);
+            let is_changed = self.previous.state.access.get(removal) != after;
+            is_changed.then(|| access::decode(after.unwrap_or(removal)))?
+        })
+    }
+}
+
+/// The partitions that differ between two versions of a topic, among `indexes` or else among all.
+fn compare<'a>(
+    topic_id: TopicId,
+    before: Option<&'a Topic>,
+    after: Option<&'a Topic>,
+    indexes: Option<&'a BTreeSet<i32>>,
+) -> impl Iterator<Item = ChangedPartition<'a>> {
+    let count = |topic: Option<&Topic>| topic.map_or(0, Topic::count);
+    let end = if indexes.is_some() { 0 } else { count(before).max(count(after)) };
+    indexes.into_iter().flatten().copied().chain(0..end).filter_map(move |partition| {
+        let topic = &after.or(before)?.name;
+        let [before, after] = [before, after].map(|topic| topic?.partition(partition));
+        (before != after).then_some(ChangedPartition { topic_id, topic, partition, before, after })
+    })
+}
+
+impl fmt::Debug for ImageUpdate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ImageUpdate")
+            .field("previous", &self.previous)
+            .field("image", &self.image)
+            .field("epoch", &self.position.epoch)
+            .finish_non_exhaustive()
+    }
+}
