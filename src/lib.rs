@@ -21,6 +21,10 @@
 //! | [`topology`] | what the broker believes that a plugin stores for a streams group, kept true through crashes and races | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
 #![cfg_attr(
     feature = "cluster",
+    doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) | `BrokerLifecycleManager` |"
+)]
+#![cfg_attr(
+    feature = "cluster",
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
 //!
@@ -72,8 +76,8 @@
 //! - `std`, on by default: `SystemClock`, the bytes of producer snapshots and of the quorum's batches,
 //!   quorum-state files, and the topic hash of KIP-1101's first draft. Without it the crate needs only
 //!   `alloc`.
-//! - `cluster`: what a member of a replicated cluster needs, such as the module `partition`. It
-//!   works without `std`.
+//! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and the
+//!   modules `lifecycle` and `partition`. It works without `std`.
 //! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the rows
 //!   [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases read what earlier ones
 //!   wrote.
@@ -94,6 +98,9 @@ pub mod fetch;
 pub mod group;
 pub mod group_record;
 pub mod kraft;
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub mod lifecycle;
 pub mod metadata;
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]

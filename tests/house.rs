@@ -54,8 +54,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Modules that each make one kind of decision, and know nothing of one another.
-const MACHINES: [&str; 7] =
-    ["fetch", "partition", "producer", "kraft", "group", "topology", "transaction"];
+const MACHINES: [&str; 8] =
+    ["fetch", "lifecycle", "partition", "producer", "kraft", "group", "topology", "transaction"];
 
 /// The Rust files below a directory, each as its path from there and its text.
 fn files(root: &Path) -> Vec<(PathBuf, String)> {

@@ -34,7 +34,7 @@
 # From the metadata log
 
 With the feature `cluster`, a [`MetadataLoader`] builds the image from the batches and snapshots
-that a [`Replica`](crate::kraft::Replica) fetches from Kafka's controllers. Each [`ImageUpdate`]
+that a `kraft::Replica` fetches from Kafka's controllers. Each [`ImageUpdate`]
 lists what has changed: for this broker's replicas, for group coordinators, and in configs. A
 [`ListenerView`] finds leaders and coordinators. [`record`] has the records of the log.
 "

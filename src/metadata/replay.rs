@@ -52,7 +52,7 @@ impl ClusterImage {
                 dirty.brokers.insert(broker.broker_id);
             }
             MetadataRecord::BrokerRegistrationChange(change) => {
-                self.change_broker(change, dirty)?
+                self.change_broker(change, dirty)?;
             }
             MetadataRecord::FenceBroker(broker) => {
                 self.change_broker(&fencing(broker.id, broker.epoch, 1), dirty)?;

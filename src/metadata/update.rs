@@ -52,7 +52,9 @@ impl Dirty {
         for (id, indexes) in other.topics {
             match indexes {
                 Some(indexes) => {
-                    indexes.into_iter().for_each(|index| self.add_partition(id, index))
+                    for index in indexes {
+                        self.add_partition(id, index);
+                    }
                 }
                 None => self.add_topic(id),
             }

@@ -14,6 +14,9 @@
 //! Records and other byte strings are moved or shared. Only what groups keep of their members is copied, so that it does not keep
 //! whole requests in memory.
 
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub mod cluster;
 pub mod fetch;
 pub mod fields;
 pub mod group;

@@ -22,6 +22,8 @@
     reason = "a test program, which fails by panicking"
 )]
 
+#[cfg(all(feature = "cluster", feature = "wire"))]
+mod broker_lifecycle;
 mod fetch_session_handler;
 mod fetch_sessions;
 mod fields;
@@ -52,6 +54,13 @@ mod kraft_records;
 mod kraft_vote_rpc;
 mod kraft_voter_history;
 mod kraft_voter_set;
+#[cfg(all(feature = "cluster", feature = "wire"))]
+mod metadata_image;
+#[cfg(all(feature = "cluster", feature = "wire"))]
+#[path = "../support/metadata_log.rs"]
+mod metadata_log;
+#[cfg(feature = "cluster")]
+mod metadata_records;
 #[cfg(feature = "cluster")]
 mod partition_epochs;
 #[cfg(feature = "cluster")]
@@ -97,6 +106,8 @@ macro_rules! one_test_a_folder {
 }
 
 one_test_a_folder! {
+    #[cfg(all(feature = "cluster", feature = "wire"))]
+    broker_lifecycle,
     fetch_session_handler,
     fetch_sessions,
     group_assignors,
@@ -119,6 +130,10 @@ one_test_a_folder! {
     kraft_vote_rpc,
     kraft_voter_history,
     kraft_voter_set,
+    #[cfg(all(feature = "cluster", feature = "wire"))]
+    metadata_image,
+    #[cfg(feature = "cluster")]
+    metadata_records,
     #[cfg(feature = "cluster")]
     partition_epochs,
     #[cfg(feature = "cluster")]

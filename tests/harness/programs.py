@@ -36,11 +36,11 @@ def run(*command, directory=None):
         raise Missing(f"{' '.join(command[:3])} failed: " + " | ".join(finished.stdout.splitlines()[-5:]))
 
 
-def build(example):
+def build(example, features="wire"):
     """Builds an example of the project and returns the path of the program; or finds it in $BUILT_EXAMPLES."""
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
-    command = ["cargo", "build", "--locked", "--release", "--example", example, "--features", "wire"]
+    command = ["cargo", "build", "--locked", "--release", "--example", example, "--features", features]
     command.append("--message-format=json")
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if built.returncode != 0:

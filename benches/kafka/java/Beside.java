@@ -73,6 +73,10 @@ public final class Beside {
             "Assignors.mixed", "group", "uniform/mixed topics/#", 100),
         new Operation("heartbeat in a window, # streams groups",
             "TopologyWindows.inAWindow", "topology", "gate/in a window/#", 1_000_000),
+        new Operation("metadata snapshot of 100,000 partitions, # in a topic",
+            "MetadataImages.snapshot", "metadata", "loader/snapshot/#", 100, 10_000),
+        new Operation("metadata change of one partition, # in a topic",
+            "MetadataImages.oneChange", "metadata", "loader/one change/#", 100, 10_000),
         new Operation("one voter more than #",
             "Voters.add", "kraft", "voters/add/#", 3),
         new Operation("# voters to the bytes of a record",
@@ -149,7 +153,8 @@ public final class Beside {
     /** The line that the bench prints of the case. With `--list` it leaves out what Criterion measures. */
     private static MatchResult crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
-        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--bench", operation.bench, "--", "--list", "--exact", name)
+        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "cluster", "--bench", operation.bench,
+            "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start();
         String output = new String(bench.getInputStream().readAllBytes(), StandardCharsets.UTF_8);

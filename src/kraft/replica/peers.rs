@@ -387,8 +387,8 @@ impl Replica {
         Some(Node::at(id, endpoint))
     }
 
-    /// Where the leader is reached, if that is known.
-    pub(super) fn leader_node(&self) -> Option<Node> {
+    /// The leader and its address, if both are known. For a broker this is the active controller.
+    pub fn leader_node(&self) -> Option<Node> {
         let state = self.quorum.state();
         let endpoint = state.leader_endpoints()?.get(&self.config.listener)?;
         Some(Node::at(state.leader_id()?, endpoint))

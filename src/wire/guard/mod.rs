@@ -98,6 +98,20 @@ pub(super) fn check_response(
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
+/// As [`check_response`], also for the APIs that only a broker sends to the controller.
+#[cfg(feature = "cluster")]
+pub(super) fn check_controller_response(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<Checked, WireError> {
+    if find(RESPONSES, api_key).is_some() {
+        return check_response(bytes, api_key, version);
+    }
+    let message = at_version(messages::controller::RESPONSES, api_key, version)?;
+    check_parts(bytes, message.response_header(version), message.body(version))
+}
+
 /// Appends the body of a request to `out`. `encode` appends what stands for it at the version that it is given.
 pub(super) fn encode_request<E: Display>(
     api_key: i16,

@@ -16,6 +16,7 @@ from kafka import KafkaController
 from leads import leads
 from membership import membership
 from mixed import mixed
+from observer import observer
 from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
@@ -83,6 +84,7 @@ def main():
     take(leads, KafkaController, 2, bootstrap, kind, KafkaController)
     take(upgraded, KafkaController, 2, static, kind)
     take(upgraded_alone, alone, 3, static)
+    take(observer, KafkaController, 3, bootstrap)
     report.close()
     return 1 if report.failed else 0
 

@@ -4,6 +4,8 @@
 
 mod cluster;
 mod configs;
+#[cfg(feature = "cluster")]
+pub(super) mod controller;
 mod data;
 mod groups;
 mod offsets;

@@ -1,0 +1,192 @@
+//! What a broker registers with, and the timeouts of its lifecycle.
+
+use crate::id_text;
+use crate::log_directory::LogDirectoryId;
+use crate::metadata::features::{
+    ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
+};
+use crate::metadata::{ClusterImage, METADATA_VERSIONS, SecurityProtocol, SupportedFeature};
+use crate::random::Random;
+use alloc::string::String;
+use alloc::vec::Vec;
+use thiserror::Error;
+use uuid::Uuid;
+
+/// The features of Kafka 4.4.0, with the levels that its brokers support.
+///
+/// A new cluster enables all of them, and refuses a broker that lacks one. A broker without share
+/// groups either lists `share.version` all the same, or the operator lowers its level to 0.
+pub fn kafka_features() -> Vec<SupportedFeature> {
+    let features = [
+        (METADATA_VERSION, METADATA_VERSIONS),
+        (KRAFT_VERSION, 0..=1),
+        (TRANSACTION_VERSION, 0..=2),
+        ("group.version", 0..=1),
+        (ELR_VERSION, 0..=1),
+        ("share.version", 0..=2),
+        ("streams.version", 0..=1),
+    ];
+    features.map(|(name, levels)| SupportedFeature { name: name.into(), levels }).into()
+}
+
+/// One of `advertised.listeners`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AdvertisedListener {
+    /// The name, in upper case, which must be the one that the other brokers use.
+    pub name: String,
+    /// The host.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+    /// The security protocol.
+    pub security_protocol: SecurityProtocol,
+}
+
+impl AdvertisedListener {
+    /// The listener `name://host:port`.
+    pub fn new(name: &str, host: &str, port: u16, security_protocol: SecurityProtocol) -> Self {
+        Self { name: name.into(), host: host.into(), port, security_protocol }
+    }
+}
+
+/// The content of a `BrokerRegistration` request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Registration {
+    /// `node.id`. It must differ from those of the controllers, which do not check that.
+    pub broker_id: i32,
+    /// The cluster id.
+    pub cluster_id: String,
+    /// The id of this process, new at each start.
+    pub incarnation_id: Uuid,
+    /// At least one listener.
+    pub listeners: Vec<AdvertisedListener>,
+    /// The supported features; [`kafka_features`] by default.
+    pub features: Vec<SupportedFeature>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// The ids of the log directories, at least one.
+    pub directories: Vec<LogDirectoryId>,
+    /// The result of [`CleanShutdown::previous_epoch`](super::CleanShutdown::previous_epoch).
+    /// It must be `None` unless all records of the previous incarnation are on the disk.
+    pub previous_epoch: Option<i64>,
+}
+
+impl Registration {
+    /// A new incarnation, without listeners and directories yet.
+    pub fn new(broker_id: i32, cluster_id: &str, random: &mut (impl Random + ?Sized)) -> Self {
+        Self {
+            broker_id,
+            cluster_id: cluster_id.into(),
+            incarnation_id: Uuid::from_u128(id_text::random(random).get()),
+            listeners: Vec::new(),
+            features: kafka_features(),
+            rack: None,
+            directories: Vec::new(),
+            previous_epoch: None,
+        }
+    }
+
+    /// The features whose level in the cluster this broker does not support, with that level.
+    ///
+    /// The controller refuses such a registration with `UNSUPPORTED_VERSION` and names no feature.
+    /// A broker can follow the log without being registered, so it can tell the operator.
+    pub fn unsupported_features<'a>(&'a self, image: &'a ClusterImage) -> Vec<(&'a str, i16)> {
+        let is_listed = |name: &str| self.features.iter().any(|feature| &*feature.name == name);
+        let listed = self.features.iter().filter_map(|feature| {
+            let level = image.feature(&feature.name);
+            let is_in_image = &*feature.name != KRAFT_VERSION && image.metadata_version().is_some();
+            (is_in_image && !feature.levels.contains(&level)).then_some((&*feature.name, level))
+        });
+        listed.chain(image.features().filter(|(name, _)| !is_listed(name))).collect()
+    }
+}
+
+/// The config of a [`BrokerLifecycle`](super::BrokerLifecycle). The defaults are Kafka's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LifecycleConfig {
+    /// What the broker registers with.
+    pub registration: Registration,
+    /// `broker.heartbeat.interval.ms`: 2,000.
+    pub heartbeat_interval_ms: u32,
+    /// `initial.broker.registration.timeout.ms`: 60,000.
+    pub registration_timeout_ms: u32,
+    /// `log.dir.failure.timeout.ms`: 30,000.
+    pub directory_failure_timeout_ms: u32,
+}
+
+impl LifecycleConfig {
+    /// Kafka's defaults for this broker.
+    pub const fn new(registration: Registration) -> Self {
+        Self {
+            registration,
+            heartbeat_interval_ms: 2_000,
+            registration_timeout_ms: 60_000,
+            directory_failure_timeout_ms: 30_000,
+        }
+    }
+
+    /// Checks what the controller would refuse without a message, or would fail to check.
+    ///
+    /// # Errors
+    /// [`LifecycleConfigError`].
+    pub fn validate(&self) -> Result<(), LifecycleConfigError> {
+        let Registration { broker_id, listeners, features, directories, .. } = &self.registration;
+        if *broker_id < 0 {
+            return Err(LifecycleConfigError::NegativeBrokerId { broker_id: *broker_id });
+        }
+        if self.heartbeat_interval_ms == 0 {
+            return Err(LifecycleConfigError::ZeroHeartbeatInterval);
+        }
+        if listeners.is_empty() {
+            return Err(LifecycleConfigError::NoListener);
+        }
+        for (index, AdvertisedListener { name, .. }) in listeners.iter().enumerate() {
+            let is_duplicate = listeners.iter().take(index).any(|other| other.name == *name);
+            if is_duplicate || name.is_empty() || name.chars().any(char::is_lowercase) {
+                return Err(LifecycleConfigError::ListenerName { name: name.clone() });
+            }
+        }
+        if directories.is_empty() {
+            return Err(LifecycleConfigError::NoDirectory);
+        }
+        for (index, &directory) in directories.iter().enumerate() {
+            if directory.is_reserved() || directories.iter().take(index).any(|&it| it == directory)
+            {
+                return Err(LifecycleConfigError::Directory { directory });
+            }
+        }
+        let is_loadable = |SupportedFeature { name, levels }: &SupportedFeature| {
+            &**name == METADATA_VERSION
+                && !levels.is_empty()
+                && [levels.start(), levels.end()].iter().all(|end| METADATA_VERSIONS.contains(end))
+        };
+        if !features.iter().any(is_loadable) {
+            return Err(LifecycleConfigError::MetadataVersion);
+        }
+        Ok(())
+    }
+}
+
+/// Why a [`LifecycleConfig`] is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the message of each variant explains it")]
+#[non_exhaustive]
+pub enum LifecycleConfigError {
+    #[error("the broker id {broker_id} is negative")]
+    NegativeBrokerId { broker_id: i32 },
+    #[error("the heartbeat interval is 0")]
+    ZeroHeartbeatInterval,
+    #[error("the broker has no listener")]
+    NoListener,
+    #[error("the listener name {name:?} is empty, not in upper case, or used twice")]
+    ListenerName { name: String },
+    #[error("the broker has no log directory")]
+    NoDirectory,
+    #[error("the directory id {directory} is reserved, or used twice")]
+    Directory { directory: LogDirectoryId },
+    #[error("the features must have metadata.version, with levels within {METADATA_VERSIONS:?}")]
+    MetadataVersion,
+}

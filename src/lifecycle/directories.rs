@@ -1,0 +1,44 @@
+//! Telling the controller which directory holds a replica (KIP-858).
+
+use crate::log_directory::LogDirectoryId;
+use crate::metadata::ImageUpdate;
+use crate::metadata::features::DIRECTORIES;
+use crate::topic::TopicIdPartition;
+use alloc::vec::Vec;
+
+/// An entry of an `AssignReplicasToDirs` request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "a pair")]
+pub struct DirectoryAssignment {
+    /// The directory that holds the replica.
+    pub directory: LogDirectoryId,
+    /// The partition.
+    pub partition: TopicIdPartition,
+}
+
+/// The broker's replicas in an update whose directory in the image is not the one that holds them,
+/// which `directory_of` returns. O(changed partitions).
+///
+/// Such a replica is offline until the controller has the assignment, so retry it after an error.
+/// A broker with one directory needs this too, whenever that directory has a new id. The assignment
+/// elects no leader, but unfencing does: wait for the first ones before
+/// [`ready`](super::BrokerLifecycle::ready).
+pub fn directory_assignments(
+    update: &ImageUpdate,
+    broker: i32,
+    mut directory_of: impl FnMut(TopicIdPartition) -> LogDirectoryId,
+) -> Vec<DirectoryAssignment> {
+    if update.image().metadata_version() < Some(DIRECTORIES) {
+        return Vec::new();
+    }
+    let is_upgrade = update.previous().metadata_version() < Some(DIRECTORIES);
+    let all = is_upgrade.then(|| update.from_empty());
+    let partitions = all.as_ref().unwrap_or(update).partitions();
+    let misplaced = partitions.filter_map(|changed| {
+        let assigned = changed.after?.directory(broker)?;
+        let partition = TopicIdPartition::new(changed.topic_id, changed.partition);
+        let directory = directory_of(partition);
+        (directory != assigned).then_some(DirectoryAssignment { directory, partition })
+    });
+    misplaced.collect()
+}

@@ -1,0 +1,120 @@
+//! The two files in each log directory of a broker, in Kafka's formats.
+
+use crate::log_directory::LogDirectoryId;
+use alloc::format;
+use alloc::string::String;
+use thiserror::Error;
+
+/// `meta.properties`: the node and the cluster that a log directory belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the properties of version 1")]
+pub struct MetaProperties {
+    /// `cluster.id`.
+    pub cluster_id: String,
+    /// `node.id`.
+    pub node_id: i32,
+    /// `directory.id`. If it is missing, the broker draws one and rewrites the file.
+    pub directory_id: Option<LogDirectoryId>,
+}
+
+/// Why a `meta.properties` cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the message of each variant explains it")]
+#[non_exhaustive]
+pub enum MetaPropertiesError {
+    #[error("meta.properties has no valid {property}")]
+    Property { property: &'static str },
+    #[error("meta.properties belongs to node {node_id} of cluster {cluster_id}")]
+    Owner { cluster_id: String, node_id: i32 },
+}
+
+impl MetaProperties {
+    /// The file's name.
+    pub const FILE: &'static str = "meta.properties";
+
+    /// Parses version 1 of the file, with one property on each line.
+    ///
+    /// # Errors
+    /// [`MetaPropertiesError::Property`].
+    pub fn parse(content: &str) -> Result<Self, MetaPropertiesError> {
+        let get = |key: &str| {
+            let mut properties = content.lines().filter_map(|line| line.split_once(['=', ':']));
+            let (_, value) = properties.rfind(|(name, _)| name.trim() == key)?;
+            // Java escapes `=`, `:`, `#` and `!` in values.
+            Some(value.trim().replace('\\', ""))
+        };
+        let invalid = |property| MetaPropertiesError::Property { property };
+        get("version").filter(|version| version == "1").ok_or_else(|| invalid("version"))?;
+        let cluster_id = get("cluster.id").filter(|id| !id.is_empty());
+        let node_id = get("node.id").and_then(|id| id.parse().ok()).filter(|&id| id >= 0);
+        let directory_id = get("directory.id").map(|id| {
+            let id = LogDirectoryId::parse(&id).filter(|id| !id.is_reserved());
+            id.ok_or_else(|| invalid("directory.id"))
+        });
+        Ok(Self {
+            cluster_id: cluster_id.ok_or_else(|| invalid("cluster.id"))?,
+            node_id: node_id.ok_or_else(|| invalid("node.id"))?,
+            directory_id: directory_id.transpose()?,
+        })
+    }
+
+    /// The file's content.
+    pub fn to_file(&self) -> String {
+        let Self { cluster_id, node_id, directory_id } = self;
+        let directory = directory_id.map(|id| format!("directory.id={id}\n")).unwrap_or_default();
+        format!("#\ncluster.id={cluster_id}\n{directory}node.id={node_id}\nversion=1\n")
+    }
+
+    /// Checks that the directory belongs to this broker. If it does not, the broker must not start.
+    ///
+    /// # Errors
+    /// [`MetaPropertiesError::Owner`].
+    pub fn verify(&self, cluster_id: &str, node_id: i32) -> Result<(), MetaPropertiesError> {
+        if self.cluster_id == cluster_id && self.node_id == node_id {
+            return Ok(());
+        }
+        Err(MetaPropertiesError::Owner {
+            cluster_id: self.cluster_id.clone(),
+            node_id: self.node_id,
+        })
+    }
+}
+
+/// `.kafka_cleanshutdown`: all records of the incarnation with this epoch are on the disk.
+///
+/// Write and sync it after all logs are synced. Delete it, durably, before any log is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the field of version 0")]
+pub struct CleanShutdown {
+    /// The broker's epoch.
+    pub broker_epoch: i64,
+}
+
+impl CleanShutdown {
+    /// The file's name.
+    pub const FILE: &'static str = ".kafka_cleanshutdown";
+
+    /// Parses the file. `None` for a damaged one, which counts as an unclean shutdown.
+    pub fn parse(content: &str) -> Option<Self> {
+        let members = content.trim().strip_prefix('{')?.strip_suffix('}')?;
+        let get = |key: &str| {
+            let mut members = members.split(',').filter_map(|member| member.split_once(':'));
+            members.rfind(|(name, _)| name.trim() == key)?.1.trim().parse::<i64>().ok()
+        };
+        get("\"version\"").filter(|&version| version == 0)?;
+        Some(Self { broker_epoch: get("\"brokerEpoch\"").filter(|&epoch| epoch >= 0)? })
+    }
+
+    /// The file's content.
+    pub fn to_file(self) -> String {
+        format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch)
+    }
+
+    /// The previous epoch of a registration, given the file of each directory: their epoch, if all
+    /// have the same. Without one, the controller removes the broker from all ELRs.
+    pub fn previous_epoch(files: impl IntoIterator<Item = Option<Self>>) -> Option<i64> {
+        let mut files = files.into_iter();
+        let first = files.next()??;
+        files.all(|file| file == Some(first)).then_some(first.broker_epoch)
+    }
+}

@@ -1,0 +1,357 @@
+//! The state machine.
+
+use super::config::{LifecycleConfig, LifecycleConfigError, Registration};
+use super::effect::{BrokerState, Heartbeat, HeartbeatResponse, LifecycleEffect, LifecycleStats};
+use crate::error_code::ErrorCode;
+use crate::log_directory::LogDirectoryId;
+use crate::metadata::ImageUpdate;
+use crate::metadata::features::{CORDONING, DIRECTORIES};
+use crate::request_id::RequestId;
+use crate::sort::sort;
+use crate::time::Monotonic;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+use tracing::{error, info, warn};
+
+/// The pause between heartbeats while the broker catches up.
+const CATCH_UP_MS: u32 = 10;
+/// The pause after the first response during a controlled shutdown.
+const SHUTDOWN_MS: u32 = 50;
+
+/// The lifecycle of one incarnation of a broker. The [module](super) has an example.
+///
+/// After each call the host executes the effects that [`poll_effect`](Self::poll_effect) returns.
+/// At most one request is in flight. Each call costs O(directories).
+#[derive(Clone, Debug)]
+#[doc(alias = "BrokerLifecycleManager")]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub struct BrokerLifecycle {
+    config: LifecycleConfig,
+    state: BrokerState,
+    epoch: Option<i64>,
+    is_registered: bool,
+    is_ready: bool,
+    has_shutdown_response: bool,
+    /// A request became due while another was in flight, so the next one is sent without a pause.
+    is_overdue: bool,
+    in_flight: Option<InFlight>,
+    next_request: Option<Monotonic>,
+    registration_deadline: Option<Monotonic>,
+    metadata_offset: i64,
+    metadata_version: i16,
+    /// In the order of their failures.
+    offline: Vec<OfflineDirectory>,
+    cordoned: Vec<LogDirectoryId>,
+    effects: VecDeque<LifecycleEffect>,
+    stats: LifecycleStats,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct InFlight {
+    request: RequestId,
+    /// For a heartbeat, how many of the offline directories it reports.
+    reported: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OfflineDirectory {
+    id: LogDirectoryId,
+    /// Until the controller has acknowledged the failure.
+    deadline: Option<Monotonic>,
+}
+
+impl BrokerLifecycle {
+    /// Enters [`BrokerState::Starting`] and sends the first registration.
+    ///
+    /// # Errors
+    /// Those of [`LifecycleConfig::validate`].
+    pub fn start(
+        mut config: LifecycleConfig,
+        now: Monotonic,
+    ) -> Result<Self, LifecycleConfigError> {
+        config.validate()?;
+        sort(&mut config.registration.directories);
+        let mut lifecycle = Self {
+            registration_deadline: Some(now.saturating_add(config.registration_timeout_ms.into())),
+            config,
+            state: BrokerState::Starting,
+            epoch: None,
+            is_registered: false,
+            is_ready: false,
+            has_shutdown_response: false,
+            is_overdue: false,
+            in_flight: None,
+            next_request: None,
+            metadata_offset: -1,
+            metadata_version: 0,
+            offline: Vec::new(),
+            cordoned: Vec::new(),
+            effects: VecDeque::new(),
+            stats: LifecycleStats::default(),
+        };
+        lifecycle.enter(BrokerState::Starting);
+        lifecycle.send();
+        Ok(lifecycle)
+    }
+
+    /// The next effect to execute.
+    pub fn poll_effect(&mut self) -> Option<LifecycleEffect> {
+        self.effects.pop_front()
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout).
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        let directories = self.offline.iter().filter_map(|directory| directory.deadline);
+        directories.chain(self.next_request).chain(self.registration_deadline).min()
+    }
+
+    /// Runs all deadlines that are due. Calling it early or twice is harmless.
+    pub fn handle_timeout(&mut self, now: Monotonic) {
+        let expire = |deadline: &mut Option<Monotonic>| deadline.take_if(|at| *at <= now).is_some();
+        if expire(&mut self.registration_deadline) {
+            error!(timeout_ms = self.config.registration_timeout_ms, "the registration timed out");
+            self.close();
+        }
+        for OfflineDirectory { id, deadline } in &mut self.offline {
+            if expire(deadline) {
+                error!(directory = %id, "the controller has not learnt of a failed directory");
+                self.effects.push_back(LifecycleEffect::Halt { directory: *id });
+            }
+        }
+        if expire(&mut self.next_request) {
+            self.send();
+        }
+    }
+
+    /// Reports the result of [`LifecycleEffect::Register`]: the broker epoch, or an error. A result
+    /// for a request that is not in flight is ignored.
+    pub fn handle_registration_response(
+        &mut self,
+        request: RequestId,
+        result: Result<i64, ErrorCode>,
+        now: Monotonic,
+    ) {
+        if self.in_flight.take_if(|it| it.request == request && it.reported.is_none()).is_none() {
+            return;
+        }
+        match result {
+            Ok(epoch) => {
+                info!(broker = self.config.registration.broker_id, epoch, "registered");
+                (self.epoch, self.is_registered) = (Some(epoch), true);
+                self.registration_deadline = None;
+                self.schedule(0, now);
+            }
+            Err(error) => self.fail("BrokerRegistration", error, now),
+        }
+    }
+
+    /// Reports the result of [`LifecycleEffect::Heartbeat`]. A result for a request that is not in
+    /// flight is ignored.
+    pub fn handle_heartbeat_response(
+        &mut self,
+        request: RequestId,
+        result: Result<HeartbeatResponse, ErrorCode>,
+        now: Monotonic,
+    ) {
+        let in_flight = self.in_flight.take_if(|it| it.request == request && it.reported.is_some());
+        let Some(InFlight { reported: Some(reported), .. }) = in_flight else { return };
+        let response = match result {
+            Ok(response) => response,
+            Err(error) => return self.fail("BrokerHeartbeat", error, now),
+        };
+        for directory in self.offline.iter_mut().take(reported) {
+            directory.deadline = None;
+        }
+        let mut pause_ms = self.config.heartbeat_interval_ms;
+        match self.state {
+            BrokerState::Starting => {
+                pause_ms = CATCH_UP_MS;
+                if response.is_caught_up {
+                    self.enter(BrokerState::Recovery);
+                }
+            }
+            BrokerState::Recovery if !response.is_fenced => self.enter(BrokerState::Running),
+            BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
+            BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {
+                self.has_shutdown_response = true;
+                pause_ms = SHUTDOWN_MS;
+            }
+            _ => {}
+        }
+        self.schedule(pause_ms, now);
+    }
+
+    /// Reports an update after the host has applied it. Heartbeats carry its offset from now on.
+    ///
+    /// The broker registers again if `metadata.version` now has directories and its registration
+    /// has none (KAFKA-16162).
+    pub fn handle_update(&mut self, update: &ImageUpdate, now: Monotonic) {
+        let image = update.image();
+        self.published(update.offset(), image.metadata_version().unwrap_or(0));
+        let Registration { broker_id, incarnation_id, .. } = self.config.registration;
+        let lacks_directories = image.broker(broker_id).is_some_and(|broker| {
+            broker.incarnation_id() == incarnation_id && broker.directories().is_empty()
+        });
+        if lacks_directories
+            && self.metadata_version >= DIRECTORIES
+            && (update.has_feature_changes() || update.brokers().any(|id| id == broker_id))
+        {
+            self.register_again(now);
+        }
+    }
+
+    /// The part of [`handle_update`](Self::handle_update) that a host with its own image needs.
+    pub const fn published(&mut self, offset: i64, metadata_version: i16) {
+        (self.metadata_offset, self.metadata_version) = (offset, metadata_version);
+    }
+
+    /// Sends the registration again. The broker keeps its epoch and its state.
+    pub fn register_again(&mut self, now: Monotonic) {
+        self.is_registered = false;
+        self.schedule(0, now);
+    }
+
+    /// Reports that the broker is ready to be unfenced.
+    pub fn ready(&mut self, now: Monotonic) {
+        self.is_ready = true;
+        self.schedule(0, now);
+    }
+
+    /// Reports that a log directory has failed. A broker with only one directory just stops.
+    ///
+    /// Deviation: each failure has its own timeout, which only a heartbeat that reported it ends.
+    /// In Kafka any heartbeat in flight ends it, and so does a second failure.
+    pub fn directory_failed(&mut self, id: LogDirectoryId, now: Monotonic) {
+        if self.state == BrokerState::ShuttingDown {
+            return;
+        }
+        if !self.offline.iter().any(|directory| directory.id == id) {
+            warn!(directory = %id, "a log directory has failed");
+            let deadline = now.saturating_add(self.config.directory_failure_timeout_ms.into());
+            self.offline.push(OfflineDirectory { id, deadline: Some(deadline) });
+        }
+        if self.is_registered {
+            self.schedule(0, now);
+        }
+    }
+
+    /// Replaces the set of directories that take no new replicas (KIP-1066). It is ignored unless
+    /// the published `metadata.version` is at least 30.
+    pub fn cordon(&mut self, directories: &[LogDirectoryId], now: Monotonic) {
+        if self.metadata_version < CORDONING {
+            return;
+        }
+        self.cordoned = directories.into();
+        sort(&mut self.cordoned);
+        self.cordoned.dedup();
+        if self.is_registered {
+            self.schedule(0, now);
+        }
+    }
+
+    /// Begins a controlled shutdown. A broker that is not running yet shuts down at once.
+    ///
+    /// There is no timeout: Kafka calls [`close`](Self::close) after five minutes.
+    pub fn shut_down(&mut self, now: Monotonic) {
+        match self.state {
+            BrokerState::Running => {
+                self.enter(BrokerState::PendingControlledShutdown);
+                self.schedule(0, now);
+            }
+            BrokerState::PendingControlledShutdown => {}
+            _ => self.close(),
+        }
+    }
+
+    /// Enters [`BrokerState::ShuttingDown`] without telling the controller.
+    pub fn close(&mut self) {
+        if self.state != BrokerState::ShuttingDown {
+            (self.in_flight, self.next_request, self.registration_deadline) = (None, None, None);
+            self.offline.clear();
+            self.effects.retain(|effect| {
+                !matches!(
+                    effect,
+                    LifecycleEffect::Register { .. } | LifecycleEffect::Heartbeat { .. }
+                )
+            });
+            self.enter(BrokerState::ShuttingDown);
+        }
+    }
+
+    /// The state.
+    pub const fn state(&self) -> BrokerState {
+        self.state
+    }
+
+    /// The broker epoch, once the broker is registered.
+    pub const fn epoch(&self) -> Option<i64> {
+        self.epoch
+    }
+
+    /// The content of [`LifecycleEffect::Register`].
+    pub const fn registration(&self) -> &Registration {
+        &self.config.registration
+    }
+
+    /// The counters.
+    pub const fn stats(&self) -> LifecycleStats {
+        self.stats
+    }
+
+    fn enter(&mut self, state: BrokerState) {
+        info!(broker = self.config.registration.broker_id, ?state, "the broker's state changed");
+        self.state = state;
+        self.effects.push_back(LifecycleEffect::Entered(state));
+    }
+
+    fn fail(&mut self, api: &'static str, error: ErrorCode, now: Monotonic) {
+        warn!(api, %error, "a request to the controller failed");
+        self.stats.failures += 1;
+        self.effects.push_back(LifecycleEffect::Failed(error));
+        self.is_overdue = false;
+        self.schedule(self.config.heartbeat_interval_ms, now);
+    }
+
+    /// Replaces the scheduled request by one after `pause_ms`.
+    fn schedule(&mut self, pause_ms: u32, now: Monotonic) {
+        if self.state == BrokerState::ShuttingDown {
+            return;
+        }
+        if mem::take(&mut self.is_overdue) || pause_ms == 0 {
+            self.next_request = None;
+            self.send();
+        } else {
+            self.next_request = Some(now.saturating_add(pause_ms.into()));
+        }
+    }
+
+    fn send(&mut self) {
+        if self.in_flight.is_some() {
+            self.is_overdue = true;
+            return;
+        }
+        let request = RequestId(self.stats.registrations + self.stats.heartbeats);
+        let Some(broker_epoch) = self.epoch.filter(|_| self.is_registered) else {
+            self.stats.registrations += 1;
+            self.in_flight = Some(InFlight { request, reported: None });
+            return self.effects.push_back(LifecycleEffect::Register { request });
+        };
+        let mut offline_directories: Vec<_> = self.offline.iter().map(|it| it.id).collect();
+        sort(&mut offline_directories);
+        let has_cordoning =
+            self.state > BrokerState::Starting && self.metadata_version >= CORDONING;
+        let heartbeat = Heartbeat {
+            broker_id: self.config.registration.broker_id,
+            broker_epoch,
+            metadata_offset: self.metadata_offset,
+            want_fence: !self.is_ready,
+            want_shut_down: self.state == BrokerState::PendingControlledShutdown,
+            offline_directories,
+            cordoned_directories: has_cordoning.then(|| self.cordoned.clone()),
+        };
+        self.stats.heartbeats += 1;
+        self.in_flight = Some(InFlight { request, reported: Some(self.offline.len()) });
+        self.effects.push_back(LifecycleEffect::Heartbeat { request, heartbeat });
+    }
+}

@@ -1,0 +1,160 @@
+//! Versions, headers and correlation ids on a connection to the controller.
+
+use crate::error_code::ErrorCode;
+use crate::producer::ProducerIdBlock;
+use crate::wire::encode::malformed;
+use crate::wire::transaction::{allocate_producer_ids, allocated_producer_ids};
+use crate::wire::{Preamble, WireError, guard, text};
+use alloc::vec::Vec;
+use bytes::{Bytes, BytesMut};
+use core::fmt;
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{
+    AllocateProducerIdsRequest, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request, StrBytes};
+
+/// Encodes the requests of one connection to a controller, each in the latest common version.
+///
+/// A method fails with [`WireError::UnsupportedVersion`] if there is no common version, and with
+/// [`WireError::Malformed`] if something is too long to be sent.
+#[derive(Clone, Debug)]
+pub struct ControllerConnection {
+    client_id: StrBytes,
+    correlation_id: i32,
+    apis: Vec<ApiVersion>,
+}
+
+/// An encoded request, which can decode its response to a `T`.
+#[must_use]
+pub struct Call<T> {
+    sent: Preamble,
+    bytes: Bytes,
+    decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
+}
+
+impl<T> Call<T> {
+    /// The request, header and body, without the frame's length prefix.
+    pub const fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Decodes the response, given from its header on, under the checks of
+    /// [`decode_response`](crate::wire::decode_response).
+    ///
+    /// # Errors
+    /// The response is malformed, or belongs to another request. Close the connection then.
+    pub fn decode(&self, response: &Bytes) -> Result<T, WireError> {
+        (self.decode)(self.sent, response)
+    }
+}
+
+/// Forwarded requests may contain passwords, so the bytes are not shown.
+impl<T> fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").field("sent", &self.sent).finish_non_exhaustive()
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
+impl ControllerConnection {
+    /// A new connection. Kafka's client id is the broker's id.
+    pub fn new(client_id: &str) -> Self {
+        Self { client_id: text(client_id), correlation_id: 0, apis: Vec::new() }
+    }
+
+    /// The first request. Pass its response to [`set_versions`](Self::set_versions).
+    pub fn api_versions(&mut self) -> Result<Call<ApiVersionsResponse>, WireError> {
+        // Every controller has version 3.
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(text(env!("CARGO_PKG_NAME")))
+            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+        self.call(3, &request, decode::<ApiVersionsRequest>)
+    }
+
+    /// Notes the versions that the controller supports.
+    pub fn set_versions(&mut self, response: ApiVersionsResponse) {
+        self.apis = response.api_keys;
+    }
+
+    /// Those of `versions` that the controller supports too, if any. A broker advertises only these
+    /// for a forwarded API.
+    pub fn common_versions(
+        &self,
+        api_key: i16,
+        versions: RangeInclusive<i16>,
+    ) -> Option<RangeInclusive<i16>> {
+        let api = self.apis.iter().find(|api| api.api_key == api_key)?;
+        let common = api.min_version.max(*versions.start())..=api.max_version.min(*versions.end());
+        (!common.is_empty()).then_some(common)
+    }
+
+    /// `CreateTopics` in the broker's own name, as for an [`internal_topic`](super::internal_topic).
+    pub fn create_topics(
+        &mut self,
+        request: &CreateTopicsRequest,
+    ) -> Result<Call<CreateTopicsResponse>, WireError> {
+        self.call(
+            self.version::<CreateTopicsRequest>(2..=7)?,
+            request,
+            decode::<CreateTopicsRequest>,
+        )
+    }
+
+    /// `AllocateProducerIds`, for [`ProducerIds`](crate::producer::ProducerIds).
+    pub fn allocate_producer_ids(
+        &mut self,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Result<Call<Result<ProducerIdBlock, ErrorCode>>, WireError> {
+        let version = self.version::<AllocateProducerIdsRequest>(0..=0)?;
+        self.call(version, &allocate_producer_ids(broker_id, broker_epoch), |sent, bytes| {
+            Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(sent, bytes)?))
+        })
+    }
+
+    /// The latest of `ours` that the controller supports.
+    pub(super) fn version<R: Request>(&self, ours: RangeInclusive<i16>) -> Result<i16, WireError> {
+        let (api_key, version) = (R::KEY, *ours.end());
+        self.common_versions(api_key, ours).map(|common| *common.end()).ok_or_else(|| {
+            let api = self.apis.iter().find(|api| api.api_key == api_key);
+            let (first, last) = api.map_or((0, -1), |api| (api.min_version, api.max_version));
+            WireError::UnsupportedVersion { api_key, version, first, last }
+        })
+    }
+
+    pub(super) fn call<R: Request, T>(
+        &mut self,
+        version: i16,
+        body: &R,
+        decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
+    ) -> Result<Call<T>, WireError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation_id)
+            .with_client_id(Some(self.client_id.clone()));
+        let mut bytes = BytesMut::new();
+        header
+            .encode(&mut bytes, R::header_version(version))
+            .map_err(malformed(R::KEY, version))?;
+        // A version beyond those of `kafka-protocol` only adds tagged fields, which the caller sets.
+        body.encode(&mut bytes, version.min(R::VERSIONS.max))
+            .map_err(malformed(R::KEY, version))?;
+        Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
+    }
+}
+
+pub(super) fn decode<R: Request>(sent: Preamble, bytes: &Bytes) -> Result<R::Response, WireError> {
+    let (header, body) = guard::check_controller_response(bytes, R::KEY, sent.api_version)?
+        .decode(
+            bytes,
+            |bytes, version| ResponseHeader::decode(bytes, R::Response::header_version(version)),
+            <R::Response as Decodable>::decode,
+        )?;
+    let (expected, received) = (sent.correlation_id, header.correlation_id);
+    if expected == received { Ok(body) } else { Err(WireError::Correlation { expected, received }) }
+}

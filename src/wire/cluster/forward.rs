@@ -1,0 +1,135 @@
+//! Forwarding requests to the controller (KIP-590), and creating internal topics.
+
+use super::connection::{Call, ControllerConnection, decode};
+use super::result;
+use crate::codec::put_compact_text;
+use crate::error_code::ErrorCode;
+use crate::metadata::CoordinatorType;
+use crate::wire::{WireError, text};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::net::IpAddr;
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::EnvelopeRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+
+/// The versions of an API that a broker forwards to the controller; `None` for other APIs.
+///
+/// Decide by the [`Preamble`](crate::wire::Preamble): a forwarded request need not be decoded.
+pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
+    Some(match api_key {
+        // CreateTopics
+        19 => 2..=7,
+        // DeleteTopics
+        20 => 1..=6,
+        // CreateAcls, DeleteAcls, CreateDelegationToken
+        30 | 31 | 38 => 1..=3,
+        // AlterConfigs, ElectLeaders, DescribeQuorum, UpdateFeatures
+        33 | 43 | 55 | 57 => 0..=2,
+        // CreatePartitions
+        37 => 0..=3,
+        // RenewDelegationToken, ExpireDelegationToken
+        39 | 40 => 1..=2,
+        // IncrementalAlterConfigs, AlterPartitionReassignments, AlterClientQuotas, AddRaftVoter
+        44 | 45 | 49 | 80 => 0..=1,
+        // ListPartitionReassignments, AlterUserScramCredentials, UnregisterBroker, RemoveRaftVoter,
+        // UnregisterController
+        46 | 51 | 64 | 81 | 94 => 0..=0,
+        _ => return None,
+    })
+}
+
+/// The client on whose behalf a request is forwarded. Kafka: `KafkaPrincipal`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the fields of DefaultPrincipalData")]
+pub struct Principal<'a> {
+    /// Usually `User`.
+    pub principal_type: &'a str,
+    /// The name.
+    pub name: &'a str,
+    /// Whether the client authenticated with a delegation token.
+    pub is_token_authenticated: bool,
+}
+
+impl Principal<'_> {
+    /// The principal of a connection without authentication.
+    pub const ANONYMOUS: Self =
+        Self { principal_type: "User", name: "ANONYMOUS", is_token_authenticated: false };
+
+    /// The bytes that Kafka's default principal builder reads.
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = Vec::from(0_i16.to_be_bytes());
+        put_compact_text(Some(self.principal_type), &mut bytes);
+        put_compact_text(Some(self.name), &mut bytes);
+        bytes.extend([u8::from(self.is_token_authenticated), 0]);
+        bytes.into()
+    }
+}
+
+/// What the broker does with the controller's response to a forwarded request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Forwarded {
+    /// Send these bytes to the client, after their length. They include the header.
+    Response(Bytes),
+    /// The node is not the active controller. Find that one and forward the request again.
+    NotController,
+    /// The controller cannot read the request. Close the client's connection.
+    Close,
+    /// The controller refused the envelope with this error. The client gets `UNKNOWN_SERVER_ERROR`.
+    Failed(ErrorCode),
+}
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
+impl ControllerConnection {
+    /// `Envelope`, with a client's request from its header on, and its [`Principal::encode`].
+    pub fn forward(
+        &mut self,
+        request: Bytes,
+        principal: Bytes,
+        client: IpAddr,
+    ) -> Result<Call<Forwarded>, WireError> {
+        let address = match client {
+            IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
+            IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
+        };
+        let envelope = EnvelopeRequest::default()
+            .with_request_data(request)
+            .with_request_principal(Some(principal))
+            .with_client_host_address(address);
+        self.call(self.version::<EnvelopeRequest>(0..=0)?, &envelope, |sent, bytes| {
+            let response = decode::<EnvelopeRequest>(sent, bytes)?;
+            Ok(match result(response.error_code, response.response_data) {
+                Ok(Some(response)) => Forwarded::Response(response),
+                Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
+                Err(ErrorCode::NotController) => Forwarded::NotController,
+                Err(ErrorCode::UnsupportedVersion) => Forwarded::Close,
+                Err(error) => Forwarded::Failed(error),
+            })
+        })
+    }
+}
+
+/// The internal topic of these coordinators with Kafka's default configs, for
+/// [`ControllerConnection::create_topics`]. Kafka's defaults are 50 partitions and 3 replicas.
+///
+/// `min.insync.replicas` of `__transaction_state` is 2, or 1 if there is only one replica.
+pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> CreatableTopic {
+    let own: &[_] = match kind {
+        CoordinatorType::Group => &[("compression.type", "producer")],
+        CoordinatorType::Transaction => &[
+            ("compression.type", "uncompressed"),
+            ("min.insync.replicas", if replicas == 1 { "1" } else { "2" }),
+            ("unclean.leader.election.enable", "false"),
+        ],
+    };
+    let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
+    let configs = configs.iter().chain(own).map(|(name, value)| {
+        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+    });
+    CreatableTopic::default()
+        .with_name(text(kind.topic()).into())
+        .with_num_partitions(partitions)
+        .with_replication_factor(replicas)
+        .with_configs(configs.collect())
+}

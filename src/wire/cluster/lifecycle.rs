@@ -1,0 +1,142 @@
+//! The requests of a broker's lifecycle.
+
+use super::connection::{Call, ControllerConnection, decode};
+use super::result;
+use crate::codec::put_compact_count;
+use crate::error_code::ErrorCode;
+use crate::lifecycle::{DirectoryAssignment, Heartbeat, HeartbeatResponse, Registration};
+use crate::log_directory::LogDirectoryId;
+use crate::sort::sort;
+use crate::topic::TopicIdPartition;
+use crate::wire::{WireError, text};
+use alloc::vec::Vec;
+use kafka_protocol::messages::assign_replicas_to_dirs_request::{
+    DirectoryData, PartitionData, TopicData,
+};
+use kafka_protocol::messages::broker_registration_request::{Feature, Listener};
+use kafka_protocol::messages::{
+    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
+};
+use uuid::Uuid;
+
+/// The tag of `cordoned_log_dirs` in version 2 of `BrokerHeartbeat`, which `kafka-protocol` lacks.
+const CORDONED: i32 = 1;
+
+/// The assignments that the controller refused, or the error of the whole request.
+type Refused = Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode>;
+
+fn uuids(directories: &[LogDirectoryId]) -> Vec<Uuid> {
+    directories.iter().copied().map(Uuid::from).collect()
+}
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
+impl ControllerConnection {
+    /// `BrokerRegistration`. The response has the broker epoch.
+    ///
+    /// Versions below 4 leave out the features whose lowest level is 0 (KAFKA-17492).
+    pub fn register(
+        &mut self,
+        registration: &Registration,
+    ) -> Result<Call<Result<i64, ErrorCode>>, WireError> {
+        let version = self.version::<BrokerRegistrationRequest>(0..=4)?;
+        let listeners = registration.listeners.iter().map(|listener| {
+            Listener::default()
+                .with_name(text(&listener.name))
+                .with_host(text(&listener.host))
+                .with_port(listener.port)
+                .with_security_protocol(listener.security_protocol.id())
+        });
+        let features = registration.features.iter();
+        let features = features.filter(|it| version >= 4 || *it.levels.start() != 0).map(|it| {
+            Feature::default()
+                .with_name(text(&it.name))
+                .with_min_supported_version(*it.levels.start())
+                .with_max_supported_version(*it.levels.end())
+        });
+        let request = BrokerRegistrationRequest::default()
+            .with_broker_id(registration.broker_id.into())
+            .with_cluster_id(text(&registration.cluster_id))
+            .with_incarnation_id(registration.incarnation_id)
+            .with_listeners(listeners.collect())
+            .with_features(features.collect())
+            .with_rack(registration.rack.as_deref().map(text))
+            .with_log_dirs(uuids(&registration.directories))
+            .with_previous_broker_epoch(registration.previous_epoch.unwrap_or(-1));
+        self.call(version, &request, |sent, bytes| {
+            let response = decode::<BrokerRegistrationRequest>(sent, bytes)?;
+            Ok(result(response.error_code, response.broker_epoch))
+        })
+    }
+
+    /// `BrokerHeartbeat`.
+    pub fn heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+    ) -> Result<Call<Result<HeartbeatResponse, ErrorCode>>, WireError> {
+        let version = self.version::<BrokerHeartbeatRequest>(0..=2)?;
+        let mut request = BrokerHeartbeatRequest::default()
+            .with_broker_id(heartbeat.broker_id.into())
+            .with_broker_epoch(heartbeat.broker_epoch)
+            .with_current_metadata_offset(heartbeat.metadata_offset)
+            .with_want_fence(heartbeat.want_fence)
+            .with_want_shut_down(heartbeat.want_shut_down);
+        if version >= 1 {
+            request.offline_log_dirs = uuids(&heartbeat.offline_directories);
+        }
+        if let Some(cordoned) = heartbeat.cordoned_directories.as_ref().filter(|_| version >= 2) {
+            let mut field = Vec::new();
+            put_compact_count(Some(cordoned.len()), &mut field);
+            field.extend(cordoned.iter().flat_map(|id| id.as_u128().to_be_bytes()));
+            request.unknown_tagged_fields.insert(CORDONED, field.into());
+        }
+        self.call(version, &request, |sent, bytes| {
+            let it = decode::<BrokerHeartbeatRequest>(sent, bytes)?;
+            let response =
+                HeartbeatResponse::new(it.is_caught_up, it.is_fenced, it.should_shut_down);
+            Ok(result(it.error_code, response))
+        })
+    }
+
+    /// `AssignReplicasToDirs`. The response has the assignments that failed.
+    pub fn assign_replicas_to_dirs(
+        &mut self,
+        broker_id: i32,
+        broker_epoch: i64,
+        assignments: &[DirectoryAssignment],
+    ) -> Result<Call<Refused>, WireError> {
+        let version = self.version::<AssignReplicasToDirsRequest>(0..=0)?;
+        let mut sorted = assignments.to_vec();
+        sort(&mut sorted);
+        let topic = |of_topic: &[DirectoryAssignment]| {
+            let indexes = of_topic.iter().map(|it| it.partition.partition);
+            let partitions = indexes.map(|it| PartitionData::default().with_partition_index(it));
+            let id = of_topic.first()?.partition.topic_id.into();
+            Some(TopicData::default().with_topic_id(id).with_partitions(partitions.collect()))
+        };
+        let directories = sorted.chunk_by(|a, b| a.directory == b.directory).filter_map(|all| {
+            let topics = all.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id);
+            let directory = DirectoryData::default().with_id(all.first()?.directory.into());
+            Some(directory.with_topics(topics.filter_map(topic).collect()))
+        });
+        let request = AssignReplicasToDirsRequest::default()
+            .with_broker_id(broker_id.into())
+            .with_broker_epoch(broker_epoch)
+            .with_directories(directories.collect());
+        self.call(version, &request, |sent, bytes| {
+            let response = decode::<AssignReplicasToDirsRequest>(sent, bytes)?;
+            let mut refused = Vec::new();
+            for directory in &response.directories {
+                for topic in &directory.topics {
+                    refused.extend(topic.partitions.iter().filter_map(|it| {
+                        let partition =
+                            TopicIdPartition::new(topic.topic_id.into(), it.partition_index);
+                        let assignment =
+                            DirectoryAssignment { directory: directory.id.into(), partition };
+                        Some((assignment, result(it.error_code, ()).err()?))
+                    }));
+                }
+            }
+            Ok(result(response.error_code, refused))
+        })
+    }
+}

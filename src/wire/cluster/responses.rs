@@ -1,0 +1,389 @@
+//! The responses that a broker makes from its image. Kafka: `KafkaApis`, `KRaftMetadataCache`.
+
+use crate::error_code::ErrorCode;
+use crate::metadata::features::KRAFT_VERSION;
+use crate::metadata::{
+    ClusterImage, CoordinatorPartitions, CoordinatorType, ListenerView, MetadataImage as _,
+    PartitionRegistration, SupportedFeature, TopicView,
+};
+use crate::sort::sort;
+use crate::topic::{TopicId, TopicName};
+use crate::wire::text;
+use alloc::vec::Vec;
+use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_topic_partitions_response::{
+    Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    ApiVersionsResponse, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FindCoordinatorRequest,
+    FindCoordinatorResponse, MetadataRequest, MetadataResponse,
+};
+
+/// The authorized operations on a topic and on the cluster without an authorizer: all of them.
+const TOPIC_OPERATIONS: i32 = 3576;
+const CLUSTER_OPERATIONS: i32 = 8096;
+
+/// One image as the clients of one listener see it, with the broker's configs that matter to them.
+///
+/// The responses are those of a broker without an authorizer. Brokers, topics and partitions are in
+/// ascending order. Each response costs O(its size × log *n*).
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ClusterView<'a> {
+    /// The image and the listener.
+    pub view: ListenerView<'a>,
+    /// The cluster id.
+    pub cluster_id: &'a str,
+    /// The broker to which clients send admin requests: by default the lowest alive one. Kafka
+    /// draws one of [`ClusterImage::alive_brokers`] for each response.
+    pub controller_id: Option<i32>,
+    /// `auto.create.topics.enable`: true by default.
+    pub auto_create_topics: bool,
+    /// `max.request.partition.size.limit`: 2,000 by default.
+    pub partitions_max: i32,
+    /// How ids are mapped to coordinators.
+    pub coordinator_partitions: CoordinatorPartitions,
+}
+
+impl<'a> ClusterView<'a> {
+    /// The view for requests that arrive on `listener`, with Kafka's default configs.
+    pub fn new(image: &'a ClusterImage, listener: &'a str, cluster_id: &'a str) -> Self {
+        Self {
+            view: image.on_listener(listener),
+            cluster_id,
+            controller_id: image.alive_brokers().next(),
+            auto_create_topics: true,
+            partitions_max: 2_000,
+            coordinator_partitions: CoordinatorPartitions::default(),
+        }
+    }
+
+    /// The response to `Metadata`, and the topics that the broker should ask the controller to
+    /// create. The response does not wait for that.
+    pub fn metadata(
+        &self,
+        request: &MetadataRequest,
+        version: i16,
+    ) -> (MetadataResponse, Vec<TopicName>) {
+        let image = self.view.image();
+        let requested =
+            request.topics.as_deref().filter(|topics| version > 0 || !topics.is_empty());
+        let entries = requested.unwrap_or_default();
+        let ids = distinct(
+            entries.iter().map(|it| TopicId::from(it.topic_id)).filter(|id| !id.is_zero()),
+        );
+        let lacks_name = entries.iter().any(|topic| topic.name.is_none());
+        if version < 12 && (lacks_name || !ids.is_empty()) {
+            return (metadata_error(entries, ErrorCode::InvalidRequest), Vec::new());
+        }
+        if lacks_name && ids.is_empty() {
+            // Kafka fails on an entry that has neither a name nor an id.
+            return (metadata_error(entries, ErrorCode::UnknownServerError), Vec::new());
+        }
+        let names = match requested {
+            None => image.topics().map(TopicView::name).collect(),
+            Some(_) if ids.is_empty() => {
+                distinct(entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())))
+            }
+            // As in Kafka, names are ignored if any entry has an id.
+            Some(_) => distinct(ids.iter().filter_map(|&id| Some(image.topic_by_id(id)?.name()))),
+        };
+        let unknown = ids.iter().filter(|&&id| image.topic_by_id(id).is_none()).map(|&id| {
+            let topic = MetadataResponseTopic::default().with_name(None).with_topic_id(id.into());
+            topic.with_error_code(ErrorCode::UnknownTopicId.code())
+        });
+        let (mut topics, mut missing): (Vec<_>, _) = (unknown.collect(), Vec::new());
+        let may_create = self.auto_create_topics && request.allow_auto_topic_creation;
+        for name in names {
+            let found = image.topic_by_name(name);
+            let mut topic = MetadataResponseTopic::default()
+                .with_name(Some(text(name).into()))
+                .with_topic_id(found.map(TopicView::id).unwrap_or_default().into())
+                .with_is_internal(is_internal(name));
+            if let Some(found) = found.filter(|topic| topic.partition_count() > 0) {
+                let partitions = image.partitions(found.id());
+                topic.partitions = partitions.map(|it| self.partition(it, version)).collect();
+            } else if requested.is_none() {
+                continue;
+            } else {
+                topic.error_code = missing_topic_error(name).code();
+                if may_create {
+                    topic.topic_id = TopicId::ZERO.into();
+                    missing.extend(is_valid_name(name).then(|| TopicName::from(name)));
+                }
+            }
+            if request.include_topic_authorized_operations {
+                topic.topic_authorized_operations = TOPIC_OPERATIONS;
+            }
+            topics.push(topic);
+        }
+        let brokers = self.view.nodes().filter(|node| !node.is_fenced).map(|node| {
+            MetadataResponseBroker::default()
+                .with_node_id(node.id.into())
+                .with_host(text(node.host))
+                .with_port(node.port.into())
+                .with_rack(node.rack.map(text))
+        });
+        let mut response = MetadataResponse::default()
+            .with_brokers(brokers.collect())
+            .with_cluster_id(Some(text(self.cluster_id)))
+            .with_controller_id(self.controller_id.unwrap_or(-1).into())
+            .with_topics(topics);
+        if request.include_cluster_authorized_operations {
+            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        }
+        (response, missing)
+    }
+
+    fn partition(
+        &self,
+        (index, partition): (i32, &PartitionRegistration),
+        version: i16,
+    ) -> MetadataResponsePartition {
+        // Version 0 leaves out the replicas that clients cannot reach.
+        let is_listed = |&id: &i32| version > 0 || self.view.alive_node(id).is_some();
+        let listed = |list: &[i32]| broker_ids(list.iter().copied().filter(is_listed));
+        let (replicas, isr) = (listed(partition.replicas()), listed(partition.isr()));
+        let is_whole =
+            replicas.len() + isr.len() == partition.replicas().len() + partition.isr().len();
+        let registered = partition.leader().filter(|&id| self.view.image().broker(id).is_some());
+        let leader = registered.filter(|&id| self.view.node(id).is_some());
+        let error = match (registered, leader) {
+            (Some(_), None) if version >= 6 => ErrorCode::ListenerNotFound,
+            (_, None) => ErrorCode::LeaderNotAvailable,
+            _ if is_whole => ErrorCode::None,
+            _ => ErrorCode::ReplicaNotAvailable,
+        };
+        MetadataResponsePartition::default()
+            .with_error_code(error.code())
+            .with_partition_index(index)
+            .with_leader_id(leader.unwrap_or(-1).into())
+            .with_leader_epoch(partition.leader_epoch())
+            .with_replica_nodes(replicas)
+            .with_isr_nodes(isr)
+            .with_offline_replicas(broker_ids(self.view.offline_replicas(partition)))
+    }
+
+    /// The response to `DescribeCluster`.
+    pub fn describe_cluster(&self, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+        let response = DescribeClusterResponse::default();
+        if request.endpoint_type != 1 {
+            let error = match request.endpoint_type {
+                2 => ErrorCode::MismatchedEndpointType,
+                _ => ErrorCode::UnsupportedEndpointType,
+            };
+            let message = text("A broker describes only endpoints of type BROKER.");
+            return response.with_error_code(error.code()).with_error_message(Some(message));
+        }
+        let nodes =
+            || self.view.nodes().filter(|it| request.include_fenced_brokers || !it.is_fenced);
+        let controller = self.controller_id.filter(|&id| nodes().any(|node| node.id == id));
+        let brokers = nodes().map(|node| {
+            DescribeClusterBroker::default()
+                .with_broker_id(node.id.into())
+                .with_host(text(node.host))
+                .with_port(node.port.into())
+                .with_rack(node.rack.map(text))
+                .with_is_fenced(node.is_fenced)
+        });
+        let operations = request.include_cluster_authorized_operations;
+        response
+            .with_cluster_id(text(self.cluster_id))
+            .with_controller_id(controller.unwrap_or(-1).into())
+            .with_brokers(brokers.collect())
+            .with_cluster_authorized_operations(if operations {
+                CLUSTER_OPERATIONS
+            } else {
+                i32::MIN
+            })
+    }
+
+    /// The response to `DescribeTopicPartitions`: one page of partitions.
+    pub fn describe_topic_partitions(
+        &self,
+        request: &DescribeTopicPartitionsRequest,
+    ) -> DescribeTopicPartitionsResponse {
+        let image = self.view.image();
+        let named = |name| {
+            DescribeTopicPartitionsResponseTopic::default().with_name(Some(text(name).into()))
+        };
+        let requested = || request.topics.iter().map(|topic| topic.name.as_str());
+        let cursor = request.cursor.as_ref().map(|it| (it.topic_name.as_str(), it.partition_index));
+        let (first_name, first_index) = cursor.unwrap_or_default();
+        let mut response = DescribeTopicPartitionsResponse::default();
+        let is_all = request.topics.is_empty();
+        if first_index < 0 || cursor.is_some() && !is_all && !requested().any(|it| it == first_name)
+        {
+            let refuse = |name| named(name).with_error_code(ErrorCode::InvalidRequest.code());
+            return response.with_topics(requested().map(refuse).collect());
+        }
+        let all = is_all.then(|| image.topic_names_from(first_name)).into_iter().flatten();
+        let mut room = request.response_partition_limit.min(self.partitions_max).max(1);
+        for name in all.chain(distinct(requested().filter(|&name| name >= first_name))) {
+            let cursor = |index| {
+                Cursor::default().with_topic_name(text(name).into()).with_partition_index(index)
+            };
+            if room == 0 {
+                return response.with_next_cursor(Some(cursor(0)));
+            }
+            let topic = named(name).with_topic_authorized_operations(TOPIC_OPERATIONS);
+            let topic = topic.with_is_internal(is_internal(name));
+            let Some(found) = image.topic_by_name(name) else {
+                response.topics.push(topic.with_error_code(missing_topic_error(name).code()));
+                continue;
+            };
+            let start = if name == first_name { first_index } else { 0 };
+            let end = start.saturating_add(room).min(found.partition_count());
+            room -= (end - start).max(0);
+            let partitions = (start..end).filter_map(|index| {
+                Some(self.described_partition(index, image.partition(found.id(), index)?))
+            });
+            response
+                .topics
+                .push(topic.with_topic_id(found.id().into()).with_partitions(partitions.collect()));
+            if end < found.partition_count() {
+                return response.with_next_cursor(Some(cursor(end)));
+            }
+        }
+        response
+    }
+
+    fn described_partition(
+        &self,
+        index: i32,
+        partition: &PartitionRegistration,
+    ) -> DescribeTopicPartitionsResponsePartition {
+        let list = |list: &[i32]| broker_ids(list.iter().copied());
+        let leader = partition.leader().filter(|&id| self.view.node(id).is_some());
+        DescribeTopicPartitionsResponsePartition::default()
+            .with_partition_index(index)
+            .with_leader_id(leader.unwrap_or(-1).into())
+            .with_leader_epoch(partition.leader_epoch())
+            .with_replica_nodes(list(partition.replicas()))
+            .with_isr_nodes(list(partition.isr()))
+            .with_eligible_leader_replicas(Some(list(partition.elr())))
+            .with_last_known_elr(Some(list(partition.last_known_elr())))
+            .with_offline_replicas(broker_ids(self.view.offline_replicas(partition)))
+    }
+
+    /// The response to `FindCoordinator`, and the coordinators whose
+    /// [`internal_topic`](super::internal_topic) the broker should ask the controller to create.
+    ///
+    /// Share groups have no coordinator.
+    pub fn find_coordinator(
+        &self,
+        request: &FindCoordinatorRequest,
+        version: i16,
+    ) -> (FindCoordinatorResponse, Option<CoordinatorType>) {
+        let kind = match request.key_type {
+            0 => Ok(CoordinatorType::Group),
+            1 => Ok(CoordinatorType::Transaction),
+            2 if version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
+            _ => Err(ErrorCode::InvalidRequest),
+        };
+        let find = |key: &str| {
+            let node = kind.and_then(|kind| {
+                let node = self.view.coordinator(kind, key, &self.coordinator_partitions);
+                node.ok_or(ErrorCode::CoordinatorNotAvailable)
+            });
+            let (error, id, host, port) = match node {
+                Ok(node) => (ErrorCode::None, node.id, node.host, node.port.into()),
+                Err(error) => (error, -1, "", -1),
+            };
+            let coordinator = Coordinator::default().with_error_code(error.code());
+            coordinator.with_node_id(id.into()).with_host(text(host)).with_port(port)
+        };
+        let response = FindCoordinatorResponse::default();
+        let response = if version < 4 {
+            let Coordinator { error_code, node_id, host, port, .. } = find(&request.key);
+            response
+                .with_error_code(error_code)
+                .with_node_id(node_id)
+                .with_host(host)
+                .with_port(port)
+        } else {
+            let keys = request.coordinator_keys.iter();
+            response.with_coordinators(keys.map(|key| find(key).with_key(key.clone())).collect())
+        };
+        let has_keys = version < 4 || !request.coordinator_keys.is_empty();
+        let is_missing =
+            |&kind: &_| self.coordinator_partitions.get(self.view.image(), kind).is_none();
+        (response, kind.ok().filter(|kind| has_keys && is_missing(kind)))
+    }
+
+    /// Adds the features to a response to `ApiVersions`: those of the broker's registration, and
+    /// the finalized ones of the image, with the level of `kraft.version` from the quorum.
+    pub fn with_features(
+        &self,
+        response: ApiVersionsResponse,
+        version: i16,
+        supported: &[SupportedFeature],
+        kraft_version: i16,
+    ) -> ApiVersionsResponse {
+        if version < 3 {
+            return response;
+        }
+        let image = self.view.image();
+        // Older clients fail on a minimum of 0 (KAFKA-17011).
+        let supported = supported.iter().filter(|it| version >= 4 || *it.levels.start() != 0);
+        let supported = supported.map(|it| {
+            let key = SupportedFeatureKey::default().with_name(text(&it.name));
+            key.with_min_version(*it.levels.start()).with_max_version(*it.levels.end())
+        });
+        let kraft = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
+        let finalized = image.features().chain(kraft).map(|(name, level)| {
+            let key = FinalizedFeatureKey::default().with_name(text(name));
+            key.with_min_version_level(level).with_max_version_level(level)
+        });
+        response
+            .with_supported_features(supported.collect())
+            .with_finalized_features(finalized.collect())
+            .with_finalized_features_epoch(image.metadata_version().map_or(-1, |_| image.offset()))
+    }
+}
+
+fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    sort(&mut items);
+    items.dedup();
+    items
+}
+
+fn broker_ids(ids: impl Iterator<Item = i32>) -> Vec<BrokerId> {
+    ids.map(BrokerId).collect()
+}
+
+fn is_internal(name: &str) -> bool {
+    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
+fn is_valid_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=249).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_legal)
+}
+
+fn missing_topic_error(name: &str) -> ErrorCode {
+    if is_valid_name(name) {
+        ErrorCode::UnknownTopicOrPartition
+    } else {
+        ErrorCode::InvalidTopicException
+    }
+}
+
+/// The error of a whole `Metadata` request.
+fn metadata_error(entries: &[MetadataRequestTopic], error: ErrorCode) -> MetadataResponse {
+    let topics = entries.iter().map(|entry| {
+        MetadataResponseTopic::default()
+            .with_error_code(error.code())
+            .with_name(Some(entry.name.clone().unwrap_or_default()))
+            .with_topic_id(entry.topic_id)
+    });
+    MetadataResponse::default().with_error_code(error.code()).with_topics(topics.collect())
+}

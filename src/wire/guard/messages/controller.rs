@@ -1,0 +1,90 @@
+//! The controller's responses to a broker.
+
+use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
+use crate::wire::guard::schema::{
+    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, response,
+};
+use kafka_protocol::messages::{
+    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
+    CreateTopicsRequest, EnvelopeRequest,
+};
+
+const THROTTLE: Field = Field::new("throttle_time_ms", INT32);
+const ERROR: Field = Field::new("error_code", INT16);
+
+/// By API key. Only `wire::cluster` decodes these.
+pub(in crate::wire::guard) const RESPONSES: &[Message] = &[
+    Message {
+        flexible_from: 5,
+        fields: &[
+            THROTTLE,
+            Field::new(
+                "topics",
+                Array(&Struct(&[
+                    Field::new("name", String),
+                    Field::new("topic_id", UUID).since(7),
+                    ERROR,
+                    Field::new("error_message", String).nullable(),
+                    Field::tagged(0, "topic_config_error_code", INT16).since(5),
+                    Field::new("num_partitions", INT32).since(5),
+                    Field::new("replication_factor", INT16).since(5),
+                    Field::new(
+                        "configs",
+                        Array(&Struct(&[
+                            Field::new("name", String),
+                            Field::new("value", String).nullable(),
+                            Field::new("read_only", BOOLEAN),
+                            Field::new("config_source", INT8),
+                            Field::new("is_sensitive", BOOLEAN),
+                        ])),
+                    )
+                    .since(5)
+                    .nullable(),
+                ])),
+            ),
+        ],
+        ..response::<CreateTopicsRequest>()
+    },
+    Message {
+        fields: &[Field::new("response_data", Bytes).nullable(), ERROR],
+        ..response::<EnvelopeRequest>()
+    },
+    Message {
+        fields: &[THROTTLE, ERROR, Field::new("broker_epoch", INT64)],
+        ..response::<BrokerRegistrationRequest>()
+    },
+    Message {
+        last_version: 2,
+        fields: &[
+            THROTTLE,
+            ERROR,
+            Field::new("is_caught_up", BOOLEAN),
+            Field::new("is_fenced", BOOLEAN),
+            Field::new("should_shut_down", BOOLEAN),
+        ],
+        ..response::<BrokerHeartbeatRequest>()
+    },
+    Message {
+        fields: &[
+            THROTTLE,
+            ERROR,
+            Field::new(
+                "directories",
+                Array(&Struct(&[
+                    Field::new("id", UUID),
+                    Field::new(
+                        "topics",
+                        Array(&Struct(&[
+                            Field::new("topic_id", UUID),
+                            Field::new(
+                                "partitions",
+                                Array(&Struct(&[Field::new("partition_index", INT32), ERROR])),
+                            ),
+                        ])),
+                    ),
+                ])),
+            ),
+        ],
+        ..response::<AssignReplicasToDirsRequest>()
+    },
+];

@@ -1,0 +1,159 @@
+//! The invariants CM-9 to CM-11 of the lifecycle, its config and its files.
+
+use crate::large_cluster::{records, topic_id, value};
+use crate::metadata_log::batch;
+use kafka_coordination::lifecycle::{
+    AdvertisedListener, BrokerLifecycle, BrokerState, CleanShutdown, HeartbeatResponse,
+    LifecycleConfig, LifecycleEffect, MetaProperties, Registration, directory_assignments,
+};
+use kafka_coordination::metadata::record::{FeatureLevelRecord, RegisterBrokerRecord};
+use kafka_coordination::metadata::{MetadataLoader, SecurityProtocol};
+use kafka_coordination::{ErrorCode, LogDirectoryId, Monotonic, RequestId, SeededRandom};
+use proptest::prelude::*;
+
+const DIRECTORY: LogDirectoryId = LogDirectoryId::from_u128(1_000);
+const START: Monotonic = Monotonic::from_millis(0);
+
+fn config() -> LifecycleConfig {
+    let mut registration = Registration::new(1, "cluster", &mut SeededRandom::new(1));
+    registration.listeners.push(AdvertisedListener::new("A", "b1", 9092, SecurityProtocol::Ssl));
+    registration.directories.push(DIRECTORY);
+    LifecycleConfig::new(registration)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn cm_9_to_11_hold_for_any_inputs(
+        inputs in prop::collection::vec((0..40_u8, any::<[bool; 3]>(), 0..3_000_i64), 0..200),
+    ) {
+        let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
+        let (mut now, mut state, mut is_ready, mut offset) = (START, BrokerState::Starting, false, -1);
+        let mut in_flight: Option<RequestId> = None;
+        for (input, [a, b, c], number) in inputs {
+            while let Some(effect) = lifecycle.poll_effect() {
+                match effect {
+                    LifecycleEffect::Register { request } => prop_assert!(in_flight.replace(request).is_none(), "CM-9"),
+                    LifecycleEffect::Heartbeat { request, heartbeat } => {
+                        prop_assert!(in_flight.replace(request).is_none(), "CM-9");
+                        prop_assert_eq!(heartbeat.want_fence, !is_ready, "CM-10");
+                        prop_assert_eq!(heartbeat.metadata_offset, offset, "CM-11");
+                    }
+                    _ => {}
+                }
+            }
+            prop_assert!(std::mem::replace(&mut state, lifecycle.state()) <= state, "CM-10");
+            if state == BrokerState::ShuttingDown {
+                prop_assert_eq!(lifecycle.next_deadline(), None);
+            } else if in_flight.is_none() {
+                // A request is scheduled within the interval, unless the registration times out.
+                let mut later = lifecycle.clone();
+                later.handle_timeout(now.saturating_add(2_000));
+                let sent = |it: &BrokerLifecycle| it.stats().registrations + it.stats().heartbeats;
+                prop_assert!(sent(&later) > sent(&lifecycle) || later.state() > state, "CM-9");
+                prop_assert!(lifecycle.next_deadline().is_some_and(|at| at <= now.saturating_add(2_000)));
+            }
+            match input {
+                0..20 => {
+                    // Also a response to no request, and one of the wrong kind.
+                    let request = in_flight.take_if(|_| input > 0).unwrap_or(RequestId(u64::MAX));
+                    let result = if input < 4 { Err(ErrorCode::StaleBrokerEpoch) } else { Ok(number) };
+                    lifecycle.handle_registration_response(request, result, now);
+                    lifecycle.handle_heartbeat_response(request, result.map(|_| HeartbeatResponse::new(a, b, c)), now);
+                }
+                20..32 => {
+                    now = now.saturating_add(number);
+                    lifecycle.handle_timeout(now);
+                }
+                32 | 33 => {
+                    offset += number;
+                    lifecycle.published(offset, 33);
+                }
+                34 | 35 => {
+                    is_ready = true;
+                    lifecycle.ready(now);
+                }
+                36 => lifecycle.register_again(now),
+                37 => lifecycle.directory_failed(DIRECTORY, now),
+                38 => lifecycle.cordon(&[DIRECTORY], now),
+                _ if a => lifecycle.shut_down(now),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_configs_are_rejected() {
+    let changes: [fn(&mut LifecycleConfig); 7] = [
+        |it| it.heartbeat_interval_ms = 0,
+        |it| it.registration.broker_id = -1,
+        |it| it.registration.listeners.clear(),
+        |it| it.registration.listeners[0].name = "lower".into(),
+        |it| it.registration.directories.push(DIRECTORY),
+        |it| it.registration.directories.push(LogDirectoryId::LOST),
+        |it| it.registration.features[0].levels = 7..=34,
+    ];
+    for change in changes {
+        let mut config = config();
+        change(&mut config);
+        assert!(BrokerLifecycle::start(config, START).is_err());
+    }
+}
+
+#[test]
+fn an_image_shows_unsupported_features_misplaced_replicas_and_missing_directories() {
+    let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
+    lifecycle.handle_registration_response(RequestId(0), Ok(5), START);
+    lifecycle.handle_heartbeat_response(
+        RequestId(1),
+        Ok(HeartbeatResponse::new(true, true, false)),
+        START,
+    );
+    let incarnation_id = lifecycle.registration().incarnation_id;
+    let mut values = records(1, 2);
+    values.push(value(RegisterBrokerRecord { broker_id: 1, incarnation_id, ..Default::default() }));
+    for name in ["group.version", "new.version"] {
+        values.push(value(FeatureLevelRecord { name: name.into(), feature_level: 2 }));
+    }
+    let mut loader = MetadataLoader::new();
+    loader.load_batches(&batch(0, 1, &values)).unwrap();
+    let update = loader.publish().unwrap();
+    let unsupported = lifecycle.registration().unsupported_features(update.image());
+    assert_eq!(unsupported, [("group.version", 2), ("new.version", 2)]);
+    // Broker 1 is the second replica of partition 0, whose directory is 101.
+    let misplaced = directory_assignments(&update, 1, |_| LogDirectoryId::from_u128(101));
+    assert!(
+        misplaced
+            .iter()
+            .map(|it| (it.partition.topic_id, it.partition.partition))
+            .eq([(topic_id(0), 1)])
+    );
+    lifecycle.handle_update(&update, START);
+    assert_eq!(lifecycle.stats().registrations, 2);
+}
+
+#[test]
+fn the_files_are_those_of_kafka() {
+    let file = "#\n#Thu Jan 01 00:00:00 UTC 2026\nnode.id=2\nversion=1\ncluster.id=q1Sh\n";
+    let mut meta = MetaProperties::parse(file).unwrap();
+    assert_eq!((meta.verify("q1Sh", 2), meta.directory_id), (Ok(()), None));
+    assert!(meta.verify("q1Sh", 3).is_err() && meta.verify("other", 2).is_err());
+    meta.directory_id = Some(DIRECTORY);
+    assert_eq!(MetaProperties::parse(&meta.to_file()), Ok(meta));
+    for line in ["version=0", "node.id=x", "cluster.id=", "directory.id=AAAAAAAAAAAAAAAAAAAAAQ"] {
+        assert!(MetaProperties::parse(&format!("{file}{line}")).is_err(), "{line}");
+    }
+
+    let file = r#"{"version":0,"brokerEpoch":401}"#;
+    let clean = CleanShutdown::parse(file);
+    assert_eq!(clean.map(CleanShutdown::to_file).as_deref(), Some(file));
+    assert!((0..file.len()).all(|length| CleanShutdown::parse(&file[..length]).is_none()));
+    assert_eq!(CleanShutdown::previous_epoch([clean, clean]), Some(401));
+    assert_eq!(CleanShutdown::previous_epoch([clean, None]), None);
+    assert_eq!(
+        CleanShutdown::previous_epoch([clean, Some(CleanShutdown { broker_epoch: 1 })]),
+        None
+    );
+}

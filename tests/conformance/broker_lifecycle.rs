@@ -1,0 +1,281 @@
+//! A broker's lifecycle, and its messages to the controller.
+
+use crate::fields::{Fields, each_answered_step, same};
+use crate::metadata_image::{ids, without_defaults};
+use crate::runner::{Outcome, Subject};
+use crate::transaction_records::{bytes_of, hex};
+use crate::value::{error_code, optional_text};
+use bytes::Bytes;
+use kafka_coordination::lifecycle::{
+    AdvertisedListener, BrokerLifecycle, BrokerState, Heartbeat, HeartbeatResponse,
+    LifecycleConfig, LifecycleEffect, Registration,
+};
+use kafka_coordination::metadata::{SecurityProtocol, SupportedFeature};
+use kafka_coordination::wire::WireError;
+use kafka_coordination::wire::cluster::{Call, ControllerConnection, Forwarded, Principal};
+use kafka_coordination::{ErrorCode, LogDirectoryId, Monotonic, RequestId, SeededRandom};
+use kafka_protocol::messages::ApiVersionsResponse;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use serde_json::{Value, json};
+use std::net::IpAddr;
+
+pub(crate) const SUBJECT: Subject =
+    Subject { folder: "broker_lifecycle", documentation: &[], replay };
+
+fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
+    match vector.text("kind")? {
+        "scenario" => scenario(vector)?,
+        "message" => message(vector)?,
+        _ => {
+            let principal = Principal {
+                principal_type: vector.text("type")?,
+                name: vector.text("principal")?,
+                is_token_authenticated: vector.boolean("token_authenticated")?,
+            };
+            same("bytes", &vector.text("bytes")?, &hex(&principal.encode()).as_str())?;
+        }
+    }
+    Ok(if vector.find("known_window").is_some() { Outcome::Deviated } else { Outcome::AsKafka })
+}
+
+fn directory(value: &Value) -> Result<LogDirectoryId, String> {
+    value.as_str().and_then(LogDirectoryId::parse).ok_or_else(|| format!("not an id: {value}"))
+}
+
+fn directories(of: &Fields<'_>, key: &str) -> Result<Vec<LogDirectoryId>, String> {
+    of.list(key)?.iter().map(directory).collect()
+}
+
+fn registration() -> Registration {
+    let mut registration = Registration::new(7, "cluster", &mut SeededRandom::new(1));
+    registration.listeners.push(AdvertisedListener::new("A", "b7", 9092, SecurityProtocol::Ssl));
+    registration
+}
+
+fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
+    let (given, steps) = (scenario.object("config")?, scenario.list("steps")?);
+    let mut config = LifecycleConfig::new(registration());
+    config.heartbeat_interval_ms = given.integer("heartbeat_interval_ms")?;
+    config.registration_timeout_ms = given.integer("registration_timeout_ms")?;
+    if let Some(timeout) = steps.iter().find_map(|step| step["timeout_ms"].as_u64()) {
+        config.directory_failure_timeout_ms = timeout as u32;
+    }
+    config.registration.directories = directories(&given, "directories")?;
+    config.registration.previous_epoch =
+        Some(given.integer("previous_epoch")?).filter(|&it| it >= 0);
+    let start = Monotonic::from_millis(steps[0]["now_ms"].as_i64().ok_or("no time")?);
+    let mut lifecycle = BrokerLifecycle::start(config, start).map_err(|error| error.to_string())?;
+    lifecycle.published(-1, 33);
+    let (mut request, mut epoch) = (RequestId(u64::MAX), None);
+    each_answered_step(scenario, |op, step, _| {
+        let now = Monotonic::from_millis(step.integer("now_ms")?);
+        run(&mut lifecycle, op, step, request, now)?;
+        lifecycle.handle_timeout(now);
+        let mut actual = json!({});
+        while let Some(effect) = lifecycle.poll_effect() {
+            let (key, value) = match effect {
+                LifecycleEffect::Register { request: id } => {
+                    request = id;
+                    let it = lifecycle.registration();
+                    let (epoch, directories) =
+                        (it.previous_epoch.unwrap_or(-1), ids(&it.directories));
+                    (
+                        "sent",
+                        json!({"request": "registration", "previous_epoch": epoch, "directories": directories}),
+                    )
+                }
+                LifecycleEffect::Heartbeat { request: id, heartbeat } => {
+                    request = id;
+                    ("sent", sent(&heartbeat))
+                }
+                LifecycleEffect::Entered(state) => ("state", json!(state_name(state))),
+                LifecycleEffect::Halt { .. } => ("halt", json!(true)),
+                _ => continue,
+            };
+            assert!(key != "sent" || actual.get(key).is_none(), "two requests in one step");
+            actual[key] = value;
+        }
+        if std::mem::replace(&mut epoch, lifecycle.epoch()) != lifecycle.epoch() {
+            actual["broker_epoch"] = json!(epoch);
+        }
+        let better = step.find("better");
+        for key in ["state", "broker_epoch", "sent", "halt"] {
+            let of_kafka = step.find(key);
+            if actual["state"] != "SHUTTING_DOWN" || !matches!(key, "sent" | "halt") {
+                same(key, &better.map_or(of_kafka, |better| better.get(key)), &actual.get(key))?;
+            }
+        }
+        Ok(())
+    })
+}
+
+fn run(
+    lifecycle: &mut BrokerLifecycle,
+    op: &str,
+    step: &Fields<'_>,
+    request: RequestId,
+    now: Monotonic,
+) -> Result<(), String> {
+    match op {
+        "start" | "tick" => {}
+        "published" => {
+            lifecycle.published(step.integer("offset")?, step.integer("metadata_version")?);
+        }
+        "registered" => {
+            lifecycle.handle_registration_response(request, Ok(step.integer("epoch")?), now);
+        }
+        "heartbeat_answered" => {
+            let [caught_up, fenced, shut_down] =
+                ["caught_up", "fenced", "shut_down"].map(|it| step.boolean(it));
+            let response = HeartbeatResponse::new(caught_up?, fenced?, shut_down?);
+            lifecycle.handle_heartbeat_response(request, Ok(response), now);
+        }
+        "refused" | "failed" => {
+            let error = if op == "failed" {
+                ErrorCode::RequestTimedOut
+            } else {
+                error_code(step.text("error")?)?
+            };
+            // The one that does not match the request in flight is ignored.
+            lifecycle.handle_registration_response(request, Err(error), now);
+            lifecycle.handle_heartbeat_response(request, Err(error), now);
+        }
+        "ready" => lifecycle.ready(now),
+        "controlled_shutdown" => lifecycle.shut_down(now),
+        "stop" => lifecycle.close(),
+        "register_again" => lifecycle.register_again(now),
+        "directory_failed" => {
+            step.value("timeout_ms")?;
+            lifecycle.directory_failed(directory(step.value("directory")?)?, now);
+        }
+        "cordoned" => lifecycle.cordon(&directories(step, "directories")?, now),
+        _ => return Err(format!("unknown op {op}")),
+    }
+    Ok(())
+}
+
+fn sent(it: &Heartbeat) -> Value {
+    let mut sent = without_defaults(json!({
+        "request": "heartbeat", "epoch": it.broker_epoch, "offset": it.metadata_offset,
+        "want_fence": it.want_fence, "want_shut_down": it.want_shut_down,
+        "offline": ids(&it.offline_directories),
+    }));
+    if let Some(cordoned) = &it.cordoned_directories {
+        sent["cordoned"] = ids(cordoned);
+    }
+    sent
+}
+
+const fn state_name(state: BrokerState) -> &'static str {
+    match state {
+        BrokerState::Starting => "STARTING",
+        BrokerState::Recovery => "RECOVERY",
+        BrokerState::Running => "RUNNING",
+        BrokerState::PendingControlledShutdown => "PENDING_CONTROLLED_SHUTDOWN",
+        _ => "SHUTTING_DOWN",
+    }
+}
+
+/// The body of a request whose client id is empty.
+fn body<T>(call: Result<Call<T>, WireError>) -> Result<Vec<u8>, String> {
+    Ok(call.map_err(|error| error.to_string())?.bytes()[11..].to_vec())
+}
+
+/// Decodes the body of the response to a connection's first request.
+fn decoded<T>(call: Result<Call<T>, WireError>, body: &[u8]) -> Result<T, String> {
+    let response = Bytes::from([&[0, 0, 0, 1, 0], body].concat());
+    call.and_then(|call| call.decode(&response)).map_err(|error| error.to_string())
+}
+
+fn message(vector: &Fields<'_>) -> Result<(), String> {
+    let (version, it) = (vector.integer("version")?, vector.object("fields")?);
+    let bytes = bytes_of(vector.text("bytes")?)?;
+    let mut connection = ControllerConnection::new("");
+    let apis =
+        [58, 62, 63].map(|key| ApiVersion::default().with_api_key(key).with_max_version(version));
+    connection.set_versions(ApiVersionsResponse::default().with_api_keys(apis.into()));
+    let error =
+        it.integer("error_code").ok().and_then(ErrorCode::from_code).filter(|it| !it.is_none());
+    let data = |key| bytes_of(it.text(key)?).map(Bytes::from);
+    match vector.text("message")? {
+        "BrokerRegistrationRequest" => {
+            same("bytes", &bytes, &body(connection.register(&registered(&it)?))?)
+        }
+        "BrokerHeartbeatRequest" => {
+            let mut heartbeat = Heartbeat::default();
+            heartbeat.broker_id = it.integer("broker_id")?;
+            heartbeat.broker_epoch = it.integer("broker_epoch")?;
+            heartbeat.metadata_offset = it.integer("current_metadata_offset")?;
+            heartbeat.want_fence = it.boolean("want_fence")?;
+            heartbeat.want_shut_down = it.boolean("want_shut_down")?;
+            heartbeat.offline_directories = directories(&it, "offline_log_dirs")?;
+            heartbeat.cordoned_directories = directories(&it, "cordoned_log_dirs").ok();
+            same("bytes", &bytes, &body(connection.heartbeat(&heartbeat))?)
+        }
+        "EnvelopeRequest" => {
+            let address = data("client_host_address")?;
+            let client = <[u8; 4]>::try_from(&*address).map(IpAddr::from);
+            let client = client.or_else(|_| <[u8; 16]>::try_from(&*address).map(IpAddr::from));
+            let client = client.map_err(|error| error.to_string())?;
+            let call =
+                connection.forward(data("request_data")?, data("request_principal")?, client);
+            same("bytes", &bytes, &body(call)?)
+        }
+        "BrokerRegistrationResponse" => {
+            let expected = error.map_or(Ok(it.integer("broker_epoch")?), Err);
+            same("result", &expected, &decoded(connection.register(&registration()), &bytes)?)
+        }
+        "BrokerHeartbeatResponse" => {
+            let [a, b, c] =
+                ["is_caught_up", "is_fenced", "should_shut_down"].map(|key| it.boolean(key));
+            let expected = error.map_or(Ok(HeartbeatResponse::new(a?, b?, c?)), Err);
+            same(
+                "result",
+                &expected,
+                &decoded(connection.heartbeat(&Heartbeat::default()), &bytes)?,
+            )
+        }
+        "EnvelopeResponse" => {
+            let expected = match error {
+                None => Forwarded::Response(data("response_data")?),
+                Some(ErrorCode::NotController) => Forwarded::NotController,
+                Some(ErrorCode::UnsupportedVersion) => Forwarded::Close,
+                Some(error) => Forwarded::Failed(error),
+            };
+            let call = connection.forward(Bytes::new(), Bytes::new(), [127, 0, 0, 1].into());
+            same("result", &expected, &decoded(call, &bytes)?)
+        }
+        other => Err(format!("unknown message {other}")),
+    }
+}
+
+fn registered(it: &Fields<'_>) -> Result<Registration, String> {
+    let mut registration = Registration::new(
+        it.integer("broker_id")?,
+        it.text("cluster_id")?,
+        &mut SeededRandom::new(1),
+    );
+    registration.incarnation_id = directory(it.value("incarnation_id")?)?.into();
+    for listener in it.list("listeners")? {
+        let it = Fields::of(listener)?;
+        let protocol =
+            SecurityProtocol::from_id(it.integer("security_protocol")?).ok_or("no protocol")?;
+        let listener = AdvertisedListener::new(
+            it.text("name")?,
+            it.text("host")?,
+            it.integer("port")?,
+            protocol,
+        );
+        registration.listeners.push(listener);
+    }
+    registration.features.clear();
+    for feature in it.list("features")? {
+        let it = Fields::of(feature)?;
+        let levels = it.integer("min_supported_version")?..=it.integer("max_supported_version")?;
+        registration.features.push(SupportedFeature { name: it.text("name")?.into(), levels });
+    }
+    registration.rack = optional_text(it.value("rack")?)?.map(Into::into);
+    registration.directories = directories(it, "log_dirs")?;
+    registration.previous_epoch = Some(it.integer("previous_broker_epoch")?).filter(|&it| it >= 0);
+    Ok(registration)
+}

@@ -1,0 +1,235 @@
+//! Images loaded from the metadata log, their snapshots, and the responses made from them.
+
+use crate::fields::{Fields, each_answered_step, same};
+use crate::metadata_log::{batch, control_batch, snapshot};
+use crate::metadata_records::ToJson as _;
+use crate::runner::{Outcome, Subject};
+use crate::transaction_records::{bytes_of, hex};
+use bytes::{Bytes, BytesMut};
+use kafka_coordination::kraft::log::ControlRecord;
+use kafka_coordination::metadata::record::MetadataRecord;
+use kafka_coordination::metadata::{
+    ClusterImage, Listener, LocalReplica, MetadataLoader, SupportedFeature,
+};
+use kafka_coordination::wire::cluster::ClusterView;
+use kafka_coordination::{LogDirectoryId, TopicName};
+use kafka_protocol::messages::{DescribeClusterResponse, FindCoordinatorResponse};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use serde_json::{Map, Value, json};
+use std::fmt::{Debug, Display};
+
+pub(crate) const SUBJECT: Subject =
+    Subject { folder: "metadata_image", documentation: &[], replay };
+
+fn message(error: impl Display) -> String {
+    error.to_string()
+}
+
+fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    same("kind", &"scenario", &scenario.text("kind")?)?;
+    let broker = scenario.integer("broker_id")?;
+    let mut is_deviated = scenario.find("known_window").is_some();
+    let (mut loader, mut expected, mut position) = (MetadataLoader::new(), Map::new(), (-1, -1));
+    each_answered_step(scenario, |op, step, _| {
+        let faults = match op {
+            "commit" => loader.load_batches(&batches(step)?),
+            "snapshot" => {
+                let bytes = snapshot(&values(step)?);
+                loader.load_snapshot(step.integer("end_offset")?, step.integer("epoch")?, &bytes)
+            }
+            "write_snapshot" => return write_snapshot(loader.image(), step),
+            "ask" => return ask(loader.image(), step),
+            _ => return Err(format!("unknown op {op}")),
+        };
+        is_deviated |= step.find("kafka").is_some();
+        let faults: Value = faults.map_err(message)?.iter().map(|fault| fault.offset).collect();
+        same("faults", step.find("faults").unwrap_or(&json!([])), &faults)?;
+        let mut local = json!({});
+        if let Some(update) = loader.publish() {
+            position = (update.offset(), update.epoch());
+            let changes = update.local(broker);
+            local = without_defaults(json!({
+                "deleted": names(changes.deleted.iter()),
+                "leads": names(changes.leaders.iter()),
+                "elected": names(changes.elected()),
+                "follows": names(changes.followers.iter()),
+            }));
+        }
+        same("position", &(step.integer("offset")?, step.integer("offset_epoch")?), &position)?;
+        same("local", &step.find("local").cloned().unwrap_or_else(|| json!({})), &local)?;
+        expected.extend(step.find("image").and_then(Value::as_object).cloned().unwrap_or_default());
+        expected.retain(|_, value| !value.is_null());
+        let actual = content(loader.image());
+        let mut keys = expected.keys().chain(actual.keys());
+        keys.try_for_each(|key| same(key, &expected.get(key), &actual.get(key)))
+    })?;
+    Ok(if is_deviated { Outcome::Deviated } else { Outcome::AsKafka })
+}
+
+fn values(of: &Fields<'_>) -> Result<Vec<Vec<u8>>, String> {
+    of.list("records")?.iter().map(|value| bytes_of(value.as_str().ok_or("not hex")?)).collect()
+}
+
+fn batches(step: &Fields<'_>) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    for fields in step.list("batches")? {
+        let fields = Fields::of(fields)?;
+        let (offset, epoch) = (fields.integer("base_offset")?, fields.integer("epoch")?);
+        bytes.extend(if fields.find("control").is_some() {
+            let records = vec![ControlRecord::SnapshotFooter; fields.integer("control")?];
+            control_batch(offset, epoch, &records)
+        } else {
+            batch(offset, epoch, &values(&fields)?)
+        });
+    }
+    Ok(bytes)
+}
+
+fn names<'a>(replicas: impl Iterator<Item = &'a LocalReplica<'a>>) -> Vec<String> {
+    let mut names: Vec<_> = replicas.map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+    names.sort();
+    names
+}
+
+/// Drops the members that the vectors leave out: null, false and empty lists.
+pub(crate) fn without_defaults(mut object: Value) -> Value {
+    let defaults = [Value::Null, json!(false), json!([])];
+    object.as_object_mut().expect("an object").retain(|_, value| !defaults.contains(value));
+    object
+}
+
+pub(crate) fn ids(directories: &[LogDirectoryId]) -> Value {
+    directories.iter().map(LogDirectoryId::to_string).collect()
+}
+
+fn listeners(listeners: &[Listener]) -> Value {
+    listeners
+        .iter()
+        .map(|it| (&*it.name, json!([&*it.host, it.port, it.security_protocol])))
+        .collect()
+}
+
+fn features(features: &[SupportedFeature]) -> Value {
+    features.iter().map(|it| (&*it.name, json!([it.levels.start(), it.levels.end()]))).collect()
+}
+
+fn content(image: &ClusterImage) -> Map<String, Value> {
+    let mut all = Map::new();
+    all.extend(image.features().map(|(name, level)| (format!("feature/{name}"), json!(level))));
+    for (id, it) in image.broker_registrations() {
+        let mut broker = without_defaults(json!({
+            "epoch": it.epoch().to_json(), "incarnation": it.incarnation_id().to_json(),
+            "listeners": listeners(it.listeners()), "features": features(it.features()),
+            "rack": it.rack(), "fenced": it.is_fenced(),
+            "shutting_down": it.is_in_controlled_shutdown(), "migrating": it.is_migrating_zk_broker(),
+        }));
+        broker["directories"] = ids(it.directories());
+        if let Some(cordoned) = it.cordoned_directories() {
+            broker["cordoned"] = ids(cordoned);
+        }
+        all.insert(format!("broker/{id}"), broker);
+    }
+    for (id, it) in image.controllers() {
+        let controller = json!({
+            "incarnation": it.incarnation_id.to_json(), "listeners": listeners(&it.listeners),
+            "features": features(&it.features), "zk_migration_ready": it.is_zk_migration_ready,
+        });
+        all.insert(format!("controller/{id}"), without_defaults(controller));
+    }
+    for topic in image.topics() {
+        all.insert(format!("topic/{}", topic.name()), topic.id().to_json());
+        for (index, it) in image.partitions(topic.id()) {
+            let has_directories =
+                it.directories().iter().any(|&id| id != LogDirectoryId::MIGRATING);
+            let partition = without_defaults(json!({
+                "replicas": it.replicas(), "isr": it.isr(),
+                "leader": it.leader().unwrap_or(-1), "leader_epoch": it.leader_epoch(),
+                "partition_epoch": it.partition_epoch(), "removing": it.removing_replicas(),
+                "adding": it.adding_replicas(), "elr": it.elr(), "last_known_elr": it.last_known_elr(),
+                "recovering": it.is_recovering(),
+                "directories": has_directories.then(|| ids(it.directories())),
+            }));
+            all.insert(format!("partition/{}/{index}", topic.name()), partition);
+        }
+    }
+    for (kind, resource) in image.config_resources() {
+        for (key, value) in image.configs(kind, resource) {
+            all.insert(format!("config/{}/{resource}/{key}", kind.0), json!(value));
+        }
+    }
+    all.extend(image.next_producer_id().map(|id| ("next_producer_id".into(), id.to_json())));
+    for record in image.access_records() {
+        all.insert(format!("kept/{}", hex(&record.to_bytes(0).expect("it is valid"))), json!(true));
+    }
+    all
+}
+
+fn write_snapshot(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
+    let actual = image.snapshot_records().collect::<Result<Vec<_>, _>>().map_err(message)?;
+    let expected = values(step)?;
+    // Within a section the order is that of Kafka's hash tables.
+    let sections = |values: &[Vec<u8>]| {
+        let types =
+            values.iter().map(|value| MetadataRecord::decode(value).map(|it| it.0.record_type()));
+        let names = types.map(|it| it.map(|it| it.name().replace("Partition", "Topic")));
+        (values.first().cloned(), names.collect::<Vec<_>>())
+    };
+    same("order", &sections(&expected), &sections(&actual))?;
+    let [expected, actual] = [expected, actual].map(|values| {
+        let mut values: Vec<_> = values.iter().map(|value| hex(value)).collect();
+        values.sort();
+        values
+    });
+    same("records", &expected, &actual)
+}
+
+fn ask(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
+    let view = ClusterView::new(image, step.text("listener")?, "q1Sh-9_ISia_zwGINzRvyQ");
+    let version = step.integer("version")?;
+    let creates = match step.text("api")? {
+        "Metadata" => compare(step, |it| view.metadata(it, version), |_| ()),
+        "DescribeTopicPartitions" => {
+            compare(step, |it| (view.describe_topic_partitions(it), Vec::new()), |_| ())
+        }
+        "DescribeCluster" => compare(
+            step,
+            |it| (view.describe_cluster(it), Vec::new()),
+            |it: &mut DescribeClusterResponse| it.error_message = None,
+        ),
+        "FindCoordinator" => compare(
+            step,
+            |it| {
+                let (response, missing) = view.find_coordinator(it, version);
+                (response, missing.iter().map(|kind| kind.topic().into()).collect())
+            },
+            |it: &mut FindCoordinatorResponse| {
+                it.error_message = None;
+                it.coordinators.iter_mut().for_each(|it| it.error_message = None);
+            },
+        ),
+        api => Err(format!("unknown api {api}")),
+    };
+    let creates: Value = creates?.iter().map(TopicName::as_str).collect();
+    same("creates", step.find("creates").unwrap_or(&json!([])), &creates)
+}
+
+/// Compares the encoded response with Kafka's, without messages. Returns the topics to create.
+fn compare<Q: Decodable, R: Decodable + Encodable + PartialEq + Debug>(
+    step: &Fields<'_>,
+    respond: impl Fn(&Q) -> (R, Vec<TopicName>),
+    clear_messages: impl Fn(&mut R),
+) -> Result<Vec<TopicName>, String> {
+    let version = step.integer("version")?;
+    let bytes = |key| bytes_of(step.text(key)?).map(Bytes::from);
+    let (response, creates) =
+        respond(&Q::decode(&mut bytes("request")?, version).map_err(message)?);
+    let mut encoded = BytesMut::new();
+    response.encode(&mut encoded, version).map_err(message)?;
+    let [expected, actual] = [bytes("response")?, encoded.freeze()].map(|mut bytes| {
+        let mut response = R::decode(&mut bytes, version).map_err(message)?;
+        clear_messages(&mut response);
+        Ok::<R, String>(response)
+    });
+    same("response", &expected?, &actual?)?;
+    Ok(creates)
+}
