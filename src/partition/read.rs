@@ -316,7 +316,11 @@ impl Partition {
         };
         let offsets = fetch.fetch_offset..self.log.end_offset();
         let data = self.fetch_data(offsets, fetch.last_fetched_epoch)?;
-        Ok(self.fetch_read(data, !follower.is_in_isr))
+        // The high watermark may be waiting for a follower outside the ISR. Any other follower's
+        // fetch releases it once that one has fallen behind, so the partition is not idle yet.
+        let is_committing = self.log.high_watermark() < self.log.end_offset()
+            && !leader.is_under_min_isr(self.min_insync_replicas);
+        Ok(self.fetch_read(data, !follower.is_in_isr || is_committing))
     }
 
     #[inline]

@@ -68,6 +68,21 @@ fn an_idle_leader_has_no_deadline_and_a_lag_check_visits_only_partitions_with_wr
 }
 
 #[test]
+fn a_session_revisits_a_partition_only_outside_the_isr_or_until_its_records_are_committed() {
+    let mut host = Host::new(1);
+    host.register(1, (0, 0), &[1, 2]);
+    assert!(host.fetch(3, 0).revisit);
+    host.controller_responds(Err(ErrorCode::IneligibleReplica));
+    host.append(1, ACKS_ALL);
+    assert!(host.fetch(2, 1).revisit, "the write still waits for follower 3");
+
+    host.now = host.now.saturating_add(30_001);
+    host.fetch(2, 1);
+    assert_eq!(host.responses(), [ErrorCode::None]);
+    assert!(!host.fetch(2, 1).revisit);
+}
+
+#[test]
 fn a_replicated_write_allocates_nothing_on_the_leader() {
     let mut host = Host::new(2);
     host.register(1, (0, 0), &[1, 2, 3]);

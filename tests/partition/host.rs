@@ -1,9 +1,9 @@
 //! Broker 1 with one partition, whose replicas are 1, 2 and 3.
 
 use kafka_coordination::partition::{
-    AcceptedIsr, Acks, AlterPartitionRequest, BrokerState, Effect, FetchedBatch, FetchedPartition,
-    FollowerFetch, LogOperation, LogState, Partition, PartitionKey, Registration, ReplicaManager,
-    ReplicationConfig,
+    AcceptedIsr, Acks, AlterPartitionRequest, BrokerState, Effect, FetchRead, FetchedBatch,
+    FetchedPartition, FollowerFetch, LogOperation, LogState, Partition, PartitionKey, Registration,
+    ReplicaManager, ReplicationConfig,
 };
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicId, TopicIdPartition};
 
@@ -52,8 +52,8 @@ impl Host {
     }
 
     /// A follower fetches from `offset`.
-    pub(crate) fn fetch(&mut self, replica_id: i32, offset: i64) {
-        self.manager.follower_fetch(self.key, &fetch(replica_id, offset), self.now).unwrap();
+    pub(crate) fn fetch(&mut self, replica_id: i32, offset: i64) -> FetchRead {
+        self.manager.follower_fetch(self.key, &fetch(replica_id, offset), self.now).unwrap()
     }
 
     /// This broker fetches from its leader, and executes what follows from the response.

@@ -42,12 +42,11 @@ proptest! {
                 _ => {
                     full.fetch(follower, offsets[index]);
                     if !is_idle[index] {
-                        tracking.fetch(follower, offsets[index]);
+                        let read = tracking.fetch(follower, offsets[index]);
+                        is_idle[index] = !read.revisit && offsets[index] == end;
                     }
                     let epoch = i64::from(follower) * 100;
                     tracking.manager.record_fetch_request(follower, epoch, tracking.now);
-                    let is_in_isr = tracking.partition().isr().any(|id| id == follower);
-                    is_idle[index] = is_in_isr && offsets[index] == end;
                     offsets[index] = end;
                 }
             }
