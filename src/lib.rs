@@ -1,24 +1,25 @@
 //! The coordination logic of a Kafka broker, as pure state machines to embed.
 //!
-//! The host is a broker. It owns sockets, files, threads and clocks, and calls plain methods; the crate
-//! decides. Everything that a decision depends on is an argument: the request, the time ([`Monotonic`],
-//! [`Timestamp`]), a source of randomness ([`Random`]), and what the host knows of the cluster
-//! ([`metadata`]). Equal inputs give equal outputs. Answers and bytes are those of Apache Kafka 4.4.0. Where
-//! the crate differs on purpose, the docs say *Deviation* and why.
+//! The host is a broker. It owns sockets, files, threads and clocks, and calls plain methods; the
+//! crate decides. Everything that a decision depends on is an argument: the request, the time
+//! ([`Monotonic`], [`Timestamp`]), a source of randomness ([`Random`]), and what the host knows of
+//! the cluster ([`metadata`]). Equal inputs give equal outputs. Responses and bytes are those of
+//! Apache Kafka 4.4.0. Where the crate differs on purpose, the docs have a *Deviation* note with
+//! the reason.
 //!
 //! # Where to start
 //!
-//! Each machine is useful alone. Its module page has an example that runs as it stands, with
+//! Each state machine is useful alone. Its module page has an example that runs as it stands, with
 //! [`ManualClock`] and [`SeededRandom`] in place of a broker's clock and secure generator.
 //!
 //! | module | decides | start at | Kafka's classes |
 //! | --- | --- | --- | --- |
-//! | [`fetch`] | which partitions a fetch reads and which its response carries; sessions and their eviction; the fetcher's own side | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
+//! | [`fetch`] | which partitions a fetch reads and which its response includes; sessions and their eviction; the fetcher's own side | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
 //! | [`producer`] | whether a batch is new, a duplicate or an error; open transactions, the last stable offset, expiry, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
-//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still have to hear of it | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
-//! | [`kraft`] | who votes in the metadata quorum, who leads it, what is committed, and how its voters change | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
-//! | [`group`] | who is a member of a group, who consumes which partition, which offsets are committed, and when a change of the cluster rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
-//! | [`topology`] | what the broker believes that a plugin stores for a streams group, kept true through crashes and races | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
+//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
+//! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
+//! | [`group`] | the members of a group, their assignments and committed offsets, and when a change of the cluster rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
+//! | [`topology`] | the stored topology epoch of a streams group, through crashes and races | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
 #![cfg_attr(
     feature = "cluster",
     doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) | `BrokerLifecycleManager` |"
@@ -28,62 +29,65 @@
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
 //!
-//! For exactly-once, start at the module `broker` (feature `std`). It wires `producer`, `transaction`
-//! and `group` together.
+//! For exactly-once, start at the module `broker` (feature `std`). It wires `producer`,
+//! `transaction` and `group` together.
 //!
 //! The other modules decide nothing:
 //!
 //! | module | |
 //! | --- | --- |
-//! | [`metadata`] | holds topics, partitions, brokers and racks for those that decide: Kafka's `MetadataImage` |
+//! | [`metadata`] | holds topics, partitions, brokers and racks for the state machines: Kafka's `MetadataImage` |
 //! | [`group_record`] | reads and writes the records of groups in `__consumer_offsets` |
 #![cfg_attr(
     feature = "wire",
-    doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and checks lengths before it believes them |"
+    doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first |"
 )]
 //!
 //! # How calls are shaped
 //!
-//! 1. **Ask**: a method on `&self` that returns a value.
-//! 2. **Decide, then commit**: where the host does one I/O between a decision and its effect. A log is asked
-//!    about a batch, writes it, and commits the append ([`producer`]). A fetch is begun, the host reads its
-//!    logs, and the fetch is finished ([`fetch`]). A refresh of a group is decided, the host writes the group's
-//!    record, and the refresh is committed ([`group`]). The decision is an owned value that borrows nothing and
-//!    may be sent to another thread. Dropping it changes nothing, except that the session of a fetch keeps what
-//!    the request listed ([`fetch::FetchContext`]).
-//! 3. **Effects**: where several I/Os have to happen in an order. The host hands in requests, the time and the
-//!    outcomes of I/O. After each call it polls effects, and carries them out in their order
-//!    ([`kraft::Replica`], [`group::GroupCoordinator`], [`transaction`], [`topology`]). If the result of a request is known at once, the
-//!    method returns it.
+//! 1. **Query**: a method on `&self` that returns a value.
+//! 2. **Decide, then commit**: where the host does one I/O between a decision and its effect. A log
+//!    is asked about a batch, writes it, and commits the append ([`producer`]). A fetch is begun,
+//!    the host reads its logs, and the fetch is finished ([`fetch`]). A refresh of a group is
+//!    decided, the host writes the group's record, and the refresh is committed ([`group`]). The
+//!    decision is an owned value that borrows nothing and may be sent to another thread. Dropping
+//!    it changes nothing, except that the session of a fetch keeps what the request listed
+//!    ([`fetch::FetchContext`]).
+//! 3. **Effects**: where several I/Os have to happen in an order. The host passes in requests, the
+//!    time and the outcomes of I/O. After each call it polls effects, and executes them in their
+//!    order ([`kraft::Replica`], [`group::GroupCoordinator`], [`transaction`], [`topology`]). A
+//!    coordinator's response to a request with a [`RequestId`] is always an effect, even an
+//!    immediate error.
 //!
-//! A call that is rejected changes nothing. No input from a peer, a file or metadata causes a panic or an
-//! overflow, or takes memory without a bound. Fetch sessions take up to 12 times the
-//! bytes of the requests that list their partitions;
-//! [`fetch::CacheConfig::with_cached_bytes_max`] limits them in bytes. A consumer group takes about
-//! 100 bytes for each partition of its topics, however short the request that subscribes to them;
-//! [`group::GroupConfig::with_bytes_max`] limits groups and offsets in bytes.
+//! A call that is rejected changes nothing. No input from a peer, a file or metadata causes a panic
+//! or an overflow, or takes memory without a bound. Fetch sessions take up to 12 times the bytes of
+//! the requests that list their partitions; [`fetch::CacheConfig::with_cached_bytes_max`] limits
+//! them in bytes. A consumer group takes about 100 bytes for each partition of its topics, however
+//! short the request that subscribes to them; [`group::GroupConfig::with_bytes_max`] limits groups
+//! and offsets in bytes.
 //!
 //! # State that is kept elsewhere
 //!
-//! Hosts that keep state in a database or an object store use the decisions alone, as functions of plain
-//! values: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`], [`transaction::decide_end`], [`group::reconcile`],
-//! [`group::TopicHasher`], [`topology::mark`]. The whole state of a machine can also be exported and imported:
-//! [`fetch::FetchCache::export`], [`producer::ProducerStates::export`], [`group::Subscriptions::export`],
-//! [`topology::TopologyManager::export`].
+//! Hosts that keep state in a database or an object store use the decisions alone, as functions of
+//! plain values: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
+//! [`transaction::decide_end`], [`group::reconcile`], [`group::TopicHasher`], [`topology::mark`].
+//! The whole state of a state machine can also be exported and imported:
+//! [`fetch::FetchCache::export`], [`producer::ProducerStates::export`],
+//! [`group::Subscriptions::export`], [`topology::TopologyManager::export`].
 //!
 //! # Features
 //!
-//! - `std`, on by default: `SystemClock`, the bytes of producer snapshots and of the quorum's batches,
-//!   quorum-state files, and the topic hash of KIP-1101's first draft. Without it the crate needs only
-//!   `alloc`.
-//! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and the
-//!   modules `lifecycle` and `partition`. It works without `std`.
-//! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the rows
-//!   [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases read what earlier ones
-//!   wrote.
-//! - `wire`: conversions to and from the crate `kafka-protocol`, of the version in this crate's `Cargo.toml`.
-//!   A host with another version, or with message types of its own, leaves the feature out and fills in the
-//!   plain types of the machines.
+//! - `std`, on by default: `SystemClock`, the bytes of producer snapshots and of the quorum's
+//!   batches, quorum-state files, and the topic hash of KIP-1101's first draft. Without it the
+//!   crate needs only `alloc`.
+//! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and
+//!   the modules `lifecycle` and `partition`. It works without `std`.
+//! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the
+//!   rows [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases read
+//!   what earlier ones wrote.
+//! - `wire`: conversions to and from the crate `kafka-protocol`, of the version in this crate's
+//!   `Cargo.toml`. A host with another version, or with message types of its own, leaves the
+//!   feature out and fills in the plain types of the state machines.
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
