@@ -3,7 +3,8 @@
 //! The batch is the unit that the broker stores, indexes and returns. Its bytes stay what the producer sent, but for the
 //! base offset and the leader epoch, which are outside of its checksum so that a broker can set them.
 
-use crate::{compression, fields};
+use crate::fields;
+use crate::storage::Priority;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{
@@ -22,6 +23,8 @@ pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
     /// The level at which a marker was written.
     pub(crate) transaction_version: TransactionVersion,
+    /// Whether it deletes or ends something. For a marker the log decides that.
+    pub(crate) priority: Priority,
     bytes: BytesMut,
 }
 
@@ -82,13 +85,19 @@ impl Batch {
             let text = "zstd needs version 7 of the produce request";
             return refuse(ErrorCode::UnsupportedCompressionType, text);
         }
-        if header.timestamp_type == TimestampType::LogAppendTime {
-            return refuse(ErrorCode::InvalidTimestamp, "producers may not set the append time");
-        }
         batch.check_from_client()?;
         // A copy: what else the request has brought must not stay in memory for as long as the log does.
-        let transaction_version = TransactionVersion::V0;
-        Ok(Self { header, transaction_version, bytes: BytesMut::from(records) })
+        Ok(Self::new(records.to_vec())?)
+    }
+
+    fn new(bytes: Vec<u8>) -> Result<Self, RecordBatchError> {
+        Ok(Self {
+            header: *RecordBatch::read(&bytes)?.header(),
+            transaction_version: TransactionVersion::V0,
+            priority: Priority::Normal,
+            // Without spare capacity, which the log would keep and not count.
+            bytes: Bytes::from(bytes.into_boxed_slice()).into(),
+        })
     }
 
     /// The control batch that ends a producer's transaction.
@@ -99,8 +108,7 @@ impl Batch {
         transaction_version: TransactionVersion,
     ) -> Result<Self, RecordBatchError> {
         let bytes = encode_marker(0, 0, producer_id, producer_epoch, marker);
-        let header = *RecordBatch::read(&bytes)?.header();
-        Ok(Self { header, transaction_version, bytes: BytesMut::from(bytes.as_slice()) })
+        Ok(Self { transaction_version, ..Self::new(bytes.to_vec())? })
     }
 
     /// A batch of a coordinator: records with their keys, of which those without a value are tombstones.
@@ -108,10 +116,17 @@ impl Batch {
         header: BatchHeader,
         records: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
     ) -> Result<Self, RecordBatchError> {
-        let bytes = encode_records(header, records)?;
-        let header = *RecordBatch::read(&bytes)?.header();
-        let transaction_version = TransactionVersion::V0;
-        Ok(Self { header, transaction_version, bytes: BytesMut::from(Bytes::from(bytes)) })
+        Self::new(encode_records(header, records)?)
+    }
+
+    /// A batch of these bytes, whose length and checksum are set here.
+    pub(crate) fn sealed(mut bytes: Vec<u8>) -> Result<Self, RecordBatchError> {
+        fields::seal(&mut bytes);
+        Self::new(bytes)
+    }
+
+    pub(crate) fn with_priority(self, priority: Priority) -> Self {
+        Self { priority, ..self }
     }
 
     /// The time of the append, if that is the time of the records.
@@ -143,17 +158,4 @@ impl Batch {
         fields::LEADER_EPOCH.set(&mut self.bytes, leader_epoch.to_be_bytes());
         self.bytes.freeze()
     }
-}
-
-/// The first record of a stored batch that is not below an offset and has this timestamp or a later one, as timestamp and
-/// offset.
-pub(crate) fn find_timestamp(batch: &[u8], from: i64, timestamp: i64) -> Option<(i64, i64)> {
-    let batch = RecordBatch::read(batch).ok()?;
-    let base = batch.header().base_offset;
-    let opened = compression::open(&batch).ok()?;
-    let records = RecordBatch::read(&opened).ok()?.records().ok()?.filter_map(Result::ok);
-    let mut stamps = records.map(|record| {
-        (record.timestamp.as_millis(), base.saturating_add(record.offset_delta.into()))
-    });
-    stamps.find(|(found, offset)| *found >= timestamp && *offset >= from)
 }

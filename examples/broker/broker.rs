@@ -6,14 +6,15 @@ use crate::budget::Budget;
 use crate::faults::Faults;
 use crate::fetch::Waiting;
 use crate::groups::Groups;
-use crate::internal::{GROUPS, TRANSACTIONS};
-use crate::log::{Appended, Log, LogConfig, Rules};
+use crate::internal::{GROUPS, Reclaimer, TRANSACTIONS};
+use crate::log::{Appended, Log, LogConfig, Space};
 use crate::machine;
+use crate::memory::Limits;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use crate::settings::{self, Defaults, Given, Settings};
 use crate::stats::{Cached, Stats};
-use crate::storage::{Store, StoredTopic};
+use crate::storage::{Reserve, Store, StoredTopic};
 use crate::topics::{Topic, Topics};
 use crate::traffic::Traffic;
 use crate::transactions::Transactions;
@@ -22,6 +23,7 @@ use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, Timestamp, TopicId, TopicName};
 use std::error::Error;
 use std::hash::RandomState;
+use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::info;
@@ -32,9 +34,58 @@ pub(crate) const NODE_ID: i32 = 1;
 /// Fetch sessions take at most one part in so many of the memory.
 const CACHE_SHARE: usize = 16;
 
-/// The most producers that are known in a partition. About 200 bytes of memory each; beyond, those are forgotten of which
-/// nothing was heard for the longest time.
+/// The most producers that a partition knows, and what each takes of the memory at most. Beyond
+/// that, those are forgotten that have been idle for the longest time.
 const MAX_PRODUCERS: u32 = 100_000;
+const PRODUCER_BYTES: usize = 256;
+
+/// How logs are kept: those of clients' topics, and that of each coordinator.
+#[derive(Debug)]
+struct LogConfigs {
+    producers: ProducerConfig,
+    clients: Arc<Space>,
+    groups: Arc<Space>,
+    transactions: Arc<Space>,
+}
+
+impl LogConfigs {
+    fn new(limits: &Limits, reserve: Arc<Reserve>, hash_seed: u64) -> Self {
+        // One partition takes at most half of the memory for producers.
+        let producers_max =
+            u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
+        let clients = Arc::new(Space {
+            records: Arc::new(Budget::new(limits.records)),
+            producers: Arc::new(Budget::new(limits.producers)),
+            producers_max: producers_max.min(MAX_PRODUCERS),
+            compaction_bytes: limits.compaction,
+            codec_bytes: limits.codec,
+            reserve,
+            is_internal: false,
+        });
+        let internal = |bytes| {
+            let records = Arc::new(Budget::new(bytes));
+            Arc::new(Space { records, is_internal: true, ..Space::clone(&clients) })
+        };
+        // Producers expire by the time of the append. That of the records is the client's choice,
+        // and with old ones its retries would soon be taken for new batches.
+        let producers = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
+        Self {
+            producers: producers.with_hash_seed(hash_seed),
+            groups: internal(limits.group_log),
+            transactions: internal(limits.transaction_log),
+            clients,
+        }
+    }
+
+    fn of(&self, topic: &str, settings: &Settings) -> LogConfig {
+        let space = Arc::clone(match topic {
+            GROUPS => &self.groups,
+            TRANSACTIONS => &self.transactions,
+            _ => &self.clients,
+        });
+        LogConfig { rules: settings.rules.clone(), space, producers: self.producers.clone() }
+    }
+}
 
 /// The state of the broker.
 #[derive(Debug)]
@@ -47,6 +98,7 @@ pub(crate) struct Broker {
     pub(crate) transactions: Transactions,
     pub(crate) faults: Faults,
     pub(crate) groups: Groups,
+    pub(crate) reclaimer: Reclaimer,
     /// Locked for single calls, never while the broker reads or waits.
     pub(crate) cache: Mutex<FetchCache>,
     /// Tells the programs apart that create fetch sessions.
@@ -58,7 +110,7 @@ pub(crate) struct Broker {
     topics: Mutex<Topics>,
     /// Held by whoever changes the topics, until the groups know.
     changing: Mutex<()>,
-    logs: LogConfig,
+    logs: LogConfigs,
     producer_ids: ProducerIds,
     store: Option<Store>,
     clock: SystemClock,
@@ -76,24 +128,19 @@ impl Broker {
             .with_principal_sessions_max((args.sessions / 2).max(2))
             .with_hash_seed(random.draw())
             .with_change_tracking(ChangeTracking::On);
-        // By the append's time, for the records' is the clients' choice: with old ones their retries would soon be taken
-        // for new batches.
-        let producers = ProducerConfig::default()
-            .with_expiry_time(ExpiryTime::Append)
-            .with_hash_seed(random.draw())
-            .with_producers_max(MAX_PRODUCERS)?;
-        let memory = args.memory_bytes.unwrap_or_else(machine::memory);
-        let logs =
-            LogConfig { rules: Rules::default(), memory: Arc::new(Budget::new(memory)), producers };
+        let limits = Limits::of(&args);
         let defaults = Defaults::of(&args);
         let (clock, stats) = (SystemClock::new(), Stats::default());
         let mut cluster_id = format!("{:032x}", random.bits());
         let mut topics = Topics::new(clock.timestamp());
         let directory = args.data_dir.as_ref();
         let store = directory.map(|it| Store::open(it, cluster_id.clone())).transpose()?;
+        let reserve = store.as_ref().map(|store| Arc::clone(&store.reserve));
+        let logs = LogConfigs::new(&limits, reserve.unwrap_or_default(), random.draw());
         if let Some(store) = &store {
             cluster_id = store.cluster_id();
-            topics = store.restore(&defaults, &logs, &stats.recovery, clock.timestamp())?;
+            let config = |topic: &str, settings: &Settings| logs.of(topic, settings);
+            topics = store.restore(&defaults, config, &stats.recovery, clock.timestamp())?;
         }
         let group_configs = store.as_ref().map(Store::group_configs).unwrap_or_default();
         let groups = Groups::new(&args, topics.clone(), group_configs);
@@ -102,10 +149,11 @@ impl Broker {
             args,
             cluster_id,
             stats,
-            traffic: Traffic::new(memory),
+            traffic: Traffic::new(limits.records),
             waiting: Waiting::default(),
             transactions: Transactions::new(random.draw()),
             groups,
+            reclaimer: Reclaimer::default(),
             cache: Mutex::new(FetchCache::new(config)),
             principals: RandomState::new(),
             random: Mutex::new(random),
@@ -184,7 +232,7 @@ impl Broker {
             Settings::new(&self.defaults, given).map_err(|_| ErrorCode::InvalidConfig)?;
         let topic = self.change_topics(|topics| {
             let count = topics.check_new(name, partitions)?;
-            let logs = self.new_logs(id, &settings, 0..count)?;
+            let logs = self.new_logs(id, &self.logs.of(name, &settings), 0..count)?;
             let topic =
                 Topic { id, name: TopicName::from(name), settings: Arc::new(settings), logs };
             self.store_topic(&topic)?;
@@ -202,7 +250,11 @@ impl Broker {
             let count = topics.check_growth(old, partitions)?;
             let mut topic = Topic::clone(old);
             let more = topic.logs.len()..count;
-            topic.logs.extend(self.new_logs(topic.id, &topic.settings, more)?);
+            topic.logs.extend(self.new_logs(
+                topic.id,
+                &self.logs.of(name, &topic.settings),
+                more,
+            )?);
             self.store_topic(&topic)?;
             topics.put(topic)
         })?;
@@ -305,16 +357,16 @@ impl Broker {
     fn new_logs(
         &self,
         topic: TopicId,
-        settings: &Settings,
+        config: &LogConfig,
         partitions: Range<usize>,
     ) -> Result<Vec<Arc<Mutex<Log>>>, ErrorCode> {
-        let config = LogConfig { rules: settings.rules.clone(), ..self.logs.clone() };
         let Some(store) = &self.store else {
-            let log = |_| Arc::new(Mutex::new(Log::new(&config)));
+            let log = |_| Arc::new(Mutex::new(Log::new(config)));
             return Ok(partitions.map(log).collect());
         };
-        let logs = store.logs(topic, partitions, &config, self.timestamp(), drop);
-        logs.map_err(|_| ErrorCode::KafkaStorageError)
+        let logs = partitions.map(|it| store.new_log(topic, it, config, self.timestamp()));
+        let logs = logs.map(|log| log.map(|log| Arc::new(Mutex::new(log))));
+        logs.collect::<io::Result<_>>().map_err(|_| ErrorCode::KafkaStorageError)
     }
 
     /// Stores the configs that a group is to have.

@@ -45,29 +45,25 @@ impl Part {
         &self.budget
     }
 
-    /// Takes as many bytes of another budget instead.
-    pub(crate) fn move_to(&mut self, budget: &Arc<Budget>) {
-        let mut moved = Self::of(budget);
-        moved.take(self.bytes);
-        *self = moved;
-    }
-
     /// Takes more bytes. Whether there are so many is the caller's question.
     pub(crate) fn take(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.budget.taken.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Gives back some of the bytes that were taken.
-    pub(crate) fn give_back(&mut self, bytes: usize) {
-        let bytes = bytes.min(self.bytes);
-        self.bytes -= bytes;
-        self.budget.taken.fetch_sub(bytes, Ordering::Relaxed);
+    /// Holds exactly so many bytes from now on.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.take(bytes - self.bytes);
+        } else if bytes < self.bytes {
+            self.budget.taken.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.bytes = bytes;
+        }
     }
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        self.give_back(self.bytes);
+        self.set(0);
     }
 }

@@ -1,105 +1,327 @@
-//! The compressions of record batches, framed as Kafka's clients frame them.
+//! The codecs of record batches, as streams.
+//!
+//! Each decoder accepts what Kafka's Java reader accepts, because a batch that this reader fails on
+//! stops every Java consumer of its partition for good.
 
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
-use kafka_coordination::producer::{Compression, RecordBatch};
-use lz4_flex::frame::{FrameDecoder, FrameEncoder};
-use ruzstd::decoding::StreamingDecoder;
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-use std::borrow::Cow;
-use std::io::{self, Read, Write};
+use kafka_coordination::producer::Compression;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use ruzstd::encoding::CompressionLevel;
+use std::cell::RefCell;
+use std::error::Error;
+use std::io::{self, BufRead, Read, Write};
 
-use crate::fields;
+/// The most bytes that the records of a batch may decompress to, which bounds the work.
+const MAX_TOTAL: u64 = 1 << 31;
+/// How many bytes a decoder produces at a time, where the format leaves a choice.
+const CHUNK: usize = 32 << 10;
 
-/// The most bytes that the records of a batch may have once they are not compressed any more: a few bytes of a client could
-/// claim all memory.
-const MAX: usize = 64 << 20;
+/// The header of snappy-java's stream format: a magic, a version, and the oldest compatible one.
+const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
+const XERIAL_MAGIC: &[u8] = XERIAL.split_at(8).0;
 
-/// What snappy's library for Java writes in front of its blocks. Other clients send one block by itself.
-const SNAPPY: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-const SNAPPY_MAGIC: usize = 8;
-const SNAPPY_BLOCK: usize = 32 << 10;
+const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
+/// Bits of the FLG byte of an LZ4 frame.
+const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
+const LZ4_BLOCK_CHECKSUMS: u8 = 1 << 4;
+const LZ4_CONTENT_SIZE: u8 = 1 << 3;
+const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
 
-/// The batch with its records as they are without compression. Its checksum is not set.
-pub(crate) fn open<'a>(batch: &RecordBatch<'a>) -> io::Result<Cow<'a, [u8]>> {
-    let bytes = batch.bytes();
-    if batch.header().compression == Compression::None {
-        return Ok(Cow::Borrowed(bytes));
-    }
-    let (header, records) = bytes.split_at_checked(fields::RECORDS).unwrap_or_default();
-    let records = decompress(records, batch.header().compression)?;
-    let mut opened = [header, &records].concat();
-    fields::set_attributes(&mut opened, fields::COMPRESSION, 0);
-    fields::set_length(&mut opened);
-    Ok(Cow::Owned(opened))
+/// The magics of skippable zstd frames differ from this one in their lowest four bits.
+const ZSTD_SKIPPABLE: u32 = 0x184d_2a50;
+/// Bits of the descriptor of a zstd frame. Any of the first three implies a content size.
+const ZSTD_CONTENT_SIZE: u8 = 0b1110_0000;
+const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
+const ZSTD_RESERVED: u8 = 1 << 3;
+const ZSTD_MAX_BLOCK: usize = 128 << 10;
+
+/// Appends the next bytes of a stream, possibly none. Returns `false` at the end of the stream.
+pub(crate) trait Fill: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> Fill for F {}
+
+/// A stream that is produced chunk by chunk.
+pub(crate) struct Chunks<F> {
+    fill: F,
+    chunk: Vec<u8>,
+    consumed: usize,
+    total: u64,
+    has_ended: bool,
 }
 
-fn decompress(records: &[u8], compression: Compression) -> io::Result<Vec<u8>> {
+pub(crate) type Decoder<'a> = Chunks<Box<dyn Fill + 'a>>;
+
+impl<F: Fill> Chunks<F> {
+    const fn new(fill: F) -> Self {
+        Self { fill, chunk: Vec::new(), consumed: 0, total: 0, has_ended: false }
+    }
+}
+
+impl<F: Fill> BufRead for Chunks<F> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.consumed == self.chunk.len() && !self.has_ended {
+            self.chunk.clear();
+            self.consumed = 0;
+            self.has_ended = !(self.fill)(&mut self.chunk)?;
+            self.total += self.chunk.len() as u64;
+            if self.total > MAX_TOTAL {
+                return Err(invalid("the records decompress to more than 2 GiB"));
+            }
+        }
+        Ok(self.chunk.split_at(self.consumed).1)
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.consumed += bytes;
+    }
+}
+
+impl<F: Fill> Read for Chunks<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.fill_buf()?.read(buffer)?;
+        self.consume(bytes);
+        Ok(bytes)
+    }
+}
+
+pub(crate) fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// The error for something valid that does not fit into memory.
+pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
+    let text = format!("{what} exceeds {limit} bytes, the limit that --memory-bytes leaves for it");
+    io::Error::new(io::ErrorKind::OutOfMemory, text)
+}
+
+/// Decompresses with a window, or a snappy block, of at most `limit` bytes. An LZ4 block has at most
+/// 4 MiB.
+pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -> Decoder<'_> {
+    Chunks::new(match compression {
+        Compression::Gzip => Box::new(gzip(input)),
+        Compression::Snappy => Box::new(snappy(input, limit)),
+        Compression::Lz4 => match lz4_blocks(input) {
+            Ok(frame) => Box::new(lz4(frame)),
+            Err(reason) => Box::new(move |_: &mut Vec<u8>| Err(invalid(reason))),
+        },
+        Compression::Zstd => Box::new(zstd(input, limit)),
+        _ => Box::new(|_: &mut Vec<u8>| Err(io::ErrorKind::Unsupported.into())),
+    })
+}
+
+/// Members follow one another for as long as a valid header does. Other bytes are ignored.
+fn gzip(input: &[u8]) -> impl Fill {
+    let mut member = GzDecoder::new(input);
+    move |out: &mut Vec<u8>| {
+        if (&mut member).take(CHUNK as u64).read_to_end(out)? > 0 {
+            return Ok(true);
+        }
+        member = GzDecoder::new(*member.get_ref());
+        Ok(member.header().is_some())
+    }
+}
+
+/// One raw block, or any number of xerial streams. Up to three bytes behind these are ignored.
+fn snappy(mut input: &[u8], limit: usize) -> impl Fill {
+    let is_xerial = input.starts_with(XERIAL_MAGIC);
+    move |out: &mut Vec<u8>| {
+        let block = if !is_xerial {
+            std::mem::take(&mut input)
+        } else if input.starts_with(XERIAL_MAGIC) {
+            take::<8>(&mut input)?;
+            let (version, _compatible) = (take(&mut input)?, take::<4>(&mut input)?);
+            return match i32::from_be_bytes(version) {
+                1.. => Ok(true),
+                _ => Err(invalid("the snappy stream has an unknown version")),
+            };
+        } else if let Ok(length) = take(&mut input) {
+            let block = input.split_off(..u32::from_be_bytes(length) as usize);
+            block.ok_or_else(|| invalid("the snappy stream ends within a block"))?
+        } else {
+            return Ok(false);
+        };
+        let length = snap::raw::decompress_len(block)?;
+        if length > limit {
+            return Err(too_large("a snappy block", limit));
+        }
+        out.resize(length, 0);
+        snap::raw::Decoder::new().decompress(block, out)?;
+        Ok(is_xerial)
+    }
+}
+
+/// Checks the structure of an LZ4 frame, and returns it up to its end mark. Kafka looks neither at
+/// the content's size and checksum nor at bytes behind the frame.
+fn lz4_blocks(input: &[u8]) -> Result<&[u8], &'static str> {
+    const TRUNCATED: &str = "the LZ4 frame ends before its end mark";
+    let mut rest = input.strip_prefix(LZ4_MAGIC).ok_or("the records are no LZ4 frame")?;
+    let flags = *rest.first().ok_or(TRUNCATED)?;
+    if flags & LZ4_INDEPENDENT_BLOCKS == 0 {
+        return Err("the LZ4 frame has linked blocks, which Kafka's clients cannot read");
+    }
+    let size_if = |flag: u8, size: usize| if flags & flag == 0 { 0 } else { size };
+    rest.split_off(..3 + size_if(LZ4_CONTENT_SIZE, 8)).ok_or(TRUNCATED)?;
+    loop {
+        let (blocks, _) = input.split_at(input.len() - rest.len());
+        // The highest bit marks a block that is stored without compression.
+        let size = u32::from_le_bytes(take(&mut rest).map_err(|_| TRUNCATED)?) & (u32::MAX >> 1);
+        if size == 0 {
+            return rest.get(..size_if(LZ4_CONTENT_CHECKSUM, 4)).map(|_| blocks).ok_or(TRUNCATED);
+        }
+        rest.split_off(..size as usize + size_if(LZ4_BLOCK_CHECKSUMS, 4)).ok_or(TRUNCATED)?;
+    }
+}
+
+fn lz4(blocks: &[u8]) -> impl Fill {
+    let mut decoder = lz4_flex::frame::FrameDecoder::new(blocks);
+    move |out: &mut Vec<u8>| {
+        let bytes = (&mut decoder).take(CHUNK as u64).read_to_end(out)?;
+        // A block may be empty.
+        Ok(bytes > 0 || !decoder.get_ref().is_empty())
+    }
+}
+
+/// Frames follow one another to the end of the input.
+fn zstd(mut input: &[u8], limit: usize) -> impl Fill {
+    let mut current: Option<ZstdFrame> = None;
+    move |out: &mut Vec<u8>| {
+        match &mut current {
+            Some(frame) => {
+                if !frame.read(&mut input, out, limit)? {
+                    current = None;
+                }
+            }
+            None if input.is_empty() => return Ok(false),
+            None => current = ZstdFrame::begin(&mut input)?,
+        }
+        Ok(true)
+    }
+}
+
+struct ZstdFrame {
+    decoder: FrameDecoder,
+    window: u64,
+    has_content_size: bool,
+    returned: u64,
+}
+
+impl ZstdFrame {
+    /// Reads the header of a frame, or all of a skippable one.
+    fn begin(input: &mut &[u8]) -> io::Result<Option<Self>> {
+        let mut rest = *input;
+        if u32::from_le_bytes(take(&mut rest)?) & !0xf == ZSTD_SKIPPABLE {
+            let size = u32::from_le_bytes(take(&mut rest)?) as usize;
+            *input = rest.get(size..).ok_or_else(|| invalid("a skippable frame is truncated"))?;
+            return Ok(None);
+        }
+        let [descriptor, window] = take(&mut rest)?;
+        // A new decoder allocates its window only as it fills.
+        let mut decoder = FrameDecoder::new();
+        decoder.init(input).map_err(invalid)?;
+        if descriptor & ZSTD_RESERVED != 0 {
+            return Err(invalid("a zstd frame has its reserved bit set"));
+        }
+        let has_content_size = descriptor & ZSTD_CONTENT_SIZE != 0;
+        let window = match descriptor & ZSTD_SINGLE_SEGMENT {
+            // An exponent and a mantissa of three bits.
+            0 => u64::from(8 + (window & 7)) << (7 + (window >> 3)),
+            _ => decoder.content_size(),
+        };
+        Ok(Some(Self { decoder, window, has_content_size, returned: 0 }))
+    }
+
+    /// Appends the next bytes. Returns `false`, after checking the frame, if there are none.
+    fn read(&mut self, input: &mut &[u8], out: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
+        let decoder = &mut self.decoder;
+        while decoder.can_collect() == 0 && !decoder.is_finished() {
+            // Encoders that stream declare a large window for any content, so what counts is how
+            // much of it may be in use.
+            if self.window > limit as u64 && decoder.blocks_decoded() >= limit / ZSTD_MAX_BLOCK {
+                return Err(too_large("the window of a zstd frame", limit));
+            }
+            let step = BlockDecodingStrategy::UptoBlocks(1);
+            decoder.decode_blocks(&mut *input, step).map_err(invalid)?;
+        }
+        let bytes = decoder.take(CHUNK as u64).read_to_end(out)?;
+        self.returned += bytes as u64;
+        if bytes > 0 {
+            return Ok(true);
+        }
+        let checksum = decoder.get_checksum_from_data();
+        if checksum.is_some() && checksum != decoder.get_calculated_checksum() {
+            return Err(invalid("a zstd frame has a wrong content checksum"));
+        }
+        if self.has_content_size && decoder.content_size() != self.returned {
+            return Err(invalid("a zstd frame has a wrong content size"));
+        }
+        Ok(false)
+    }
+}
+
+fn take<const N: usize>(input: &mut &[u8]) -> io::Result<[u8; N]> {
+    let (taken, rest) =
+        input.split_first_chunk().ok_or_else(|| invalid("the stream is truncated"))?;
+    *input = rest;
+    Ok(*taken)
+}
+
+/// Compresses what `fill` produces, and appends it to `head`. Fails once that exceeds `max` bytes.
+pub(crate) fn compress(
+    head: Vec<u8>,
+    compression: Compression,
+    max: usize,
+    mut fill: impl Fill,
+) -> io::Result<Vec<u8>> {
+    let (output, mut failure) = (RefCell::new(head), None);
+    // The encoder of zstd panics on errors, so the source ends instead, and keeps the error.
+    let mut source = Chunks::new(|out: &mut Vec<u8>| {
+        let fits = output.borrow().len() <= max;
+        let filled = if fits { fill(out) } else { Err(too_large("the rewritten batch", max)) };
+        Ok(filled.map_err(|error| failure = Some(error)).unwrap_or(false))
+    });
+    let mut sink = Sink(&output);
     match compression {
-        Compression::None => Ok(records.to_vec()),
-        Compression::Gzip => read(MultiGzDecoder::new(records)),
-        Compression::Snappy => read_snappy(records),
-        Compression::Lz4 => read(FrameDecoder::new(records)),
-        Compression::Zstd => read(StreamingDecoder::new(records).map_err(io::Error::other)?),
-        _ => Err(io::ErrorKind::Unsupported.into()),
-    }
-}
-
-fn read(decoder: impl Read) -> io::Result<Vec<u8>> {
-    let mut records = Vec::new();
-    decoder.take(MAX as u64 + 1).read_to_end(&mut records)?;
-    within_limit(records.len())?;
-    Ok(records)
-}
-
-fn within_limit(bytes: usize) -> io::Result<()> {
-    if bytes > MAX { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) }
-}
-
-fn read_snappy(records: &[u8]) -> io::Result<Vec<u8>> {
-    let mut decoder = snap::raw::Decoder::new();
-    if !SNAPPY.get(..SNAPPY_MAGIC).is_some_and(|magic| records.starts_with(magic)) {
-        within_limit(snap::raw::decompress_len(records)?)?;
-        return Ok(decoder.decompress_vec(records)?);
-    }
-    let (mut rest, mut read) = (records.get(SNAPPY.len()..).unwrap_or_default(), Vec::new());
-    while let Some((length, behind)) = rest.split_first_chunk() {
-        let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        let (block, behind) =
-            behind.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
-        within_limit(read.len().saturating_add(snap::raw::decompress_len(block)?))?;
-        read.extend(decoder.decompress_vec(block)?);
-        rest = behind;
-    }
-    Ok(read)
-}
-
-/// Compresses records.
-pub(crate) fn compress(records: &[u8], compression: Compression) -> io::Result<Vec<u8>> {
-    match compression {
-        Compression::None => Ok(records.to_vec()),
+        Compression::None => drop(io::copy(&mut source, &mut sink)?),
         Compression::Gzip => {
-            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::default());
-            encoder.write_all(records)?;
-            encoder.finish()
+            let mut encoder = GzEncoder::new(sink, flate2::Compression::default());
+            io::copy(&mut source, &mut encoder)?;
+            encoder.finish()?;
         }
         Compression::Snappy => {
-            let (mut encoder, mut written) = (snap::raw::Encoder::new(), SNAPPY.to_vec());
-            for block in records.chunks(SNAPPY_BLOCK) {
-                let block = encoder.compress_vec(block)?;
-                let length = u32::try_from(block.len()).map_err(io::Error::other)?;
-                written.extend(length.to_be_bytes());
-                written.extend(block);
+            let (mut encoder, mut block) = (snap::raw::Encoder::new(), Vec::new());
+            sink.write_all(XERIAL)?;
+            while (&mut source).take(CHUNK as u64).read_to_end(&mut block)? > 0 {
+                let compressed = encoder.compress_vec(&block)?;
+                sink.write_all(&u32::try_from(compressed.len()).map_err(invalid)?.to_be_bytes())?;
+                sink.write_all(&compressed)?;
+                block.clear();
             }
-            Ok(written)
         }
         Compression::Lz4 => {
-            let mut encoder = FrameEncoder::new(Vec::new());
-            encoder.write_all(records)?;
-            encoder.finish().map_err(io::Error::other)
+            let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
+            let mut encoder = FrameEncoder::with_frame_info(frame, sink);
+            io::copy(&mut source, &mut encoder)?;
+            encoder.finish()?;
         }
-        Compression::Zstd => Ok(compress_to_vec(records, CompressionLevel::Fastest)),
-        _ => Err(io::ErrorKind::Unsupported.into()),
+        Compression::Zstd => {
+            ruzstd::encoding::compress(&mut source, sink, CompressionLevel::Fastest)
+        }
+        _ => return Err(io::ErrorKind::Unsupported.into()),
+    }
+    failure.map_or_else(|| Ok(output.into_inner()), Err)
+}
+
+/// Appends to bytes whose length the source of the encoder watches.
+struct Sink<'a>(&'a RefCell<Vec<u8>>);
+
+impl Write for Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.borrow_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -5,7 +5,9 @@
 pub(crate) struct Field<const N: usize>(usize);
 
 pub(crate) const BASE_OFFSET: Field<8> = Field(0);
-const LENGTH: Field<4> = Field(8);
+pub(crate) const LENGTH: Field<4> = Field(8);
+/// The length counts the bytes from here on.
+pub(crate) const LENGTH_END: usize = 12;
 pub(crate) const LEADER_EPOCH: Field<4> = Field(12);
 const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
@@ -41,8 +43,7 @@ pub(crate) fn set_attributes(batch: &mut [u8], mask: i16, bits: i16) {
 
 /// Sets the length to that of the batch that these bytes are.
 pub(crate) fn set_length(batch: &mut [u8]) {
-    // It counts from its own end.
-    let length = batch.len().saturating_sub(LENGTH.0 + size_of::<i32>());
+    let length = batch.len().saturating_sub(LENGTH_END);
     LENGTH.set(batch, i32::try_from(length).unwrap_or(i32::MAX).to_be_bytes());
 }
 

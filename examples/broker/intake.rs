@@ -1,9 +1,14 @@
 //! What a topic's settings make of the batches that clients produce.
 
+#[cfg(test)]
+mod tests;
+
 use crate::batch::{Batch, MAX_RECORD_ERRORS, RecordError, Refusal};
-use crate::{compression, fields};
+use crate::fields;
+use crate::records::{self, Records};
 use kafka_coordination::producer::{Compression, RecordBatch, TimestampType};
 use kafka_coordination::{ErrorCode, Timestamp};
+use std::io;
 
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
@@ -18,6 +23,8 @@ pub(crate) struct Intake {
     pub(crate) max_bytes: usize,
     /// The most bytes of a record that was compressed.
     pub(crate) max_record_bytes: usize,
+    /// The limit of [`records`].
+    pub(crate) codec_bytes: usize,
     /// Whether each record must have a key, because the topic is compacted.
     pub(crate) needs_keys: bool,
     /// Whose timestamps are kept.
@@ -29,21 +36,25 @@ pub(crate) struct Intake {
     pub(crate) compression: Option<Compression>,
 }
 
+/// What the records of a valid batch are like.
+#[derive(Clone, Copy, Debug)]
+struct Checked {
+    /// The largest timestamp, of which the header may say something else.
+    latest: i64,
+    /// Whether the offset deltas count up from 0.
+    is_numbered: bool,
+}
+
 impl Intake {
     /// Checks a batch, and makes it what the topic is to store.
     pub(crate) fn admit(&self, mut batch: Batch, now: Timestamp) -> Result<Batch, Refusal> {
         self.check_size(&batch)?;
-        let sent = batch.header.compression;
-        let opened = compression::open(&RecordBatch::read(batch.bytes())?).map_err(damaged)?;
-        let latest = self.check_records(&opened, sent, now)?;
-        if let Some(wanted) = self.compression.filter(|wanted| *wanted != sent) {
-            let records = opened.get(fields::RECORDS..).unwrap_or_default();
-            let records = compression::compress(records, wanted).map_err(damaged)?;
-            batch.rewrite(|bytes| {
-                bytes.truncate(fields::RECORDS);
-                bytes.extend_from_slice(&records);
-                fields::set_attributes(bytes, fields::COMPRESSION, compression::bits(wanted));
-            })?;
+        self.clear_append_time(&mut batch)?;
+        let sent = RecordBatch::read(batch.bytes())?;
+        let Checked { latest, is_numbered } = self.check_records(&sent, now)?;
+        let compression = self.compression.unwrap_or(batch.header.compression);
+        if compression != batch.header.compression || !is_numbered {
+            batch = self.encode_anew(&sent, compression)?;
             self.check_size(&batch)?;
         }
         if self.timestamps == TimestampType::LogAppendTime {
@@ -66,14 +77,20 @@ impl Intake {
         Err(Refusal::new(ErrorCode::MessageTooLarge, text))
     }
 
-    /// Checks each record of a batch that is opened, and was sent with this compression. Returns the latest timestamp, of which the header
-    /// may say something else.
-    fn check_records(
-        &self,
-        opened: &[u8],
-        sent: Compression,
-        now: Timestamp,
-    ) -> Result<i64, Refusal> {
+    /// As Kafka, clears the flag for append time where the producer's timestamps count, and
+    /// refuses it otherwise.
+    fn clear_append_time(&self, batch: &mut Batch) -> Result<(), Refusal> {
+        match (batch.append_time(), self.timestamps) {
+            (None, _) => Ok(()),
+            (Some(NO_TIMESTAMP), _) | (_, TimestampType::LogAppendTime) => {
+                let text = "producers may not set the append time";
+                Err(Refusal::new(ErrorCode::InvalidTimestamp, text))
+            }
+            _ => batch.rewrite(|bytes| fields::set_attributes(bytes, fields::APPEND_TIME, 0)),
+        }
+    }
+
+    fn check_records(&self, batch: &RecordBatch<'_>, now: Timestamp) -> Result<Checked, Refusal> {
         let now = now.as_millis();
         let possible = match self.timestamps {
             TimestampType::CreateTime => {
@@ -81,29 +98,36 @@ impl Intake {
             }
             TimestampType::LogAppendTime => i64::MIN..=i64::MAX,
         };
-        let was_compressed = sent != Compression::None;
-        let max_bytes = if was_compressed { self.max_record_bytes } else { usize::MAX };
-        let invalid = |text| Err(Refusal::new(ErrorCode::InvalidRecord, text));
-        let (mut latest, mut refusal) = (NO_TIMESTAMP, None);
-        for (expected, record) in (0..).zip(RecordBatch::read(opened)?.records()?) {
-            let record = record?;
-            if record.offset_delta != expected {
-                return invalid("the offsets of the batch's records do not follow each other");
+        let is_compressed = batch.header().compression != Compression::None;
+        let (mut checked, mut refusal) =
+            (Checked { latest: NO_TIMESTAMP, is_numbered: true }, None);
+        let (mut records, mut index) = (Records::of(batch, self.codec_bytes), 0);
+        while let Some(record) = records.skim().map_err(unreadable)? {
+            if is_compressed && record.size > self.max_record_bytes {
+                let text = "a record is larger than the topic's max.decompressed.message.bytes";
+                return Err(Refusal::new(ErrorCode::InvalidRecord, text));
             }
-            if record.bytes.len() > max_bytes {
-                return invalid(
-                    "a record is larger than the topic's max.decompressed.message.bytes",
-                );
+            if self.needs_keys && !record.has_key {
+                refuse_record(&mut refusal, index, ErrorCode::InvalidRecord, NO_KEY);
+            } else if record.timestamp != NO_TIMESTAMP && !possible.contains(&record.timestamp) {
+                refuse_record(&mut refusal, index, ErrorCode::InvalidTimestamp, OUT_OF_RANGE);
             }
-            let timestamp = record.timestamp.as_millis();
-            if self.needs_keys && record.key.is_none() {
-                refuse_record(&mut refusal, expected, ErrorCode::InvalidRecord, NO_KEY);
-            } else if timestamp != NO_TIMESTAMP && !possible.contains(&timestamp) {
-                refuse_record(&mut refusal, expected, ErrorCode::InvalidTimestamp, OUT_OF_RANGE);
-            }
-            latest = latest.max(timestamp);
+            checked.latest = checked.latest.max(record.timestamp);
+            checked.is_numbered &= record.offset_delta == index;
+            index += 1;
         }
-        refusal.map_or(Ok(latest), Err)
+        refusal.map_or(Ok(checked), Err)
+    }
+
+    /// The batch with this compression, and with consecutive offsets. Kafka stores false offsets
+    /// of an uncompressed batch as they are, on which consumers repeat or skip records.
+    fn encode_anew(&self, sent: &RecordBatch<'_>, to: Compression) -> Result<Batch, Refusal> {
+        let (base, mut index) = (sent.header().base_timestamp.as_millis(), 0);
+        let bytes = records::rewrite(sent, to, self.codec_bytes, |record, out| {
+            records::put(out, record, record.timestamp.as_millis().wrapping_sub(base), index);
+            index += 1;
+        });
+        Ok(Batch::sealed(bytes.map_err(unreadable)?)?)
     }
 }
 
@@ -125,6 +149,10 @@ fn refuse_record(
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn damaged(error: std::io::Error) -> Refusal {
-    Refusal::of(ErrorCode::InvalidRecord, &error)
+fn unreadable(error: io::Error) -> Refusal {
+    match error.kind() {
+        // On this error producers split the batch.
+        io::ErrorKind::OutOfMemory => Refusal::of(ErrorCode::MessageTooLarge, &error),
+        _ => Refusal::of(ErrorCode::InvalidRecord, &error),
+    }
 }

@@ -5,11 +5,16 @@
 
 use crate::batch::Batch;
 use crate::broker::{Broker, lock};
-use crate::log::{Isolation, Log, Wish};
+use crate::compression::invalid;
+use crate::console::Trouble;
+use crate::log::{self, Isolation, Log, Wish};
+use crate::server::aside;
+use crate::storage::Priority;
 use crate::topics::{Topic, Topics};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::Change;
-use kafka_coordination::producer::{Guard, Origin, RecordBatch, RecordBatchError};
+use kafka_coordination::producer::{Guard, Origin, RecordBatch};
+use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
@@ -23,9 +28,67 @@ pub(crate) const PARTITION: i32 = 0;
 /// How many bytes are read at once.
 const READ: usize = 1 << 20;
 
+/// A full log is compacted once one part in so many of it is new.
+const NEW_SHARE: usize = 8;
+
+static STAYS_FULL: Trouble = Trouble::new();
+
 /// Whether a topic is the log of a coordinator.
 pub(crate) fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUPS | TRANSACTIONS)
+}
+
+/// What was appended to the log of a coordinator since it was last compacted for lack of room.
+#[derive(Debug, Default)]
+struct Backlog {
+    bytes: usize,
+    /// Whether any of it has deleted or ended something.
+    has_releases: bool,
+}
+
+/// Decides when the logs of the coordinators are compacted ahead of their schedule. Most of such a
+/// log is usually obsolete, so that is how a full one gets room again.
+#[derive(Debug, Default)]
+pub(crate) struct Reclaimer {
+    groups: Mutex<Backlog>,
+    transactions: Mutex<Backlog>,
+    /// Held during any compaction of these logs, so that a write can wait for its result.
+    pub(crate) turn: Mutex<()>,
+}
+
+impl Reclaimer {
+    fn backlog(&self, topic: &str) -> &Mutex<Backlog> {
+        if topic == GROUPS { &self.groups } else { &self.transactions }
+    }
+
+    /// Compacts the logs if that is worth its cost, for a write of this priority that lacks room.
+    /// Without a write, anything new is worth it.
+    pub(crate) fn run(&self, broker: &Broker, write: Option<Priority>) {
+        let topics = broker.topics();
+        for it in [GROUPS, TRANSACTIONS].into_iter().filter_map(|it| InternalLog::find(&topics, it))
+        {
+            aside(usize::MAX, || {
+                let _turn = lock(&self.turn);
+                let size = lock(&it.log).size();
+                let mut backlog = lock(self.backlog(&it.topic.name));
+                let is_worth_it = match write {
+                    None => true,
+                    Some(Priority::Normal) if backlog.has_releases => true,
+                    Some(_) => backlog.bytes >= size / NEW_SHARE,
+                };
+                if is_worth_it && backlog.bytes > 0 {
+                    *backlog = Backlog::default();
+                    drop(backlog);
+                    if let Err(error) = log::reclaim(&it.log, broker.timestamp()) {
+                        STAYS_FULL
+                            .tell(format_args!("{} is not compacted: {error}", it.topic.name));
+                        // So that the next scheduled check tries again.
+                        lock(self.backlog(&it.topic.name)).bytes += 1;
+                    }
+                }
+            });
+        }
+    }
 }
 
 /// The log of a coordinator.
@@ -64,10 +127,18 @@ impl InternalLog {
         batch: Batch,
         guard: Option<Guard>,
     ) -> Result<Range<i64>, ErrorCode> {
-        let header = batch.header;
+        let (header, bytes) = (batch.header, batch.bytes().len());
+        let priority = if header.is_control { Priority::Release } else { batch.priority };
+        if !lock(&self.log).has_room(bytes) {
+            broker.reclaimer.run(broker, Some(priority));
+        }
         let appended =
             lock(&self.log).append(batch, Origin::Coordinator, guard, broker.timestamp());
         let appended = appended.map_err(|refusal| refusal.code)?;
+        let mut backlog = lock(broker.reclaimer.backlog(&self.topic.name));
+        backlog.bytes += bytes;
+        backlog.has_releases |= priority == Priority::Release;
+        drop(backlog);
         broker.appended(&self.topic, PARTITION, appended);
         if header.is_control {
             broker.partition_changed(&self.topic, PARTITION, Change::LastStableOffset);
@@ -76,12 +147,15 @@ impl InternalLog {
         Ok(start..start + i64::from(header.last_offset_delta) + 1)
     }
 
-    /// Reads the log from its start to its end, batch by batch.
+    /// Reads the log from its start to its end, batch by batch. An error names the segment.
     pub(crate) fn read(
         &self,
-        mut each: impl FnMut(&RecordBatch<'_>) -> Result<(), RecordBatchError>,
-    ) -> Result<(), RecordBatchError> {
+        broker: &Broker,
+        mut each: impl FnMut(&RecordBatch<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut offset = lock(&self.log).start();
+        let bytes = lock(&self.log).size();
+        *lock(broker.reclaimer.backlog(&self.topic.name)) = Backlog { bytes, has_releases: false };
         loop {
             let isolation = Isolation::Uncommitted;
             let wish = Wish { offset, max_bytes: READ, at_least_one: true, isolation };
@@ -91,8 +165,9 @@ impl InternalLog {
             }
             for mut rest in read.records.iter().map(|piece| &piece[..]) {
                 while !rest.is_empty() {
-                    let (batch, behind) = RecordBatch::read_first(rest)?;
-                    each(&batch)?;
+                    let (batch, behind) = RecordBatch::read_first(rest).map_err(invalid)?;
+                    let base = batch.header().base_offset;
+                    each(&batch).map_err(|error| lock(&self.log).damaged_at(base, error))?;
                     offset = batch.header().last_offset() + 1;
                     rest = behind;
                 }

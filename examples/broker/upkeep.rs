@@ -2,6 +2,7 @@
 
 use crate::broker::{Broker, lock};
 use crate::console::Trouble;
+use crate::internal::is_internal;
 use crate::log::{Log, compact};
 use crate::topics::Topic;
 use kafka_coordination::fetch::Change;
@@ -13,6 +14,9 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// How often producers of old age are looked for (Kafka's `producer.id.expiration.check.interval.ms`).
 const PRODUCERS: Duration = Duration::from_secs(600);
+
+/// The log of a coordinator is compacted whole when it has no room for so many more bytes.
+const HEADROOM: usize = 16 << 10;
 
 static STAYS: Trouble = Trouble::new();
 
@@ -40,17 +44,30 @@ async fn often(broker: Arc<Broker>, pause_ms: i32, work: fn(&Broker)) {
 
 /// Compacts the logs that are due.
 pub(crate) fn compact_logs(broker: &Broker) {
-    for_each_log(broker, |_, _, log| compact(log, broker.timestamp()).map(drop));
+    for_each_log(broker, |topic, _, log| {
+        if !is_internal(&topic.name) {
+            return compact(log, broker.timestamp()).map(drop);
+        }
+        if !lock(log).has_room(HEADROOM) {
+            broker.reclaimer.run(broker, None);
+        }
+        let _turn = lock(&broker.reclaimer.turn);
+        compact(log, broker.timestamp()).map(drop)
+    });
 }
 
 /// Deletes the records that are over the retention of their topics.
 pub(crate) fn let_go(broker: &Broker) {
     for_each_log(broker, |topic, partition, log| {
-        let moved = lock(log).let_go(broker.timestamp())?;
-        if moved {
+        let mut log = lock(log);
+        let start = log.start();
+        let deleted = log.enforce_retention(broker.timestamp());
+        let has_moved = log.start() > start;
+        drop(log);
+        if has_moved {
             broker.partition_changed(topic, partition, Change::LogStartOffset);
         }
-        Ok(())
+        deleted
     });
 }
 

@@ -1,6 +1,7 @@
 //! Numbers of variable size: seven bits a byte, the lowest first.
 
 use bytes::BufMut;
+use std::io::{self, Read};
 
 /// Writes a length of the flexible encoding.
 pub(crate) fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
@@ -17,4 +18,20 @@ pub(crate) fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
 /// Writes a number of a record: positive and negative ones take turns.
 pub(crate) fn put_signed(bytes: &mut impl BufMut, value: i64) {
     put_unsigned(bytes, (value << 1 ^ value >> 63).cast_unsigned());
+}
+
+/// Reads a number of a record that has so many bits.
+pub(crate) fn read_signed(source: &mut impl Read, bits: u32) -> io::Result<i64> {
+    let mut value = 0;
+    for shift in (0..bits).step_by(7) {
+        let mut byte = [0];
+        source.read_exact(&mut byte)?;
+        let [byte] = byte;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            value &= u64::MAX >> (u64::BITS - bits);
+            return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::InvalidData, "a varint has more bits than its type"))
 }

@@ -46,7 +46,7 @@ fn delete(
     if is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let deleted = lock(log).delete_records(wanted.offset);
+    let deleted = lock(log).delete_records(wanted.offset, broker.timestamp());
     let start = deleted.map_err(|refusal| refusal.code)?;
     broker.partition_changed(topic, wanted.partition_index, Change::LogStartOffset);
     Ok(start)

@@ -10,6 +10,7 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use std::sync::MutexGuard;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -99,22 +100,24 @@ fn find(
     let log = topics.by_name(name).and_then(|topic| topic.log(wanted.partition_index));
     let log = lock(log.ok_or(ErrorCode::UnknownTopicOrPartition)?);
     match wanted.current_leader_epoch {
-        NO_EPOCH | LEADER_EPOCH => Ok(by_timestamp(&log, wanted.timestamp, isolation)),
+        NO_EPOCH | LEADER_EPOCH => Ok(by_timestamp(log, wanted.timestamp, isolation)),
         ..LEADER_EPOCH => Err(ErrorCode::FencedLeaderEpoch),
         _ => Err(ErrorCode::UnknownLeaderEpoch),
     }
 }
 
-fn by_timestamp(log: &Log, timestamp: i64, isolation: Isolation) -> (i64, i64) {
+fn by_timestamp(log: MutexGuard<'_, Log>, timestamp: i64, isolation: Isolation) -> (i64, i64) {
     let until = log.readable_until(isolation);
-    let found = match timestamp {
+    let search = match timestamp {
         LATEST => return (-1, until),
         EARLIEST | EARLIEST_LOCAL => return (-1, log.start()),
         MAX_TIMESTAMP => log.find_max_timestamp(),
         0.. => log.find_timestamp(timestamp),
         // Nothing is in tiered storage.
-        _ => None,
+        _ => return NOTHING,
     };
+    drop(log);
+    let found = search.run();
     // What is not stable yet is not there for a reader of committed records.
     found.filter(|(_, offset)| *offset < until).unwrap_or(NOTHING)
 }

@@ -5,20 +5,23 @@
 
 use super::Groups;
 use crate::broker::Broker;
+use crate::compression::invalid;
 use crate::console::Trouble;
 use crate::internal::{self, InternalLog};
+use crate::records::Records;
 use kafka_coordination::group::GroupCoordinator;
-use kafka_coordination::producer::{Content, MarkerKind, RecordBatch, RecordBatchError};
+use kafka_coordination::producer::{Content, MarkerKind, RecordBatch};
+use std::io;
 
 static DAMAGED: Trouble = Trouble::new();
 
 impl Groups {
     /// Reads the log, if there is one, and serves from now on.
-    pub(crate) fn load(&self, broker: &Broker) -> Result<(), RecordBatchError> {
+    pub(crate) fn load(&self, broker: &Broker) -> io::Result<()> {
         self.with(broker, |host| {
             host.log = InternalLog::find(&host.topics, internal::GROUPS);
             if let Some(log) = &host.log {
-                log.read(|batch| replay(&mut host.coordinator, batch))?;
+                log.read(broker, |batch| replay(&mut host.coordinator, batch))?;
             }
             host.configs.apply(&mut host.coordinator);
             host.call(broker, GroupCoordinator::loaded);
@@ -30,20 +33,18 @@ impl Groups {
     }
 }
 
-fn replay(
-    coordinator: &mut GroupCoordinator,
-    batch: &RecordBatch<'_>,
-) -> Result<(), RecordBatchError> {
+fn replay(coordinator: &mut GroupCoordinator, batch: &RecordBatch<'_>) -> io::Result<()> {
     let header = batch.header();
     if header.is_control {
-        if let Content::Marker(marker) = batch.producer_batch()?.content {
+        if let Content::Marker(marker) = batch.producer_batch().map_err(invalid)?.content {
             coordinator.replay_end(header.producer_id, marker.kind == MarkerKind::Commit);
         }
         return Ok(());
     }
-    for record in batch.records()? {
-        let record = record?;
-        let offset = header.base_offset + i64::from(record.offset_delta);
+    // Kafka compresses these batches if `offsets.topic.compression.codec` is set. Loading has no limit.
+    let mut records = Records::of(batch, usize::MAX);
+    while let Some(record) = records.next()? {
+        let offset = header.base_offset.saturating_add(record.offset_delta.into());
         let key = record.key.unwrap_or_default();
         let replayed = if header.is_transactional {
             coordinator.replay_staged(header.producer_id, key, record.value)

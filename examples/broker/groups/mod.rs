@@ -21,6 +21,7 @@ use crate::internal::{self, InternalLog};
 use crate::random::HostRandom;
 use crate::settings::Given;
 use crate::settings::group::heartbeat_bounds;
+use crate::storage::Priority;
 use crate::topics::Topics;
 use configs::GroupConfigs;
 use expressions::LookUp;
@@ -65,6 +66,8 @@ struct Host {
     waiting: HashMap<RequestId, Sender<GroupAnswer>>,
     /// What the next write of a transaction needs.
     proof: Proof,
+    /// That of the writes of the current call, apart from those with tombstones.
+    priority: Priority,
     look_ups: Vec<LookUp>,
 }
 
@@ -87,6 +90,7 @@ impl Groups {
             last: RequestId(0),
             waiting: HashMap::new(),
             proof: Proof::default(),
+            priority: Priority::Normal,
             look_ups: Vec::new(),
         };
         Self { host: Mutex::new(host), alarm: Notify::new() }
@@ -98,9 +102,19 @@ impl Groups {
         broker: &Broker,
         ask: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
     ) -> Receiver<GroupAnswer> {
-        // Without a log writes fail, and clients are told.
+        self.ask_as(broker, Priority::Normal, ask)
+    }
+
+    /// As [`ask`](Self::ask), with this priority for its writes. Members can leave a full broker.
+    pub(crate) fn ask_as(
+        &self,
+        broker: &Broker,
+        priority: Priority,
+        ask: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
+    ) -> Receiver<GroupAnswer> {
+        // Without a log writes fail, and clients receive that error.
         let _opened = self.open(broker);
-        self.with(broker, |host| host.ask(broker, ask))
+        self.with(broker, |host| host.with_priority(priority, |host| host.ask(broker, ask)))
     }
 
     /// Looks at the groups as they are.
@@ -207,11 +221,20 @@ impl Host {
         answer
     }
 
-    /// Does what is due.
+    fn with_priority<T>(&mut self, priority: Priority, act: impl FnOnce(&mut Self) -> T) -> T {
+        self.priority = priority;
+        let done = act(self);
+        self.priority = Priority::Normal;
+        done
+    }
+
+    /// Does what is due. Timeouts end sessions and rebalances, also on a full broker.
     fn catch_up(&mut self, broker: &Broker) {
         let now = broker.now();
         while self.coordinator.next_deadline().is_some_and(|due| due <= now) {
-            self.call(broker, GroupCoordinator::handle_timeout);
+            self.with_priority(Priority::Release, |it| {
+                it.call(broker, GroupCoordinator::handle_timeout)
+            });
         }
     }
 
@@ -221,7 +244,8 @@ impl Host {
         broker: &Broker,
         act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T,
     ) -> T {
-        let Self { coordinator, log, topics, random, waiting, proof, look_ups, .. } = self;
+        let Self { coordinator, log, topics, random, waiting, proof, priority, look_ups, .. } =
+            self;
         let env = &mut GroupEnv {
             now: broker.now(),
             time: broker.timestamp(),
@@ -233,7 +257,8 @@ impl Host {
             match effect {
                 GroupEffect::Append(write) => {
                     let log = log.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable);
-                    let written = log.and_then(|log| append(broker, log, &write, *proof));
+                    let written =
+                        log.and_then(|log| append(broker, log, &write, *proof, *priority));
                     let end = written.as_ref().map(|offsets| offsets.end).ok();
                     coordinator.appended(write.id(), written.map(|offsets| offsets.start), env);
                     if let Some(end) = end {
@@ -263,6 +288,7 @@ fn append(
     log: &InternalLog,
     write: &GroupWrite,
     proof: Proof,
+    priority: Priority,
 ) -> Result<Range<i64>, ErrorCode> {
     let timestamp = write.timestamp();
     let header = BatchHeader { base_sequence: 0, ..BatchHeader::new(timestamp) };
@@ -279,5 +305,7 @@ fn append(
             (Batch::marker(producer_id, producer_epoch, marker, proof.version), None)
         }
     };
-    log.append(broker, batch.map_err(|error| error.code())?, guard)
+    let deletes = write.records().any(|(_, value)| value.is_none());
+    let priority = if deletes { Priority::Release } else { priority };
+    log.append(broker, batch.map_err(|error| error.code())?.with_priority(priority), guard)
 }

@@ -1,8 +1,11 @@
 //! The aborted transactions of a log, which readers of committed records leave out: Kafka's transaction index.
 
-use bytes::{Buf, BufMut};
-use kafka_coordination::producer::CompletedTransaction;
-use std::collections::VecDeque;
+use bytes::BufMut;
+use kafka_coordination::producer::{
+    CompletedTransaction, Content, MarkerKind, RecordBatch, RecordBatchError,
+};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
 
 /// One aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,15 +43,43 @@ impl Aborted {
         bytes
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let is_known = bytes.try_get_i16().ok()? == Self::VERSION;
-        let aborted = Self {
-            producer_id: bytes.try_get_i64().ok()?,
-            first_offset: bytes.try_get_i64().ok()?,
-            last_offset: bytes.try_get_i64().ok()?,
-            last_stable_offset: bytes.try_get_i64().ok()?,
-        };
-        is_known.then_some(aborted)
+    /// The bytes of a transaction index.
+    pub(super) fn encode_all<'a>(entries: impl IntoIterator<Item = &'a Self>) -> Vec<u8> {
+        entries.into_iter().flat_map(Self::encode).collect()
+    }
+}
+
+/// Finds the aborted transactions in a log that is read from its start.
+#[derive(Debug, Default)]
+pub(super) struct OpenTransactions {
+    by_producer: HashMap<i64, i64>,
+    first_offsets: BTreeSet<i64>,
+}
+
+impl OpenTransactions {
+    /// Takes the next batch. Returns the transaction that it aborts.
+    pub(super) fn push(
+        &mut self,
+        batch: &RecordBatch<'_>,
+    ) -> Result<Option<Aborted>, RecordBatchError> {
+        let header = batch.header();
+        let (producer_id, offset) = (header.producer_id, header.base_offset);
+        if !header.is_transactional || producer_id < 0 {
+            return Ok(None);
+        }
+        if !header.is_control {
+            self.first_offsets.insert(*self.by_producer.entry(producer_id).or_insert(offset));
+            return Ok(None);
+        }
+        let content = batch.producer_batch()?.content;
+        let Some(first_offset) = self.by_producer.remove(&producer_id) else { return Ok(None) };
+        self.first_offsets.remove(&first_offset);
+        let is_abort =
+            matches!(content, Content::Marker(marker) if marker.kind == MarkerKind::Abort);
+        let last_stable_offset = self.first_offsets.first().copied().unwrap_or(offset + 1);
+        let aborted =
+            Aborted { producer_id, first_offset, last_offset: offset, last_stable_offset };
+        Ok(is_abort.then_some(aborted))
     }
 }
 
@@ -76,20 +107,34 @@ impl AbortedTransactions {
         found
     }
 
-    /// Puts others in the place of those whose markers are below an offset.
-    pub(super) fn replace_before(&mut self, offset: i64, others: Vec<Aborted>) {
-        let known = self.0.partition_point(|aborted| aborted.last_offset < offset);
-        self.0 = others.into_iter().chain(self.0.range(known..).copied()).collect();
+    /// Those whose markers have these offsets.
+    pub(super) fn ended_within(&self, offsets: Range<i64>) -> impl Iterator<Item = &Aborted> {
+        self.0.range(self.indexes(offsets))
     }
 
-    /// Drops those whose markers are not below an offset.
-    pub(super) fn forget_from(&mut self, offset: i64) {
-        self.0.truncate(self.0.partition_point(|aborted| aborted.last_offset < offset));
+    /// Replaces those whose markers have these offsets.
+    pub(super) fn splice(&mut self, offsets: Range<i64>, others: Vec<Aborted>) {
+        let replaced = self.indexes(offsets);
+        let mut all = Vec::from(std::mem::take(&mut self.0));
+        all.splice(replaced, others);
+        self.0 = all.into();
+    }
+
+    fn indexes(&self, offsets: Range<i64>) -> Range<usize> {
+        let index = |offset| self.0.partition_point(|aborted| aborted.last_offset < offset);
+        index(offsets.start)..index(offsets.end)
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.0.capacity() * size_of::<Aborted>()
     }
 
     /// Drops those whose records are all below the start of the log.
     pub(super) fn forget_before(&mut self, start: i64) {
         let gone = self.0.partition_point(|aborted| aborted.last_offset < start);
         self.0.drain(..gone);
+        if self.0.capacity() / 4 > self.0.len() {
+            self.0.shrink_to_fit();
+        }
     }
 }

@@ -4,24 +4,20 @@
 //!    not be written.
 //! 2. The log writes the batch. If that fails, the append is dropped, and nothing has happened.
 //! 3. `commit` follows. Transactions that the batch has ended are entered into the index, if they were
-//!    aborted, and then confirmed.
+//!    aborted, and then confirmed. The batch is in the log, so nothing here fails the append.
 //!
 //! All under the log's lock: one log appends one batch after the other.
 
 use super::aborted::Aborted;
+use super::space::storage_error;
 use super::{LEADER_EPOCH, Log};
 use crate::batch::{Batch, Refusal};
-use crate::console::Trouble;
+use crate::storage::Priority;
 use kafka_coordination::producer::{
-    EpochBump, Guard, Origin, ProducerStates, ProducerVerdict, RecordBatch,
+    EpochBump, Guard, Origin, ProducerEntry, ProducerStates, ProducerVerdict, RecordBatch,
 };
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Timestamp};
-use std::io;
-
-/// Why records are refused.
-static FULL: Trouble = Trouble::new();
-static FAILED: Trouble = Trouble::new();
 
 /// What an append did.
 #[derive(Clone, Copy, Debug)]
@@ -49,11 +45,12 @@ impl Log {
         if self.is_deleted {
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic is deleted"));
         }
-        let transaction_version = batch.transaction_version;
+        let (transaction_version, priority) = (batch.transaction_version, self.priority(&batch));
         let bytes = batch.place(self.end(), LEADER_EPOCH);
         let record_batch = RecordBatch::read(&bytes)?;
         let (header, batch) = (*record_batch.header(), record_batch.producer_batch()?);
 
+        self.limit_producers();
         let append = self.producers.begin(origin).with_guard(guard);
         let mut append = append.with_transaction_version(transaction_version);
         match self.producers.push(&mut append, &batch) {
@@ -70,25 +67,25 @@ impl Log {
             Err(error) => return Err(Refusal::of(error.code(), &error)),
         }
 
-        self.check_room(bytes.len(), origin)?;
-        self.write(&header, &bytes).map_err(|error| storage_error(&error))?;
-        let size = bytes.len();
-        self.batches.extend(bytes, &[(header, size)]);
+        self.check_room(bytes.len(), priority)?;
+        self.write(&header, &bytes, priority, now).map_err(|error| storage_error(&error))?;
+        self.batches.push(bytes, &header);
 
-        // The lock is held from the decision on, so the producers are as they were.
-        self.producers
-            .commit(append, now)
-            .map_err(|error| Refusal::of(ErrorCode::UnknownServerError, &error))?;
-        self.complete_transactions().map_err(|error| storage_error(&error))?;
+        let committed = self.producers.commit(append, now);
+        debug_assert!(committed.is_ok(), "the lock is held from the decision on");
+        self.complete_transactions();
         // There is one replica, and it has the batch.
         self.producers.on_high_watermark(self.end());
 
-        let start_moved = self.retain();
+        let start = self.start();
+        self.retain_batches();
+        let start_moved = self.start() > start;
         if start_moved {
-            self.producers.on_log_start(self.start());
+            // The next retention check deletes the files that cannot be deleted now.
+            let _ = self.begin_at(self.start(), now);
         }
-        // What cannot be deleted or saved now can be later; until then there is more to read after a restart.
-        let _ = self.tidy(start_moved);
+        self.count_for_snapshot();
+        self.account();
         Ok(Appended {
             base_offset: header.base_offset,
             max_timestamp: header.max_timestamp,
@@ -98,38 +95,31 @@ impl Log {
         })
     }
 
-    /// Refuses what there is no memory for. A log at its retention lets go of as much as it takes.
-    fn check_room(&self, bytes: usize, origin: Origin) -> Result<(), Refusal> {
-        let (memory, after) = (self.batches.memory(), self.batches.size() + bytes);
-        let most = match origin {
-            // Transactions that are open can end when no other record is taken any more.
-            Origin::Coordinator => memory.max().saturating_add(memory.max() / 16),
-            _ => memory.max(),
-        };
-        let fits = memory.taken().saturating_add(bytes) <= most;
-        if fits || self.rules.retention_bytes.is_some_and(|most| after > most) {
-            return Ok(());
+    /// What a batch may take of the room that is kept for deleting and ending.
+    fn priority(&self, batch: &Batch) -> Priority {
+        if !batch.header.is_control {
+            return batch.priority;
         }
-        FULL.tell(format_args!(
-            "new records are refused, for there is no more room: those in memory take {} bytes (--memory-bytes, --retention-bytes)",
-            memory.taken()
-        ));
-        Err(Refusal::new(ErrorCode::KafkaStorageError, "the broker's memory for records is full"))
+        let producer = self.producers.producer(batch.header.producer_id);
+        match producer.and_then(ProducerEntry::current_transaction) {
+            Some(_) => Priority::Release,
+            None => Priority::Fence,
+        }
     }
 
     /// Enters into the index what the last batch has ended, so that readers may pass it.
-    pub(super) fn complete_transactions(&mut self) -> io::Result<()> {
+    fn complete_transactions(&mut self) {
         while let Some((completed, last_stable_offset)) = self.producers.next_completed() {
             if let Some(aborted) = Aborted::of(&completed, last_stable_offset) {
-                let segment = self.segments.of(aborted.last_offset);
-                if let (Some(files), Some(segment)) = (&self.files, segment) {
-                    files.append_aborted(segment, &aborted)?;
-                }
                 self.aborted.push(aborted);
+                let entries = self.segments.count_aborted();
+                if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
+                    // After a failure the file stays behind until recovery rebuilds it.
+                    let _ = files.append_aborted(segment, entries, &aborted);
+                }
             }
             self.producers.confirm_completed();
         }
-        Ok(())
     }
 
     /// Starts the verification that a producer's transaction may start here (KIP-890); `None` if it has started already.
@@ -141,13 +131,16 @@ impl Log {
         now: Timestamp,
     ) -> Result<Option<Guard>, Refusal> {
         let ProducerKey { id, epoch } = producer;
+        self.limit_producers();
         let started = self.producers.start_verification(id, sequence, epoch, bump, now);
+        self.account();
         started.map_err(|error| Refusal::of(error.code(), &error))
     }
 
     /// Gives a verification up that the coordinator has refused for good.
     pub(crate) fn abandon_verification(&mut self, producer_id: i64, guard: Guard) {
         self.producers.abandon_verification(producer_id, guard);
+        self.account();
     }
 
     /// What is known of the producers.
@@ -158,11 +151,6 @@ impl Log {
     /// Forgets the producers that have reached their age.
     pub(crate) fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now);
+        self.account();
     }
-}
-
-/// What clients send again. Which file it is about is for the console alone.
-fn storage_error(error: &io::Error) -> Refusal {
-    FAILED.tell(format_args!("records are refused: {error}"));
-    Refusal::new(ErrorCode::KafkaStorageError, "the broker cannot write to its files")
 }

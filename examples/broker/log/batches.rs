@@ -7,13 +7,14 @@ use crate::budget::{Budget, Part};
 use bytes::Bytes;
 use kafka_coordination::producer::BatchHeader;
 use std::collections::VecDeque;
+use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The bytes from which on batches are put together.
 const PIECE: usize = 64 << 10;
-/// What the index of a batch takes, with the room that it grows into.
-const OVERHEAD: usize = 2 * size_of::<Entry>();
+/// What the allocations of a piece take beside its bytes.
+const OVERHEAD: usize = 64;
 
 /// Where a batch is, and what is asked of it.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +27,7 @@ pub(super) struct Entry {
     at: usize,
 }
 
-/// Batches that follow one another, in one run of bytes.
+/// Batches of one segment that follow one another, in one run of bytes.
 #[derive(Debug)]
 struct Piece {
     at: usize,
@@ -98,49 +99,33 @@ impl Batches {
         self.at(self.first_from(offsets.end).max(first)) - self.at(first)
     }
 
-    /// The memory of which the batches take a part.
-    pub(super) fn memory(&self) -> &Arc<Budget> {
-        self.memory.budget()
-    }
-
-    /// Takes a part of another memory instead.
-    pub(super) fn move_to(&mut self, memory: &Arc<Budget>) {
-        self.memory.move_to(memory);
-    }
-
-    /// Puts batches behind the others: their bytes, and beside the header of each how many of these it has.
-    pub(super) fn extend(&mut self, bytes: Bytes, batches: &[(BatchHeader, usize)]) {
-        let (at, len) = (self.end_at, bytes.len());
-        let mut max_timestamp = i64::MIN;
-        for (header, size) in batches {
-            let has_records = header.count > 0;
-            let entry = Entry {
-                end: header.last_offset() + 1,
-                max_timestamp: if has_records {
-                    header.max_timestamp.as_millis()
-                } else {
-                    i64::MIN
-                },
-                at: self.end_at,
-            };
-            max_timestamp = max_timestamp.max(entry.max_timestamp);
-            self.index.push_back(entry);
-            self.end = entry.end;
-            self.end_at += size;
-            self.memory.take(size + OVERHEAD);
+    /// Appends a batch.
+    pub(super) fn push(&mut self, bytes: Bytes, header: &BatchHeader) {
+        if bytes.len() >= PIECE {
+            self.end_piece();
         }
-        debug_assert_eq!(self.end_at, at + len, "the bytes are those of the batches");
-        if len >= PIECE {
-            self.pack();
-        }
+        let max_timestamp =
+            if header.count > 0 { header.max_timestamp.as_millis() } else { i64::MIN };
+        let at = self.end_at;
+        self.end = header.last_offset() + 1;
+        self.end_at += bytes.len();
+        self.index.push_back(Entry { end: self.end, max_timestamp, at });
         self.pieces.push_back(Piece { at, max_timestamp, bytes });
         if self.end_at - self.packed_until >= PIECE {
-            self.pack();
+            self.end_piece();
         }
+        self.account();
+    }
+
+    /// Counts the memory that is held, which includes dropped batches in the first piece.
+    fn account(&mut self) {
+        let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
+        let pieces = self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * OVERHEAD;
+        self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
     }
 
     /// Copies the pieces that were not copied before into one, unless there is one only.
-    fn pack(&mut self) {
+    pub(super) fn end_piece(&mut self) {
         let first = self.pieces.partition_point(|piece| piece.at < self.packed_until);
         self.packed_until = self.end_at;
         if self.pieces.len() - first < 2 {
@@ -155,27 +140,31 @@ impl Batches {
         });
     }
 
-    /// Puts the batches of another log behind these, from an offset on which is beyond these. Bytes are shared.
-    pub(super) fn continue_with(&mut self, other: &Self, from: i64) {
-        let first = other.first_from(from);
-        let (from_at, own_at) = (other.at(first), self.end_at);
-        let moved = |at: usize| at - from_at + own_at;
-        let entries = other.index.range(first..);
-        self.index.extend(entries.map(|entry| Entry { at: moved(entry.at), ..*entry }));
-        let beyond = |piece: &&Piece| piece.at + piece.bytes.len() > from_at;
-        for piece in other.pieces.iter().filter(beyond) {
-            let (at, gone) = (piece.at.max(from_at), from_at.saturating_sub(piece.at));
-            let max_timestamp = match gone {
-                0 => piece.max_timestamp,
-                _ => other.largest(first..other.numbers(piece).end),
-            };
-            let bytes = piece.bytes.slice(gone..);
-            self.pieces.push_back(Piece { at: moved(at), max_timestamp, bytes });
+    /// Replaces the batches of whole segments, other than the last one. O(batches behind them).
+    pub(super) fn splice(&mut self, offsets: Range<i64>, mut new: Self) {
+        if self.start >= offsets.end {
+            return;
         }
-        self.memory.take(other.end_at - from_at + (other.len() - first) * OVERHEAD);
-        self.packed_until = moved(other.packed_until.max(from_at));
-        self.end_at = moved(other.end_at);
-        self.end = other.end;
+        new.begin_at(self.start);
+        let entries = self.first_from(offsets.start)..self.first_from(offsets.end);
+        let until = self.at(entries.end);
+        let piece_at = |at: usize| self.pieces.partition_point(|it| it.at + it.bytes.len() <= at);
+        let pieces = piece_at(self.at(entries.start))..piece_at(until);
+        let from = self.pieces.get(pieces.start).map_or(until, |piece| piece.at);
+        let new_from = new.pieces.front().map_or(new.end_at, |piece| piece.at);
+        let placed = |at: usize| at - new_from + from;
+        let shifted = |at: usize| at - until + placed(new.end_at);
+
+        let mut index = Vec::from(mem::take(&mut self.index));
+        index.iter_mut().skip(entries.end).for_each(|entry| entry.at = shifted(entry.at));
+        index.splice(entries, new.index.iter().map(|it| Entry { at: placed(it.at), ..*it }));
+        let mut all = Vec::from(mem::take(&mut self.pieces));
+        all.iter_mut().skip(pieces.end).for_each(|piece| piece.at = shifted(piece.at));
+        let moved = |it: &Piece| Piece { at: placed(it.at), bytes: it.bytes.clone(), ..*it };
+        all.splice(pieces, new.pieces.iter().map(moved));
+        (self.index, self.pieces) = (index.into(), all.into());
+        (self.end_at, self.packed_until) = (shifted(self.end_at), shifted(self.packed_until));
+        self.release();
     }
 
     /// Drops the oldest batches while all have more bytes than that, and leaves one.
@@ -194,16 +183,33 @@ impl Batches {
 
     /// Drops what is below an offset, at which the log begins then.
     pub(super) fn begin_at(&mut self, start: i64) {
-        while let Some(first) = self.index.front().filter(|first| first.end <= start) {
-            let at = first.at;
-            self.index.pop_front();
-            self.memory.give_back(self.at(0) - at + OVERHEAD);
+        if start <= self.start {
+            return;
         }
+        self.start = start;
+        self.index.drain(..self.first_from(start));
         let at = self.at(0);
         while self.pieces.front().is_some_and(|piece| piece.at + piece.bytes.len() <= at) {
             self.pieces.pop_front();
         }
-        self.start = self.start.max(start);
+        if let Some(first) = self.pieces.front_mut() {
+            let rest = first.bytes.slice(at - first.at..);
+            if rest.len() < first.bytes.len() / 2 {
+                (first.at, first.bytes) = (at, Bytes::copy_from_slice(&rest));
+            }
+        }
+        self.release();
+    }
+
+    /// Frees the room of batches that are gone.
+    fn release(&mut self) {
+        if self.index.capacity() / 4 > self.index.len() {
+            self.index.shrink_to_fit();
+        }
+        if self.pieces.capacity() / 4 > self.pieces.len() {
+            self.pieces.shrink_to_fit();
+        }
+        self.account();
     }
 
     /// The batches from the one on that holds an offset, or follows it, as long as they are below another offset and within
@@ -225,8 +231,12 @@ impl Batches {
         };
         let minimum = if at_least_one { first + 1 } else { first };
         let last = within.max(minimum).min(readable);
+        // A reader keeps a piece alive after the log has dropped it, so a small part is copied.
+        let own = |(piece, part): (&Piece, Bytes)| {
+            if part.len() < piece.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
+        };
         Slice {
-            pieces: self.pieces(self.at(first), self.at(last)),
+            pieces: self.pieces(self.at(first), self.at(last)).map(own).collect(),
             size: self.at(last) - self.at(first),
             end: if last > first { self.end_of(last - 1) } else { offset },
             has_more: last < readable,
@@ -236,7 +246,7 @@ impl Batches {
     /// The bytes of a batch.
     pub(super) fn get(&self, number: usize) -> Option<Bytes> {
         let entry = self.index.get(number)?;
-        self.pieces(entry.at, self.at(number + 1)).pop()
+        self.pieces(entry.at, self.at(number + 1)).next().map(|(_, batch)| batch)
     }
 
     /// The number of the first batch that ends behind an offset.
@@ -291,17 +301,13 @@ impl Batches {
         self.index.get(number).map_or(self.end, |batch| batch.end)
     }
 
-    /// The bytes between two places.
-    fn pieces(&self, from: usize, until: usize) -> Vec<Bytes> {
-        if from == until {
-            return Vec::new();
-        }
+    /// The bytes between two places, each part with its piece.
+    fn pieces(&self, from: usize, until: usize) -> impl Iterator<Item = (&Piece, Bytes)> {
         let first = self.pieces.partition_point(|piece| piece.at + piece.bytes.len() <= from);
-        let pieces = self.pieces.range(first..).take_while(|piece| piece.at < until);
-        let cut = |piece: &Piece| {
+        let pieces = self.pieces.range(first..).take_while(move |it| it.at.max(from) < until);
+        pieces.map(move |piece| {
             let last = piece.bytes.len().min(until - piece.at);
-            piece.bytes.slice(from.saturating_sub(piece.at)..last)
-        };
-        pieces.map(cut).collect()
+            (piece, piece.bytes.slice(from.saturating_sub(piece.at)..last))
+        })
     }
 }

@@ -2,12 +2,11 @@
 //! them. All of it is in memory; with `--data-dir` it is written to files too, from which it is opened again.
 //!
 //! [`append`] is where the broker asks the crate's machine for producers, [`recovery`] where it rebuilds what that knows.
-//! [`retention`] and [`compaction`] let go of records.
+//! [`retention`] and [`compaction`] remove records, and [`space`] refuses those that do not fit.
 
 mod aborted;
 mod append;
 mod batches;
-mod changes;
 mod compaction;
 mod files;
 mod recovery;
@@ -17,22 +16,24 @@ mod retention;
 mod rules;
 mod segments;
 mod snapshots;
+mod space;
 #[cfg(test)]
 mod tests;
 
-use crate::batch;
-use crate::budget::Budget;
+use crate::records::Records;
 pub(crate) use aborted::Aborted;
 use aborted::AbortedTransactions;
 pub(crate) use append::Appended;
 use batches::{Batches, Slice};
 use bytes::Bytes;
-pub(crate) use compaction::compact;
+pub(crate) use compaction::{compact, reclaim};
 use files::Files;
-use kafka_coordination::producer::{ProducerConfig, ProducerStates};
+use kafka_coordination::producer::{ProducerConfig, ProducerStates, RecordBatch};
 pub(crate) use recovery::Recovered;
 pub(crate) use rules::{Compaction, Rules};
 use segments::Segments;
+pub(crate) use space::Space;
+use space::Usage;
 use std::sync::Arc;
 
 /// The leader epoch of every partition: there is one broker, and it has led from the start.
@@ -42,8 +43,7 @@ pub(crate) const LEADER_EPOCH: i32 = 0;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogConfig {
     pub(crate) rules: Rules,
-    /// The memory for the records of all logs.
-    pub(crate) memory: Arc<Budget>,
+    pub(crate) space: Arc<Space>,
     pub(crate) producers: ProducerConfig,
 }
 
@@ -54,7 +54,11 @@ pub(crate) struct Log {
     segments: Segments,
     rules: Rules,
     producers: ProducerStates,
+    /// The limit that `producers` has now.
+    producers_max: u32,
     aborted: AbortedTransactions,
+    space: Arc<Space>,
+    usage: Usage,
     files: Option<Files>,
     batches_since_snapshot: usize,
     /// Below this offset compaction has looked at every key.
@@ -110,29 +114,36 @@ pub(crate) struct OutOfRange;
 impl Log {
     /// An empty log, in memory.
     pub(crate) fn new(config: &LogConfig) -> Self {
-        Self {
-            batches: Batches::new(0, &config.memory),
+        let mut log = Self {
+            batches: Batches::new(0, &config.space.records),
             segments: Segments::default(),
             rules: config.rules.clone(),
             producers: ProducerStates::new(config.producers.clone()),
+            producers_max: u32::MAX,
             aborted: AbortedTransactions::default(),
+            space: Arc::clone(&config.space),
+            usage: Usage::of(&config.space),
             files: None,
             batches_since_snapshot: 0,
             compacted_until: 0,
             is_compacting: false,
             is_deleted: false,
-        }
+        };
+        log.set_producers_max(config.space.producers_max);
+        log
     }
 
     /// Follows other rules from now on.
     pub(crate) fn obey(&mut self, rules: Rules) {
         self.rules = rules;
+        self.account();
     }
 
     /// Ends the log: nothing is appended any more.
     pub(crate) fn delete(&mut self) {
         self.is_deleted = true;
         self.files = None;
+        self.account();
     }
 
     pub(crate) fn start(&self) -> i64 {
@@ -176,16 +187,42 @@ impl Log {
         Ok(Read { records, size, has_more, aborted })
     }
 
-    /// The first record with this timestamp or a later one, as timestamp and offset.
-    pub(crate) fn find_timestamp(&self, timestamp: i64) -> Option<(i64, i64)> {
-        let mut batches = self.batches.find_timestamp(timestamp);
-        batches.find_map(|number| {
-            batch::find_timestamp(&self.batches.get(number)?, self.start(), timestamp)
-        })
+    /// Begins the search for the first record with this timestamp or a later one.
+    pub(crate) fn find_timestamp(&self, timestamp: i64) -> TimestampSearch {
+        // In the first batch such records may all be below the start of the log.
+        let numbers = self.batches.find_timestamp(timestamp).take(2);
+        let batches = numbers.filter_map(|number| self.batches.get(number)).collect();
+        TimestampSearch { batches, from: self.start(), timestamp, limit: self.space.codec_bytes }
     }
 
-    /// The first of the records with the largest timestamp, as timestamp and offset.
-    pub(crate) fn find_max_timestamp(&self) -> Option<(i64, i64)> {
-        self.find_timestamp(self.batches.max_timestamp()?)
+    /// Begins the search for the first of the records with the largest timestamp.
+    pub(crate) fn find_max_timestamp(&self) -> TimestampSearch {
+        self.find_timestamp(self.batches.max_timestamp().unwrap_or(i64::MAX))
+    }
+}
+
+/// A search in batches that may have to be decompressed, for which the log need not be locked.
+#[derive(Debug)]
+pub(crate) struct TimestampSearch {
+    batches: Vec<Bytes>,
+    from: i64,
+    timestamp: i64,
+    limit: usize,
+}
+
+impl TimestampSearch {
+    /// The timestamp and the offset of the record.
+    pub(crate) fn run(&self) -> Option<(i64, i64)> {
+        self.batches.iter().find_map(|batch| {
+            let batch = RecordBatch::read(batch).ok()?;
+            let mut records = Records::of(&batch, self.limit);
+            loop {
+                let record = records.skim().ok()??;
+                let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());
+                if record.timestamp >= self.timestamp && offset >= self.from {
+                    return Some((record.timestamp, offset));
+                }
+            }
+        })
     }
 }

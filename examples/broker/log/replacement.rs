@@ -1,105 +1,93 @@
-//! Putting new segments in the place of old ones: all of it happens or nothing, whenever the process dies.
+//! Putting a compacted segment in the place of old ones, atomically whenever the process dies.
 //!
-//! 1. Each new segment is written beside the old ones, with its index, under names that end with `.cleaned`.
-//! 2. The list `cleaned` says which segments each of them replaces. From here on it happens.
-//! 3. The old segments go, the new ones get their names, and the list goes. If the process dies meanwhile, or a file cannot be
-//!    changed, this step is made once more: when the log is opened, and before a segment of it is deleted or replaced.
+//! 1. The new segment and its index are written beside the old ones, as `NAME.cleaned`.
+//! 2. The file `cleaned` lists the segments that it replaces. From here on the replacement counts.
+//! 3. The old segments are deleted, the new files renamed, and the list is deleted. If that is
+//!    interrupted, it is repeated when the log is opened, or before a segment is deleted or replaced.
 
 use super::aborted::Aborted;
-use super::changes::change;
-use super::files::{Files, read_if_there, remove};
-use crate::storage::about;
-use std::fs;
+use super::files::{Files, INDEX, LOG};
+use crate::storage::Priority;
+use crate::storage::disk::{self, BLOCK, damaged, with_suffix};
+use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-/// The name of the list, and the ending of the new files.
+/// The name of the list, and the extension of the new files.
 pub(super) const CLEANED: &str = "cleaned";
 
-/// New segments that are not in their places yet.
-#[derive(Debug)]
-pub(super) struct Replacement<'a> {
-    files: &'a Files,
-    /// A line for each new segment: the segments that it replaces, by the first of which it is called.
-    list: String,
+/// Replaces consecutive segments by one with the name of the first. After an error the old ones
+/// count.
+pub(super) fn replace(
+    files: &Files,
+    segments: &[i64],
+    batches: &[Bytes],
+    aborted: &[Aborted],
+) -> io::Result<()> {
+    let Some(&first) = segments.first() else { return Ok(()) };
+    finish(files)?;
+    let index = Aborted::encode_all(aborted);
+    let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
+    let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * BLOCK;
+    let listed = files.reserve.write(Priority::Release, bytes, || {
+        disk::write(&cleaned(files, first, LOG), batches)?;
+        disk::write(&cleaned(files, first, INDEX), &[&index])?;
+        disk::replace(&files.named(CLEANED), list.as_bytes())
+    });
+    // What is left to do or to remove does not change the result.
+    let _ = finish(files);
+    listed
 }
 
-impl<'a> Replacement<'a> {
-    /// Begins one. If the last one was not finished, it is now.
-    pub(super) fn begin(files: &'a Files) -> io::Result<Self> {
-        finish(files)?;
-        Ok(Self { files, list: String::new() })
-    }
+fn cleaned(files: &Files, segment: i64, extension: &str) -> PathBuf {
+    with_suffix(&files.path(segment, extension), CLEANED)
+}
 
-    /// Writes a segment that is to replace others, which follow one another.
-    pub(super) fn write(
-        &mut self,
-        replaced: &[i64],
-        batches: &[u8],
-        aborted: &[Aborted],
-    ) -> io::Result<()> {
-        let Some(&first) = replaced.first() else { return Ok(()) };
-        let index: Vec<u8> = aborted.iter().flat_map(Aborted::encode).collect();
-        for (extension, bytes) in [("log", batches), ("txnindex", &index)] {
-            let path = new(&self.files.path(first, extension));
-            change(|| fs::write(&path, bytes)).map_err(about(&path))?;
+/// The replacements in the list, if there is one: the segment that keeps its name, and the others.
+fn read_list(files: &Files) -> io::Result<Option<Vec<(i64, Vec<i64>)>>> {
+    let path = files.named(CLEANED);
+    let Some(text) = disk::read(&path)? else { return Ok(None) };
+    let parse = |line: &str| {
+        let segments = line.split_whitespace().map(|base| base.parse().ok());
+        let segments =
+            segments.collect::<Option<Vec<i64>>>().filter(|it| it.is_sorted_by(i64::lt))?;
+        segments.split_first().map(|(first, others)| (*first, others.to_vec()))
+    };
+    let list = String::from_utf8_lossy(&text).lines().map(parse).collect::<Option<Vec<_>>>();
+    list.filter(|it| !it.is_empty()).map(Some).ok_or_else(|| damaged(&path, "no list of segments"))
+}
+
+/// Changes the segments of a log to what they are after [`finish`], without changing a file.
+pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> io::Result<()> {
+    let last = segments.keys().next_back().copied();
+    for (first, others) in read_list(files)?.into_iter().flatten() {
+        // The last segment is never compacted, so the records of all others must be accounted for.
+        if !segments.contains_key(&first) || Some(*others.last().unwrap_or(&first)) >= last {
+            return Err(damaged(&files.named(CLEANED), "it does not match the segments"));
         }
-        let replaced: Vec<_> = replaced.iter().map(ToString::to_string).collect();
-        self.list += &replaced.join(" ");
-        self.list.push('\n');
-        Ok(())
-    }
-
-    /// Puts the new segments in place. All of them are below an offset.
-    pub(super) fn finish(self, until: i64) -> io::Result<()> {
-        if self.list.is_empty() {
-            return Ok(());
-        }
-        // In a snapshot a transaction may be open whose marker is not in the new segments any more.
-        self.files.delete_snapshots_before(until)?;
-        self.files.write_whole(CLEANED, self.list.as_bytes())?;
-        // It has happened, whatever is left to do.
-        let _ = finish(self.files);
-        Ok(())
-    }
-}
-
-/// Where a file is until it gets its name.
-fn new(path: &Path) -> PathBuf {
-    let mut new = path.as_os_str().to_owned();
-    new.push(".");
-    new.push(CLEANED);
-    new.into()
-}
-
-/// Does what the list says, if there is one, and deletes what belongs to none.
-pub(super) fn finish(files: &Files) -> io::Result<()> {
-    let list = files.named(CLEANED);
-    if let Some(text) = read_if_there(&list)? {
-        let text = String::from_utf8_lossy(&text);
-        for line in text.lines() {
-            let segments = line.split(' ').map(str::parse).collect::<Result<Vec<i64>, _>>();
-            let segments = segments.map_err(io::Error::other).map_err(about(&list))?;
-            replace(files, &segments)?;
-        }
-        remove(&list)?;
-    }
-    let mut left = files.names()?.into_iter().filter(|name| name.ends_with(CLEANED));
-    left.try_for_each(|name| remove(&files.named(&name)))
-}
-
-/// Any part of it may have been done before.
-fn replace(files: &Files, segments: &[i64]) -> io::Result<()> {
-    let Some((&first, others)) = segments.split_first() else { return Ok(()) };
-    others.iter().try_for_each(|segment| files.delete(*segment))?;
-    for extension in ["txnindex", "log"] {
-        let path = files.path(first, extension);
-        match change(|| fs::rename(new(&path), &path)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(about(&path)(error));
-            }
-            _ => {}
+        segments.retain(|base, _| !others.contains(base));
+        let new = cleaned(files, first, LOG);
+        if new.try_exists()? {
+            segments.insert(first, new);
         }
     }
     Ok(())
+}
+
+/// Carries out the list, if there is one, and deletes new files that are in none. Any part of this
+/// may have been done before.
+pub(super) fn finish(files: &Files) -> io::Result<()> {
+    if let Some(list) = read_list(files)? {
+        for (first, others) in list {
+            others.into_iter().try_for_each(|segment| files.delete(segment))?;
+            for extension in [INDEX, LOG] {
+                let new = cleaned(files, first, extension);
+                disk::if_found(disk::rename(&new, &files.path(first, extension)))?;
+            }
+        }
+        disk::remove(&files.named(CLEANED))?;
+    }
+    let mut left = files.names()?.into_iter().filter(|name| name.ends_with(CLEANED));
+    left.try_for_each(|name| disk::remove(&files.named(&name)))
 }

@@ -1,22 +1,22 @@
 //! Where a log is cut into segments: the parts that age deletes and compaction rewrites as a whole. A log in memory has them
 //! too, so that both forget the same.
 
+use kafka_coordination::Timestamp;
+use std::ops::Range;
+
 /// The segments of a log.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     /// The offsets at which they begin, ascending. The last one is appended to.
     bases: Vec<i64>,
-    /// The bytes that were appended to the last one.
+    /// When each was last appended to.
+    modified: Vec<Timestamp>,
+    /// The bytes and the aborted transactions of the last one.
     last_bytes: u64,
+    last_aborted: usize,
 }
 
 impl Segments {
-    /// Segments that are there, the last one of so many bytes.
-    pub(super) fn new(mut bases: Vec<i64>, last_bytes: u64) -> Self {
-        bases.sort_unstable();
-        Self { bases, last_bytes }
-    }
-
     pub(super) fn bases(&self) -> &[i64] {
         &self.bases
     }
@@ -30,20 +30,29 @@ impl Segments {
         self.last_bytes
     }
 
+    pub(super) fn modified(&self) -> &[Timestamp] {
+        &self.modified
+    }
+
     /// Begins a segment.
-    pub(super) fn begin(&mut self, base: i64) {
+    pub(super) fn begin(&mut self, base: i64, now: Timestamp) {
         self.bases.push(base);
-        self.last_bytes = 0;
+        self.modified.push(now);
+        (self.last_bytes, self.last_aborted) = (0, 0);
     }
 
     /// Counts what was appended to the last one.
-    pub(super) fn grow(&mut self, bytes: usize) {
+    pub(super) fn grow(&mut self, bytes: usize, now: Timestamp) {
         self.last_bytes += bytes as u64;
+        if let Some(modified) = self.modified.last_mut() {
+            *modified = now;
+        }
     }
 
-    /// So many bytes the last one has.
-    pub(super) fn set_last_bytes(&mut self, bytes: usize) {
-        self.last_bytes = bytes as u64;
+    /// Counts an aborted transaction in the last one. Returns how many it had before.
+    pub(super) const fn count_aborted(&mut self) -> usize {
+        self.last_aborted += 1;
+        self.last_aborted - 1
     }
 
     /// The first segment, if it holds nothing from this offset on.
@@ -54,8 +63,17 @@ impl Segments {
         }
     }
 
-    pub(super) fn remove(&mut self, segment: i64) {
-        self.bases.retain(|base| *base != segment);
+    pub(super) fn remove_first(&mut self) {
+        self.bases.remove(0);
+        self.modified.remove(0);
+    }
+
+    /// Makes one of the segments that begin at these offsets. It is as old as the last of them.
+    pub(super) fn merge(&mut self, offsets: Range<i64>) {
+        let index = |offset| self.bases.partition_point(|base| *base < offset);
+        let (first, end) = (index(offsets.start), index(offsets.end));
+        self.bases.drain(first + 1..end);
+        self.modified.drain(first..end - 1);
     }
 
     /// The segments that end at or below an offset at which one begins, each with its end.

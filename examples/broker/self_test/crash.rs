@@ -27,10 +27,18 @@ impl Directory {
         Ok(image)
     }
 
+    /// Every file with its bytes.
+    #[cfg(test)]
+    pub(crate) fn contents(&self) -> std::collections::BTreeMap<PathBuf, Vec<u8>> {
+        let mut found = Vec::new();
+        find(&self.0, &|_| true, &mut found).unwrap();
+        found.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    }
+
     /// The files with this extension, by path, so that those of a log are in the order of their offsets.
     pub(crate) fn files(&self, extension: &str) -> Result<Vec<PathBuf>, Failure> {
         let mut found = Vec::new();
-        find(&self.0, extension, &mut found)?;
+        find(&self.0, &|path| path.extension().is_some_and(|it| it == extension), &mut found)?;
         found.sort();
         Ok(found)
     }
@@ -56,12 +64,16 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn find(directory: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Result<(), Failure> {
+fn find(
+    directory: &Path,
+    wanted: &dyn Fn(&Path) -> bool,
+    found: &mut Vec<PathBuf>,
+) -> Result<(), Failure> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
-            find(&path, extension, found)?;
-        } else if path.extension().is_some_and(|it| it == extension) {
+            find(&path, wanted, found)?;
+        } else if wanted(&path) {
             found.push(path);
         }
     }

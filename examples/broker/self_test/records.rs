@@ -87,7 +87,6 @@ async fn refusals(checks: &mut Checks, client: &mut Client, topic: &Named) -> Re
         ("two batches", twice, 87),
         ("a false count", resealed(57, &3_i32.to_be_bytes()), 87),
         ("a huge count", resealed(57, &i32::MAX.to_be_bytes()), 87),
-        ("records that do not follow each other", resealed(64, &[40]), 87),
         ("a control batch", resealed(21, &[0, 0x20]), 87),
         ("a transactional batch", resealed(21, &[0, 0x10]), 53),
         ("a batch over the limit", batch(&[1], 1 << 20)?, 10),

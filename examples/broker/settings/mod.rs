@@ -13,6 +13,7 @@ pub(crate) mod value;
 use crate::args::Args;
 use crate::intake::Intake;
 use crate::log::{Compaction, Rules};
+use crate::memory::Limits;
 use definitions::{Definition, find};
 use kafka_coordination::producer::{self, TimestampType};
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub(crate) struct Defaults {
     retention_bytes: Option<usize>,
     segment_bytes: u64,
     heartbeat_ms: i32,
+    codec_bytes: usize,
 }
 
 /// Where a value comes from.
@@ -55,6 +57,7 @@ impl Defaults {
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
             heartbeat_ms: args.heartbeat_ms,
+            codec_bytes: Limits::of(args).codec,
         }
     }
 
@@ -174,6 +177,7 @@ impl Values<'_> {
             max_bytes: usize::try_from(self.number("max.message.bytes")).unwrap_or(0),
             max_record_bytes: usize::try_from(self.number("max.decompressed.message.bytes"))
                 .unwrap_or(0),
+            codec_bytes: self.defaults.codec_bytes,
             needs_keys: self.has_policy("compact"),
             timestamps: match self.text("message.timestamp.type").as_str() {
                 "LogAppendTime" => TimestampType::LogAppendTime,

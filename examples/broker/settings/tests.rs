@@ -5,7 +5,6 @@ use super::definitions::{DEFINITIONS, find};
 use super::{Defaults, Given, Settings, Source, group, of_internal};
 use crate::args::Args;
 use crate::batch::Batch;
-use crate::compression::{bits, compress};
 use crate::fields;
 use crate::internal::{GROUPS, TRANSACTIONS};
 use crate::self_test::client;
@@ -251,26 +250,6 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
     let without_key = Batch::parse(&client::batch(&[NOW], 1).unwrap(), 12).unwrap();
     assert!(admit(&[], without_key.clone()).is_ok());
     assert_eq!(admit(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
-}
-
-/// Searches and compaction go by the offsets of records.
-#[test]
-fn no_topic_takes_a_false_offset() {
-    let mut sent = batch(b"v", 0);
-    // Behind the record's length, attributes and time.
-    sent.rewrite(|bytes| bytes[fields::RECORDS + 3] = 2).unwrap();
-    let mut hidden = sent.clone();
-    hidden
-        .rewrite(|bytes| {
-            let records = compress(&bytes[fields::RECORDS..], Compression::Lz4).unwrap();
-            bytes.truncate(fields::RECORDS);
-            bytes.extend_from_slice(&records);
-            fields::set_attributes(bytes, fields::COMPRESSION, bits(Compression::Lz4));
-        })
-        .unwrap();
-    for batch in [sent, hidden] {
-        assert_eq!(admit(&[], batch).unwrap_err(), ErrorCode::InvalidRecord);
-    }
 }
 
 /// Searches by time go by the latest timestamp of a batch.

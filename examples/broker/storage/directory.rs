@@ -1,6 +1,7 @@
 //! Where everything is.
 
-use super::{Journal, about};
+use super::disk::{self, about};
+use super::{Journal, Reserve};
 use kafka_coordination::TopicId;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -41,8 +42,11 @@ impl DataDir {
     }
 
     pub(super) fn delete_journal(&self, name: &str) -> io::Result<()> {
-        let path = self.journal_path(name);
-        fs::remove_file(&path).map_err(about(&path))
+        disk::remove(&self.journal_path(name))
+    }
+
+    pub(super) fn reserve(&self) -> io::Result<Reserve> {
+        Reserve::open(self.root.join("reserve"))
     }
 
     fn journal_path(&self, name: &str) -> PathBuf {
@@ -56,25 +60,27 @@ impl DataDir {
 
     /// The topics that have logs.
     pub(super) fn topics(&self) -> io::Result<Vec<TopicId>> {
-        let entries = match fs::read_dir(self.root.join("topics")) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
-        let mut topics = Vec::new();
-        for entry in entries {
-            topics
-                .extend(entry?.file_name().to_str().and_then(|name| name.parse::<TopicId>().ok()));
+        let names = disk::names(&self.root.join("topics"))?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// A directory with a segment among the partitions of a topic from `first` on.
+    pub(super) fn log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
+        let names = disk::names(&self.topic(topic))?;
+        for partition in names.iter().filter_map(|name| name.parse().ok()).filter(|it| *it >= first)
+        {
+            let directory = self.partition(topic, partition);
+            if disk::names(&directory)?.iter().any(|name| name.rsplit('.').next() == Some("log")) {
+                return Ok(Some(directory));
+            }
         }
-        Ok(topics)
+        Ok(None)
     }
 
     /// Deletes all logs of a topic.
     pub(super) fn delete_topic(&self, topic: TopicId) -> io::Result<()> {
-        match fs::remove_dir_all(self.topic(topic)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        let path = self.topic(topic);
+        disk::if_found(disk::change(|| fs::remove_dir_all(&path))).map(drop).map_err(about(&path))
     }
 
     fn topic(&self, topic: TopicId) -> PathBuf {

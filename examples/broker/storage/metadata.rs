@@ -1,10 +1,11 @@
 //! What the cluster's metadata log is in Kafka: which topics there are, and which producer ids were given out.
 
-use super::{DataDir, Journal};
+use super::disk::{BLOCK as DISK_BLOCK, damaged};
+use super::{DataDir, Journal, Priority, Reserve};
 use crate::settings::Given;
 use kafka_coordination::TopicId;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
@@ -24,41 +25,51 @@ pub(crate) struct StoredTopic {
 pub(super) struct Metadata {
     journal: Journal,
     cluster_id: String,
+    /// Whether the journal was empty.
+    is_new: bool,
     topics: BTreeMap<TopicId, StoredTopic>,
     /// The configs of the groups that have any.
     groups: BTreeMap<String, Given>,
+    /// Deleted topics whose logs may still be there. No other logs are ever deleted.
+    deleted: BTreeSet<TopicId>,
     /// The first producer id that is not set aside.
     producer_ids: i64,
 }
 
 impl Metadata {
-    /// Reads what is stored. A cluster that is new gets this id.
+    /// Reads what is stored, and checks that it covers all logs. Changes nothing. A cluster that is
+    /// new gets this id.
     pub(super) fn open(directory: &DataDir, cluster_id: String) -> io::Result<Self> {
         let (journal, records) = directory.journal("metadata")?;
+        let path = journal.path().clone();
         let mut metadata = Self {
             journal,
             cluster_id,
+            is_new: records.is_empty(),
             topics: BTreeMap::new(),
+            deleted: BTreeSet::new(),
             groups: BTreeMap::new(),
             producer_ids: 0,
         };
         for record in &records {
-            metadata.replay(record).ok_or_else(|| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("no metadata: {record}"))
-            })?;
+            let unknown = || damaged(&path, format_args!("unknown record {record}"));
+            metadata.replay(record).ok_or_else(unknown)?;
         }
-        let stored = directory.topics()?;
-        if records.is_empty() && !stored.is_empty() {
-            let text = "there are logs, but no metadata of them";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted.contains(id)) {
+            let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
+            if let Some(log) = directory.log_from(id, partitions)? {
+                let reason = format!("lines are missing: none has the log in {}", log.display());
+                return Err(damaged(&path, reason));
+            }
         }
-        // The process may have ended between the record of a deletion and the deletion.
-        for topic in stored.into_iter().filter(|id| !metadata.topics.contains_key(id)) {
-            directory.delete_topic(topic)?;
-        }
-        let rewritten = metadata.rewrite();
+        Ok(metadata)
+    }
+
+    /// Finishes the deletions that a crash has interrupted, and shortens the journal.
+    pub(super) fn recover(&mut self, directory: &DataDir) -> io::Result<()> {
+        self.deleted.retain(|id| directory.delete_topic(*id).is_err());
         // Only the id of a new cluster is not stored yet. A full disk can still be read.
-        if records.is_empty() { rewritten.map(|()| metadata) } else { Ok(metadata) }
+        self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
     }
 
     pub(super) fn cluster_id(&self) -> &str {
@@ -73,16 +84,24 @@ impl Metadata {
     pub(super) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
+        self.deleted.remove(&id);
         self.shorten();
         Ok(())
     }
 
     /// Stores that a topic is no more. Its logs are to be deleted next.
-    pub(super) fn delete_topic(&mut self, id: TopicId) -> io::Result<()> {
-        self.journal.append(&json!({ "deleted_topic": id.to_string() }))?;
+    pub(super) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
+        reserve
+            .write(Priority::Release, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
         self.topics.remove(&id);
+        self.deleted.insert(id);
         self.shorten();
         Ok(())
+    }
+
+    /// Notes that the logs of a deleted topic are gone.
+    pub(super) fn logs_deleted(&mut self, id: TopicId) {
+        self.deleted.remove(&id);
     }
 
     pub(super) const fn group_configs(&self) -> &BTreeMap<String, Given> {
@@ -126,7 +145,8 @@ impl Metadata {
             [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.producer_ids)];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
         let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
-        self.journal.rewrite(head.into_iter().chain(topics).chain(groups))
+        let deleted = self.deleted.iter().copied().map(deleted_record);
+        self.journal.rewrite(head.into_iter().chain(topics).chain(groups).chain(deleted))
     }
 
     fn replay(&mut self, record: &Value) -> Option<()> {
@@ -140,12 +160,15 @@ impl Metadata {
                 partitions: record.get("partitions")?.as_u64()?.try_into().ok()?,
                 settings: record.get("settings").map_or(Some(Given::new()), settings)?,
             };
-            self.topics.insert(id.as_str()?.parse().ok()?, topic);
+            let id = id.as_str()?.parse().ok()?;
+            self.topics.insert(id, topic);
+            self.deleted.remove(&id);
         } else if let Some(id) = record.get("group") {
             self.set_group_configs(id.as_str()?, settings(record.get("settings")?)?);
         } else {
             let id = record.get("deleted_topic")?.as_str()?.parse().ok()?;
             self.topics.remove(&id);
+            self.deleted.insert(id);
         }
         Some(())
     }
@@ -167,6 +190,10 @@ fn group_record(group_id: &str, configs: &Given) -> Value {
 fn settings(record: &Value) -> Option<Given> {
     let value = |value: &Value| value.as_str().map(str::to_owned);
     record.as_object()?.iter().map(|(name, given)| Some((name.clone(), value(given)?))).collect()
+}
+
+fn deleted_record(id: TopicId) -> Value {
+    json!({ "deleted_topic": id.to_string() })
 }
 
 fn producer_ids_record(next: i64) -> Value {

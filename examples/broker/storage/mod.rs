@@ -3,11 +3,13 @@
 //! ```text
 //! lock                                  held by the broker that runs
 //! metadata.journal                      the cluster's id, topics, configs of groups, and producer ids that were given out
+//! reserve                               disk space for deleting and ending
 //! topics/ID/PARTITION/                  a log, in files with Kafka's names and bytes:
 //!   00000000000000000000.log              record batches from that offset on
 //!   00000000000000000000.txnindex         aborted transactions whose markers are among them
 //!   00000000000000000100.snapshot         the producers, as of that offset
 //!   start                                 the offset at which the log begins, if a client has deleted records
+//!   *.exists, *.start                     empty; show that no segment is missing, and that `start` is right
 //! ```
 //!
 //! The directory of a topic has its id for a name, because names return. Every change is in the operating system's hands
@@ -15,13 +17,15 @@
 //! the disk. So a write takes microseconds, and is made where it is due, under the lock of what it changes.
 
 mod directory;
+pub(crate) mod disk;
 mod journal;
 mod metadata;
+mod reserve;
 #[cfg(test)]
 mod tests;
 
 use crate::broker::lock;
-use crate::log::{Log, LogConfig, Recovered};
+use crate::log::{Log, LogConfig};
 use crate::settings::{Defaults, Given, Settings};
 use crate::stats::Recovery;
 use crate::topics::{Topic, Topics};
@@ -30,6 +34,7 @@ use journal::Journal;
 use kafka_coordination::{Timestamp, TopicId, TopicName};
 use metadata::Metadata;
 pub(crate) use metadata::StoredTopic;
+pub(crate) use reserve::{Priority, Reserve};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
@@ -40,16 +45,12 @@ use std::sync::{Arc, Mutex};
 /// The journal of transactions before `__transaction_state`.
 const OLD_TRANSACTIONS: &str = "transactions";
 
-/// Says which file an error is about.
-pub(crate) fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
-
 /// Everything that is stored.
 #[derive(Debug)]
 pub(crate) struct Store {
     directory: DataDir,
     metadata: Mutex<Metadata>,
+    pub(crate) reserve: Arc<Reserve>,
 }
 
 impl Store {
@@ -57,50 +58,57 @@ impl Store {
     pub(crate) fn open(root: &Path, cluster_id: String) -> io::Result<Self> {
         let directory = DataDir::open(root)?;
         let metadata = Mutex::new(Metadata::open(&directory, cluster_id)?);
-        Ok(Self { directory, metadata })
+        let reserve = Arc::new(directory.reserve()?);
+        Ok(Self { directory, metadata, reserve })
     }
 
     pub(crate) fn cluster_id(&self) -> String {
         lock(&self.metadata).cluster_id().to_owned()
     }
 
-    /// All topics with their logs, as they were.
+    /// All topics with their logs, as they were. No file is changed unless all logs are valid.
     pub(crate) fn restore(
         &self,
         defaults: &Defaults,
-        config: &LogConfig,
+        config: impl Fn(&str, &Settings) -> LogConfig,
         recovery: &Recovery,
         now: Timestamp,
     ) -> io::Result<Topics> {
-        let mut topics = Topics::new(now);
-        for (id, StoredTopic { name, partitions, settings }) in lock(&self.metadata).topics() {
+        let mut metadata = lock(&self.metadata);
+        let mut verified = Vec::new();
+        for (id, StoredTopic { name, partitions, settings }) in metadata.topics() {
             let settings = Settings::restore(defaults, settings.clone());
-            let config = LogConfig { rules: settings.rules.clone(), ..config.clone() };
-            let logs = self.logs(id, 0..*partitions, &config, now, |it| recovery.add(it))?;
-            let name = TopicName::from(name.as_str());
-            let put =
-                topics.put(Topic { id, name: name.clone(), settings: Arc::new(settings), logs });
+            let config = config(name, &settings);
+            // Boxed, so that each is freed as its log is made.
+            let verify = |it| Log::verify(&config, self.directory.partition(id, it)).map(Box::new);
+            let logs = (0..*partitions).map(verify).collect::<io::Result<Vec<_>>>()?;
+            let (name, settings) = (TopicName::from(name.as_str()), Arc::new(settings));
+            verified.push((Topic { id, name, settings, logs: Vec::new() }, logs));
+        }
+        metadata.recover(&self.directory)?;
+        let mut topics = Topics::new(now);
+        for (mut topic, logs) in verified {
+            for log in logs {
+                let (log, recovered) = log.recover(now)?;
+                recovery.add(recovered);
+                topic.logs.push(Arc::new(Mutex::new(log)));
+            }
+            let name = topic.name.clone();
+            let put = topics.put(topic);
             put.map_err(|error| io::Error::other(format!("topic {name}: {}", error.name())))?;
         }
         Ok(topics)
     }
 
-    /// Opens logs of a topic, or those that are to be; tells what it took.
-    pub(crate) fn logs(
+    /// Opens the log of a new partition.
+    pub(crate) fn new_log(
         &self,
         topic: TopicId,
-        partitions: Range<usize>,
+        partition: usize,
         config: &LogConfig,
         now: Timestamp,
-        mut tell: impl FnMut(Recovered),
-    ) -> io::Result<Vec<Arc<Mutex<Log>>>> {
-        let open = |partition: usize| {
-            let directory = self.directory.partition(topic, partition);
-            let (log, recovered) = Log::open(config, directory, now)?;
-            tell(recovered);
-            Ok(Arc::new(Mutex::new(log)))
-        };
-        partitions.map(open).collect()
+    ) -> io::Result<Log> {
+        Log::open(config, self.directory.partition(topic, partition), now).map(|(log, _)| log)
     }
 
     /// Stores a topic, or how many partitions and which settings it has from now on.
@@ -120,12 +128,14 @@ impl Store {
 
     /// Stores that a topic is no more.
     pub(crate) fn forget_topic(&self, id: TopicId) -> io::Result<()> {
-        lock(&self.metadata).delete_topic(id)
+        lock(&self.metadata).delete_topic(id, &self.reserve)
     }
 
     /// Deletes the logs of a topic that was forgotten. What is left of them goes at the next start.
     pub(crate) fn delete_logs(&self, id: TopicId) -> io::Result<()> {
-        self.directory.delete_topic(id)
+        self.directory.delete_topic(id)?;
+        lock(&self.metadata).logs_deleted(id);
+        Ok(())
     }
 
     /// The transactions that version 0.1.0 kept in a journal of their own, if it is still there.

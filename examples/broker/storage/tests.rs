@@ -43,7 +43,8 @@ fn a_journal_that_is_cut_anywhere_keeps_the_records_before() {
     for len in 0..=whole.len() {
         fs::write(&place.0, &whole[..len]).unwrap();
         let (mut journal, records) = place.open().unwrap();
-        let kept = ends.iter().filter(|end| **end > 0 && **end <= len as u64).count();
+        // A line without its newline is whole.
+        let kept = ends.iter().filter(|end| **end > 0 && **end <= len as u64 + 1).count();
         assert_eq!(records, (0..kept).map(record).collect::<Vec<_>>(), "{len} bytes");
         journal.append(&record(9)).unwrap();
         let (_, records) = place.open().unwrap();
@@ -52,20 +53,52 @@ fn a_journal_that_is_cut_anywhere_keeps_the_records_before() {
     }
 }
 
-#[test]
-fn damage_before_the_last_line_is_told() {
-    let place = Place::new("damage");
+/// A journal of two records, and its bytes.
+fn two_lines(place: &Place) -> Vec<u8> {
     let (mut journal, _) = place.open().unwrap();
     journal.append(&record(0)).unwrap();
-    let first = fs::metadata(&place.0).unwrap().len();
     journal.append(&record(1)).unwrap();
-    let whole = fs::read(&place.0).unwrap();
-    for at in 0..usize::try_from(first).unwrap() - 1 {
+    fs::read(&place.0).unwrap()
+}
+
+#[test]
+fn no_flipped_bit_loses_a_line() {
+    let place = Place::new("damage");
+    let whole = two_lines(&place);
+    for bit in 0..whole.len() * 8 {
         let mut bytes = whole.clone();
-        bytes[at] ^= 1;
-        fs::write(&place.0, bytes).unwrap();
-        assert!(place.open().is_err(), "byte {at}");
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        fs::write(&place.0, &bytes).unwrap();
+        match place.open() {
+            // The case of a hexadecimal digit, or a leading zero that became a space.
+            Ok((_, records)) => assert_eq!(records, [record(0), record(1)], "bit {bit}"),
+            Err(error) => assert!(error.to_string().contains(place.0.to_str().unwrap())),
+        }
+        assert_eq!(fs::read(&place.0).unwrap(), bytes);
     }
+}
+
+#[test]
+fn what_editors_do_to_whitespace_loses_no_line() {
+    let place = Place::new("edited");
+    let text = String::from_utf8(two_lines(&place)).unwrap();
+    let bare = text.trim_end();
+    for edited in [
+        bare.to_owned(),
+        format!("{bare} "),
+        format!("{bare} \n"),
+        format!("{text}\n\n"),
+        format!("\u{feff}{text}"),
+        text.replace('\n', "\r\n"),
+        format!("{text}\0\0\0"),
+        format!("{bare}\0\0\0"),
+    ] {
+        fs::write(&place.0, &edited).unwrap();
+        place.open().unwrap().0.append(&record(2)).unwrap();
+        assert_eq!(place.open().unwrap().1, [0, 1, 2].map(record), "{edited:?}");
+    }
+    fs::write(&place.0, bare.replace("\"number\":1", "\"number\":2")).unwrap();
+    assert!(place.open().unwrap_err().to_string().ends_with("line 2 is damaged"));
 }
 
 #[test]

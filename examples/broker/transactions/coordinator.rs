@@ -6,12 +6,15 @@ use crate::broker::Broker;
 use crate::console::Trouble;
 use crate::internal::{InternalLog, TRANSACTIONS};
 use crate::log::LEADER_EPOCH;
+use crate::records::Records;
+use crate::storage::Priority;
 use kafka_coordination::producer::BatchHeader;
 use kafka_coordination::transaction::{
-    MarkOutcome, ProducerIdSlot, TransactionAnswer, TransactionConfig, TransactionCoordinator,
-    TransactionEffect, TransactionEnv, WriteId,
+    MarkId, MarkOutcome, ProducerIdSlot, TransactionAnswer, TransactionConfig,
+    TransactionCoordinator, TransactionEffect, TransactionEnv, WriteId,
 };
-use kafka_coordination::{ErrorCode, Timestamp, TransactionVersion};
+use kafka_coordination::{ErrorCode, Timestamp, TopicPartition, TransactionVersion};
+use std::io;
 
 /// The finalized level of the cluster's feature `transaction.version`.
 pub(super) const VERSION: TransactionVersion = TransactionVersion::V2;
@@ -29,26 +32,26 @@ pub(super) struct Coordinator {
 
 impl Coordinator {
     /// Reads the log from its start, and creates it if it is not there.
-    pub(super) fn load(broker: &Broker, config: TransactionConfig) -> Result<Self, ErrorCode> {
-        let log = InternalLog::open(broker, TRANSACTIONS)?;
+    pub(super) fn load(broker: &Broker, config: TransactionConfig) -> io::Result<Self> {
+        let log = InternalLog::open(broker, TRANSACTIONS);
+        let log = log.map_err(|error| io::Error::other(format!("{TRANSACTIONS}: {error}")))?;
         let mut machine = TransactionCoordinator::new(config, LEADER_EPOCH);
-        let read = log.read(|batch| {
+        log.read(broker, |batch| {
             // A marker that `WriteTxnMarkers` has put here ends nothing.
             if batch.header().is_control {
                 return Ok(());
             }
-            for record in batch.records()? {
-                let record = record?;
+            let mut records = Records::of(batch, usize::MAX);
+            while let Some(record) = records.next()? {
                 let replayed = machine.replay(record.key.unwrap_or_default(), record.value);
                 if let Err(error) = replayed {
                     UNREAD.tell(format_args!("a record of {TRANSACTIONS} is left out: {error}"));
                 }
             }
             Ok(())
-        });
-        read.map_err(|error| error.code())?;
+        })?;
         let mut coordinator = Self { machine, log, producer_id: None };
-        coordinator.call(broker, TransactionCoordinator::loaded);
+        coordinator.call(broker, Priority::Release, TransactionCoordinator::loaded);
         Ok(coordinator)
     }
 
@@ -60,6 +63,7 @@ impl Coordinator {
     pub(super) fn call(
         &mut self,
         broker: &Broker,
+        priority: Priority,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) -> Option<TransactionAnswer> {
         let Self { machine, log, producer_id } = self;
@@ -73,25 +77,43 @@ impl Coordinator {
             producer_id,
         };
         call(machine, env);
-        let mut answered = None;
-        while let Some(effect) = machine.poll_effect() {
-            match effect {
-                TransactionEffect::Append { write, timestamp } => {
-                    let written = append(broker, log, machine, write, timestamp);
+        let (mut answered, mut marked) = (None, Vec::new());
+        loop {
+            match machine.poll_effect() {
+                Some(TransactionEffect::Append { write, timestamp }) => {
+                    let written = append(broker, log, machine, write, timestamp, priority);
                     machine.appended(write, written, env);
                 }
-                TransactionEffect::Mark { mark, marker, partition } => {
+                Some(TransactionEffect::Mark { mark, marker, partition }) => {
                     let (topic, number) = (partition.topic.as_str(), partition.partition);
                     let written = write_marker(broker, &marker, topic, number);
                     if let Err(error) = written {
                         REFUSED.tell(format_args!("{topic}-{number} takes no marker: {error}"));
                     }
-                    machine.marked(mark, [(topic, number, outcome(written))], env);
+                    marked.push((mark, partition, outcome(written)));
                 }
-                TransactionEffect::Answer { answer, .. } => answered = Some(answer),
+                Some(TransactionEffect::Answer { answer, .. }) => answered = Some(answer),
+                None if marked.is_empty() => return answered,
+                None => report(machine, &std::mem::take(&mut marked), env),
             }
         }
-        answered
+    }
+}
+
+/// Reports the markers of each transaction at once: a report costs all of its partitions.
+fn report(
+    machine: &mut TransactionCoordinator,
+    marked: &[(MarkId, TopicPartition, MarkOutcome)],
+    env: &mut TransactionEnv<'_>,
+) {
+    for transaction in marked.chunk_by(|(one, ..), (next, ..)| one == next) {
+        let Some(&(mark, ..)) = transaction.first() else { continue };
+        let outcomes = transaction.iter();
+        machine.marked(
+            mark,
+            outcomes.map(|(_, it, outcome)| (it.topic.as_str(), it.partition, *outcome)),
+            env,
+        );
     }
 }
 
@@ -102,6 +124,7 @@ fn append(
     machine: &mut TransactionCoordinator,
     write: WriteId,
     timestamp: Timestamp,
+    priority: Priority,
 ) -> Result<(), ErrorCode> {
     let mut records = Vec::new();
     machine.records(write, |key, value| {
@@ -109,7 +132,8 @@ fn append(
     });
     let records = records.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
     let batch = Batch::of_coordinator(BatchHeader::new(timestamp), records);
-    let appended = log.append(broker, batch.map_err(|error| error.code())?, None);
+    let batch = batch.map_err(|error| error.code())?.with_priority(priority);
+    let appended = log.append(broker, batch, None);
     appended.map(drop).map_err(|error| match error {
         // A full disk makes no other broker the coordinator: here it is tried again.
         ErrorCode::KafkaStorageError => ErrorCode::CoordinatorNotAvailable,

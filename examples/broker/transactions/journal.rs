@@ -7,7 +7,7 @@ use super::coordinator::VERSION;
 use crate::batch::Batch;
 use crate::broker::Broker;
 use crate::internal::{InternalLog, TRANSACTIONS};
-use crate::storage::Store;
+use crate::storage::{Priority, Store};
 use crate::topics::Topics;
 use kafka_coordination::producer::BatchHeader;
 use kafka_coordination::transaction::{
@@ -40,7 +40,9 @@ pub(super) fn take_over(broker: &Broker, store: &Store) -> io::Result<()> {
             encode_transaction_value(&entry, &change, VERSION, &mut value);
             let record = (key.as_slice(), Some(value.as_slice()));
             let batch = Batch::of_coordinator(BatchHeader::new(now), [record].into_iter());
-            log.append(broker, batch.map_err(io::Error::other)?, None).map_err(refused)?;
+            // No limit applies to what is stored already.
+            let batch = batch.map_err(io::Error::other)?.with_priority(Priority::Release);
+            log.append(broker, batch, None).map_err(refused)?;
         }
     }
     store.delete_old_transactions()

@@ -17,11 +17,11 @@ mod verify;
 use crate::broker::{Broker, lock};
 use crate::groups::until;
 use crate::internal::TRANSACTIONS;
-use crate::storage::Store;
+use crate::storage::{Priority, Store};
 use coordinator::Coordinator;
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, InitProducerId, ProducerKey, TransactionAnswer,
-    TransactionConfig, TransactionCoordinator, TransactionEnv, TransactionError,
+    TransactionConfig, TransactionCoordinator, TransactionEnv, TransactionError, TransactionState,
 };
 use kafka_coordination::{ErrorCode, Monotonic, RequestId};
 pub(crate) use markers::write_marker;
@@ -58,11 +58,15 @@ impl Transactions {
         if broker.topics().by_name(TRANSACTIONS).is_none() {
             return Ok(());
         }
-        self.start(broker).map_err(|error| io::Error::other(format!("{TRANSACTIONS}: {error}")))
+        self.load(broker)
     }
 
     /// Starts the coordinator, unless it runs. The first time this creates its log.
     pub(crate) fn start(&self, broker: &Broker) -> Result<(), ErrorCode> {
+        self.load(broker).map_err(|_| ErrorCode::CoordinatorNotAvailable)
+    }
+
+    fn load(&self, broker: &Broker) -> io::Result<()> {
         let mut coordinator = lock(&self.coordinator);
         if coordinator.is_none() {
             *coordinator = Some(Coordinator::load(broker, self.config.clone())?);
@@ -80,12 +84,13 @@ impl Transactions {
     fn call(
         &self,
         broker: &Broker,
+        priority: Priority,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) -> Result<Option<TransactionAnswer>, ErrorCode> {
         let mut coordinator = lock(&self.coordinator);
         let coordinator = coordinator.as_mut().ok_or(ErrorCode::NotCoordinator)?;
         let before = coordinator.machine().next_deadline();
-        let answer = coordinator.call(broker, call);
+        let answer = coordinator.call(broker, priority, call);
         if coordinator.machine().next_deadline() != before {
             self.alarm.notify_one();
         }
@@ -109,7 +114,11 @@ impl Transactions {
         init: &InitProducerId<'_>,
     ) -> Result<ProducerKey, ErrorCode> {
         self.config.check(init).map_err(|error| error.code())?;
-        match self.call(broker, |it, env| it.init_producer_id(REQUEST, init, env))? {
+        // A new producer aborts the open transaction of its predecessor.
+        let state = self.ask(|it| Ok(it.describe(init.transactional_id)?.values.state));
+        let ends = state == Ok(TransactionState::Ongoing);
+        let priority = if ends { Priority::Release } else { Priority::Normal };
+        match self.call(broker, priority, |it, env| it.init_producer_id(REQUEST, init, env))? {
             Some(TransactionAnswer::InitProducerId(answer)) => answer.map_err(|it| it.code()),
             _ => Err(ErrorCode::UnknownServerError),
         }
@@ -121,7 +130,7 @@ impl Transactions {
         broker: &Broker,
         add: &AddPartitions<'_>,
     ) -> Result<(), ErrorCode> {
-        match self.call(broker, |it, env| it.add_partitions(REQUEST, add, env))? {
+        match self.call(broker, Priority::Normal, |it, env| it.add_partitions(REQUEST, add, env))? {
             Some(TransactionAnswer::AddPartitions(answer)) => answer.map_err(|it| it.code()),
             _ => Err(ErrorCode::UnknownServerError),
         }
@@ -133,7 +142,9 @@ impl Transactions {
         broker: &Broker,
         end: &EndTransaction<'_>,
     ) -> Result<Option<ProducerKey>, ErrorCode> {
-        match self.call(broker, |it, env| it.end_transaction(REQUEST, end, env))? {
+        match self
+            .call(broker, Priority::Release, |it, env| it.end_transaction(REQUEST, end, env))?
+        {
             Some(TransactionAnswer::EndTransaction(answer)) => answer.map_err(|it| it.code()),
             _ => Err(ErrorCode::UnknownServerError),
         }
@@ -152,7 +163,7 @@ pub(crate) async fn keep_time(broker: &Broker) {
         tokio::select! {
             // One deadline a turn, so that requests are not kept waiting by many.
             () = until(next, broker) => {
-                let _ = transactions.call(broker, TransactionCoordinator::handle_timeout);
+                let _ = transactions.call(broker, Priority::Release, TransactionCoordinator::handle_timeout);
             }
             () = transactions.alarm.notified() => {}
         }

@@ -4,6 +4,7 @@
 
 use crate::broker::Broker;
 use crate::groups::compiles;
+use crate::storage::Priority;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupAnswer;
 use kafka_coordination::wire::group::{
@@ -64,15 +65,19 @@ pub(super) async fn answer(
         }
         RequestKind::LeaveGroup(request) => {
             let answer = with_leave_group(&request, version, |leave| {
-                groups.ask(broker, |groups, id, env| groups.leave(id, leave, env))
+                groups.ask_as(broker, Priority::Release, |groups, id, env| {
+                    groups.leave(id, leave, env)
+                })
             });
             let GroupAnswer::Leave(result) = answer.await.ok()? else { return None };
             leave_group_response(result, version).into()
         }
         RequestKind::ConsumerGroupHeartbeat(request) => {
+            let leaves = request.member_epoch < 0;
+            let priority = if leaves { Priority::Release } else { Priority::Normal };
             let answer =
                 with_consumer_heartbeat(&request, version, client, compiles, |heartbeat| {
-                    groups.ask(broker, |groups, id, env| {
+                    groups.ask_as(broker, priority, |groups, id, env| {
                         groups.consumer_heartbeat(id, heartbeat, env);
                     })
                 });

@@ -3,8 +3,8 @@
 use super::latest::Latest;
 use super::rewrite::{delete_horizon, emptied, with_records};
 use super::transactions::Transactions;
-use crate::compression;
-use kafka_coordination::producer::{Record, RecordBatch};
+use crate::records::Records;
+use kafka_coordination::producer::{BatchHeader, Record, RecordBatch};
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io;
@@ -19,70 +19,75 @@ pub(super) struct Last {
 
 /// Goes through a log from its start.
 #[derive(Debug)]
-pub(super) struct Cleaner<'a> {
-    pub(super) latest: &'a Latest<'a>,
+pub(super) struct Cleaner {
+    pub(super) latest: Latest,
     pub(super) transactions: Transactions,
     pub(super) last: HashMap<i64, Last>,
-    pub(super) delete_retention_ms: i64,
+    /// How long tombstones and spent markers stay. `None` if they go in this pass.
+    pub(super) delete_retention_ms: Option<i64>,
     pub(super) now: i64,
+    pub(super) codec_bytes: usize,
 }
 
-impl Cleaner<'_> {
-    /// What stays of the next batch, if anything does. Of the last one of a segment the header stays at least.
+impl Cleaner {
+    /// What stays of the next batch, if anything does. Of the last one of a segment the header
+    /// stays at least, and a batch that cannot be rewritten stays whole.
     pub(super) fn clean<'b>(
         &mut self,
         batch: &RecordBatch<'b>,
         is_last: bool,
-    ) -> io::Result<Option<Cow<'b, [u8]>>> {
-        let header = batch.header();
+    ) -> Option<Cow<'b, [u8]>> {
         let may_discard = self.transactions.may_discard(batch);
-        // Set when the batch was seen with a key without a value, or with a marker that ends nothing.
-        let horizon = delete_horizon(batch.bytes());
-        let is_over = horizon.is_some_and(|horizon| horizon <= self.now);
-        let nothing_stays = may_discard && (is_over || !header.is_control);
-        let opened = match compression::open(batch) {
-            Ok(opened) => opened,
-            // What cannot be read stays.
-            Err(_) if !nothing_stays => return Ok(Some(Cow::Borrowed(batch.bytes()))),
-            Err(_) => Cow::Borrowed(batch.bytes()),
-        };
-        let kept = if nothing_stays { Ok(Vec::new()) } else { self.records(&opened, is_over) };
-        let Ok(kept) = kept else { return Ok(Some(Cow::Borrowed(batch.bytes()))) };
-        if kept.is_empty() {
-            let stays = is_last || self.is_last_of_producer(batch);
-            return Ok(stays.then(|| match header.count {
-                0 => Cow::Borrowed(batch.bytes()),
-                _ => Cow::Owned(emptied(batch.bytes())),
-            }));
+        match self.filter(batch, may_discard) {
+            Ok(Some(kept)) => Some(kept),
+            Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
+            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(emptied(batch.bytes()))),
+            Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
         }
-        let ends_soon = if header.is_control {
-            may_discard
-        } else {
-            kept.iter().any(|record| record.value.is_none())
-        };
-        let new_horizon = (ends_soon && horizon.is_none())
-            .then(|| self.now.saturating_add(self.delete_retention_ms));
-        if new_horizon.is_none() && usize::try_from(header.count) == Ok(kept.len()) {
-            return Ok(Some(Cow::Borrowed(batch.bytes())));
-        }
-        with_records(&opened, header, &kept, new_horizon).map(|batch| Some(Cow::Owned(batch)))
     }
 
-    /// The records that stay.
-    fn records<'r>(&self, opened: &'r [u8], is_over: bool) -> io::Result<Vec<Record<'r>>> {
-        let batch = RecordBatch::read(opened).map_err(io::Error::other)?;
-        let header = *batch.header();
-        let records = batch.records().map_err(io::Error::other)?;
-        let stays = |record: &Record<'_>| {
-            let offset = header.base_offset + i64::from(record.offset_delta);
-            header.is_control
-                || offset >= self.latest.until
-                || record.key.is_some_and(|key| {
-                    !self.latest.is_replaced(key, offset) && (record.value.is_some() || !is_over)
-                })
-        };
-        let records = records.filter(|record| record.as_ref().map_or(true, stays));
-        records.collect::<Result<_, _>>().map_err(io::Error::other)
+    /// The batch with the records that stay, unless none does.
+    fn filter<'b>(
+        &self,
+        batch: &RecordBatch<'b>,
+        may_discard: bool,
+    ) -> io::Result<Option<Cow<'b, [u8]>>> {
+        let header = batch.header();
+        // Set when the batch was first seen with a tombstone, or with a marker that ends nothing.
+        let horizon = delete_horizon(batch.bytes());
+        let is_over =
+            self.delete_retention_ms.is_none() || horizon.is_some_and(|it| it <= self.now);
+        if may_discard && (is_over || !header.is_control) {
+            return Ok(None);
+        }
+        let stays = |record: &Record<'_>| self.stays(header, record, is_over);
+        let (mut kept, mut ends_soon) = (0, may_discard);
+        let mut records = Records::of(batch, self.codec_bytes);
+        while let Some(record) = records.next()? {
+            if stays(&record) {
+                kept += 1;
+                ends_soon |= record.value.is_none() && !header.is_control;
+            }
+        }
+        drop(records);
+        let retention_ms = self.delete_retention_ms.filter(|_| ends_soon && horizon.is_none());
+        let new_horizon = retention_ms.map(|ms| self.now.saturating_add(ms));
+        Ok(match kept {
+            0 => None,
+            _ if kept == header.count && new_horizon.is_none() => {
+                Some(Cow::Borrowed(batch.bytes()))
+            }
+            _ => Some(Cow::Owned(with_records(batch, stays, new_horizon, self.codec_bytes)?)),
+        })
+    }
+
+    fn stays(&self, header: &BatchHeader, record: &Record<'_>, is_over: bool) -> bool {
+        let offset = header.base_offset.saturating_add(record.offset_delta.into());
+        header.is_control
+            || offset >= self.latest.until
+            || record.key.is_some_and(|key| {
+                !self.latest.is_replaced(key, offset) && (record.value.is_some() || !is_over)
+            })
     }
 
     /// Whether the producer's sequence is known from this batch.

@@ -1,13 +1,15 @@
-//! Compaction: of records with the same key the last one stays. What goes and what stays is what Apache Kafka's log cleaner
-//! decides.
+//! Compaction: of records with the same key the last one stays. What goes and what stays is what
+//! Apache Kafka's log cleaner decides.
 //!
-//! 1. [`Log::plan`] says, under the log's lock, whether enough is new, and takes the batches that may be compacted: whole
-//!    segments, but neither the last one nor any behind the last stable offset.
-//! 2. They are read and written anew without the lock, while the log is appended to and read.
-//! 3. [`Log::replace`] puts the result in place, under the lock again. Its work is that of what was not compacted.
+//! 1. [`Log::plan`] decides under the log's lock whether enough is new, and takes the batches that
+//!    may be compacted: whole segments, but neither the last one nor any behind the last stable
+//!    offset.
+//! 2. One group of segments after the other is rewritten without the lock, while the log is in use.
+//! 3. [`Log::replace`] puts each result in place, under the lock again. So the copy takes no more
+//!    memory and disk space than one segment.
 //!
-//! Offsets never change. Batches leave gaps, and a segment keeps its last one, without records if need be, so that the next
-//! segment continues it.
+//! Offsets never change. Batches leave gaps, and a segment keeps its last one, without records if
+//! need be, so that the next segment continues it.
 
 mod cleaner;
 mod latest;
@@ -17,150 +19,190 @@ mod rewrite;
 mod tests;
 mod transactions;
 
-use super::Log;
 use super::aborted::Aborted;
 use super::batches::Batches;
-use super::replacement::Replacement;
+use super::files::Files;
+use super::{Log, replacement};
 use crate::broker::lock;
-use crate::budget::Budget;
+use crate::storage::Priority;
+use bytes::Bytes;
 use cleaner::{Cleaner, Last};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::RecordBatch;
 use latest::Latest;
 use plan::{Group, Plan};
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex};
 use transactions::Transactions;
 
-/// Of how many producers a log is asked while it is locked.
+/// How many producers are looked up while the log is locked.
 const PRODUCERS: usize = 1_000;
 
-/// What is to take the place of the batches that were read.
+/// Why a log is compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// Enough is new, by the topic's configs.
+    Schedule,
+    /// The last pass had no memory for all keys.
+    Continuation,
+    /// Space is needed, so tombstones and markers do not wait for `delete.retention.ms`.
+    Shortage,
+}
+
+/// One pass over a log.
 #[derive(Debug)]
-struct Cleaned {
+struct Pass {
+    groups: VecDeque<Group>,
+    cleaner: Cleaner,
+    /// The end of the segments that may be compacted.
+    until: i64,
+    files: Option<Files>,
+}
+
+/// What takes the place of a group of segments.
+#[derive(Debug)]
+struct Rewritten {
+    group: Group,
     batches: Batches,
     aborted: Vec<Aborted>,
-    /// The segments that have gone into those before them.
-    merged: Vec<i64>,
-    /// Below this offset every key was looked at.
-    until: i64,
 }
 
-/// Compacts a log if enough of it is new; whether it was.
+/// Compacts a log if enough of it is new. Returns whether it was.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
-    let Some(plan) = lock(log).plan(now) else { return Ok(false) };
-    let cleaned = clean(log, &plan, now);
-    put_in_place(log, plan, cleaned)
+    run(log, now, Cause::Schedule)
 }
 
-/// Ends a compaction with what has come of it; whether the log has it.
-fn put_in_place(log: &Mutex<Log>, plan: Plan, cleaned: io::Result<Cleaned>) -> io::Result<bool> {
+/// Compacts all of a coordinator's log that is stable, to free memory and disk space.
+pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let mut locked = lock(log);
-    locked.is_compacting = false;
-    if locked.is_deleted {
-        return Ok(false);
+    if locked.is_deleted || locked.size() == 0 {
+        return Ok(());
     }
-    let replaced = cleaned.map(|cleaned| locked.replace(&plan, cleaned));
-    // Dropping the old batches takes longer than the lock should.
+    locked.roll(Priority::Release, now)?;
+    // Tombstones may be left from earlier passes.
+    locked.compacted_until = locked.compacted_until.min(locked.end() - 1);
     drop(locked);
-    replaced.map(|old| drop((old, plan))).map(|()| true)
+    run(log, now, Cause::Shortage).map(drop)
 }
 
-fn clean(log: &Mutex<Log>, plan: &Plan, now: Timestamp) -> io::Result<Cleaned> {
-    let latest = Latest::read(plan);
-    let mut cleaner = Cleaner {
-        latest: &latest,
-        transactions: Transactions::new(&plan.aborted),
-        last: last_of_producers(log, plan),
-        delete_retention_ms: plan.rules.delete_retention_ms,
-        now: now.as_millis(),
-    };
-    let mut new = Cleaned {
-        // Until they take the place of others, they are not counted.
-        batches: Batches::new(plan.start, &Arc::new(Budget::new(usize::MAX))),
-        aborted: Vec::new(),
-        merged: Vec::new(),
-        until: latest.until,
-    };
-    let mut replacement = plan.files.as_ref().map(Replacement::begin).transpose()?;
-    for group in &plan.groups {
-        let (mut bytes, mut headers) = (Vec::new(), Vec::new());
-        let mut has_changed = false;
-        for batch in group.pieces.iter().flat_map(plan::batches) {
-            let is_last = batch.header().last_offset() + 1 == group.end;
-            let kept = cleaner.clean(&batch, is_last)?;
-            has_changed |= !matches!(kept, Some(Cow::Borrowed(_)));
-            if let Some(kept) = kept {
-                headers.push((
-                    *RecordBatch::read(&kept).map_err(io::Error::other)?.header(),
-                    kept.len(),
-                ));
-                bytes.extend_from_slice(&kept);
-            }
+fn run(log: &Mutex<Log>, now: Timestamp, mut cause: Cause) -> io::Result<bool> {
+    let mut goal = None;
+    while let Some(pass) = Pass::begin(log, now, cause) {
+        let goal = *goal.get_or_insert(pass.until);
+        if pass.finish(log, Ok(None))? >= goal {
+            break;
         }
-        let aborted = cleaner.transactions.take_kept();
-        let is_new = has_changed || group.segments.len() > 1;
-        if let Some(replacement) = replacement.as_mut().filter(|_| is_new) {
-            replacement.write(&group.segments, &bytes, &aborted)?;
+        if cause == Cause::Schedule {
+            cause = Cause::Continuation;
         }
-        match has_changed {
-            // No batch, no bytes.
-            true if headers.is_empty() => {}
-            true => new.batches.extend(bytes.into(), &headers),
-            false => new.share(group),
-        }
-        new.aborted.extend(aborted);
-        new.merged.extend(group.segments.iter().skip(1));
     }
-    replacement.map_or(Ok(()), |replacement| replacement.finish(plan.until))?;
-    Ok(new)
+    Ok(goal.is_some())
+}
+
+impl Pass {
+    fn begin(log: &Mutex<Log>, now: Timestamp, cause: Cause) -> Option<Self> {
+        let plan = lock(log).plan(now, cause)?;
+        let latest = Latest::read(&plan);
+        let last = last_of_producers(log, &plan);
+        let Plan { until, mut groups, aborted, rules, files, codec_bytes, .. } = plan;
+        groups.retain(|group| group.base() < latest.until);
+        let cleaner = Cleaner {
+            latest,
+            transactions: Transactions::new(&aborted),
+            last,
+            delete_retention_ms: (cause != Cause::Shortage).then_some(rules.delete_retention_ms),
+            now: now.as_millis(),
+            codec_bytes,
+        };
+        Some(Self { groups: groups.into(), cleaner, until, files })
+    }
+
+    /// Rewrites the next group in which anything changes, and replaces its files.
+    fn rewrite_next(&mut self) -> io::Result<Option<Rewritten>> {
+        while let Some(group) = self.groups.pop_front() {
+            // Until they take the place of others, they are not counted.
+            let mut batches = Batches::new(group.base(), &Arc::default());
+            let mut has_changed = group.segments.len() > 1;
+            for batch in group.pieces.iter().flat_map(plan::batches) {
+                let is_last = batch.header().last_offset() + 1 == group.end;
+                let kept = self.cleaner.clean(&batch, is_last);
+                has_changed |= !matches!(kept, Some(Cow::Borrowed(_)));
+                if let Some(kept) = kept {
+                    let header = *RecordBatch::read(&kept).map_err(io::Error::other)?.header();
+                    batches.push(Bytes::copy_from_slice(&kept), &header);
+                }
+            }
+            batches.end_piece();
+            let aborted = self.cleaner.transactions.take_kept();
+            if !has_changed || batches.len() == 0 {
+                continue;
+            }
+            if let Some(files) = &self.files {
+                // In a snapshot a transaction may be open whose marker goes now.
+                files.delete_snapshots_before(group.end)?;
+                let all = batches.read(group.base(), group.end, usize::MAX, true);
+                replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
+            }
+            return Ok(Some(Rewritten { group, batches, aborted }));
+        }
+        Ok(None)
+    }
+
+    /// Puts `begun` and all further groups in place. Returns the offset below which every key has
+    /// been looked at.
+    fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
+        let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
+        let mut locked = lock(log);
+        while !locked.is_deleted
+            && let Some(Ok(rewritten)) = next.take_if(|next| next.is_ok())
+        {
+            locked.replace(rewritten);
+            drop(locked);
+            next = self.rewrite_next().transpose();
+            locked = lock(log);
+        }
+        locked.is_compacting = false;
+        if locked.is_deleted {
+            return Ok(i64::MAX);
+        }
+        // What retention has dropped meanwhile. The next retention check tries again.
+        let _ = locked.delete_segments();
+        next.transpose()?;
+        locked.compacted_until = self.cleaner.latest.until;
+        Ok(locked.compacted_until)
+    }
 }
 
 /// What the log knows of the producers whose batches were read.
 fn last_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last> {
-    let ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
-    let ids: Vec<_> = ids.collect::<HashSet<_>>().into_iter().collect();
+    let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last = HashMap::new();
-    for ids in ids.chunks(PRODUCERS) {
-        let log = lock(log);
-        last.extend(ids.iter().filter_map(|id| {
-            let entry = log.producers.producer(*id)?;
-            let data = entry.window().newest().map(|batch| batch.last_offset);
-            Some((*id, Last { data, epoch: entry.epoch() }))
-        }));
-    }
-    last
-}
-
-impl Cleaned {
-    /// Takes the batches of segments in which nothing has changed, without a copy.
-    fn share(&mut self, group: &Group) {
-        for piece in &group.pieces {
-            let headers = plan::batches(piece).map(|batch| (*batch.header(), batch.bytes().len()));
-            self.batches.extend(piece.clone(), &headers.collect::<Vec<_>>());
+    loop {
+        let ids: HashSet<_> = ids.by_ref().take(PRODUCERS).collect();
+        if ids.is_empty() {
+            return last;
         }
+        let log = lock(log);
+        last.extend(ids.into_iter().filter_map(|id| {
+            let entry = log.producers.producer(id)?;
+            let data = entry.window().newest().map(|batch| batch.last_offset);
+            Some((id, Last { data, epoch: entry.epoch() }))
+        }));
     }
 }
 
 impl Log {
-    /// Puts compacted batches in the place of those that were planned; returns the old ones.
-    fn replace(&mut self, plan: &Plan, cleaned: Cleaned) -> Batches {
-        let Cleaned { mut batches, aborted, merged, until } = cleaned;
-        batches.continue_with(&self.batches, plan.until);
-        // What retention has dropped meanwhile stays so.
-        batches.begin_at(self.start());
-        batches.move_to(self.batches.memory());
-        let old = std::mem::replace(&mut self.batches, batches);
-        self.aborted.replace_before(plan.until, aborted);
-        self.compacted_until = until;
-        for segment in merged {
-            self.segments.remove(segment);
-        }
-        let old_snapshots = self.producers.forget_snapshots_before(plan.until);
-        // What cannot be deleted now can be later.
-        let _ = self.delete_snapshots(&old_snapshots).and_then(|()| self.delete_segments());
-        old
+    /// Puts compacted batches in the place of those of a group. O(batches behind the group).
+    fn replace(&mut self, rewritten: Rewritten) {
+        let Rewritten { group, batches, aborted } = rewritten;
+        self.batches.splice(group.base()..group.end, batches);
+        self.aborted.splice(group.base()..group.end, aborted);
+        self.aborted.forget_before(self.start());
+        self.segments.merge(group.base()..group.end);
+        // Their files are deleted.
+        drop(self.producers.forget_snapshots_before(group.end));
+        self.account();
     }
 }

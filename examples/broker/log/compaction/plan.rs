@@ -1,5 +1,6 @@
 //! Whether a log is due for compaction, and which part of it.
 
+use super::Cause;
 use crate::log::aborted::Aborted;
 use crate::log::batches::Slice;
 use crate::log::files::Files;
@@ -11,8 +12,7 @@ use kafka_coordination::producer::RecordBatch;
 /// What is to be compacted.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// Where the log begins, and where what is not compacted does.
-    pub(super) start: i64,
+    /// Where the segments begin that are not compacted.
     pub(super) until: i64,
     /// Below this offset every key was looked at before.
     pub(super) dirty_from: i64,
@@ -21,6 +21,9 @@ pub(super) struct Plan {
     pub(super) aborted: Vec<Aborted>,
     pub(super) rules: Compaction,
     pub(super) files: Option<Files>,
+    /// The memory for keys, and the limit for compressed batches.
+    pub(super) key_bytes: usize,
+    pub(super) codec_bytes: usize,
 }
 
 /// Segments of which one becomes.
@@ -29,9 +32,16 @@ pub(super) struct Group {
     pub(super) segments: Vec<i64>,
     /// The offset behind the last one.
     pub(super) end: i64,
-    bytes: u64,
+    bytes: usize,
     /// The batches, shared with the log.
     pub(super) pieces: Vec<Bytes>,
+}
+
+impl Group {
+    /// The offset at which the first segment begins.
+    pub(super) fn base(&self) -> i64 {
+        self.segments.first().copied().unwrap_or(self.end)
+    }
 }
 
 impl Plan {
@@ -52,23 +62,25 @@ pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 
 impl Log {
     /// Begins a compaction, if enough is new.
-    pub(super) fn plan(&mut self, now: Timestamp) -> Option<Plan> {
+    pub(super) fn plan(&mut self, now: Timestamp, cause: Cause) -> Option<Plan> {
         let rules = self.rules.compaction.filter(|_| !self.is_deleted && !self.is_compacting)?;
         let (start, end) = (self.start(), self.end());
         let dirty_from = self.compacted_until.clamp(start, end);
         let until = self.compactable_until(rules, dirty_from, now)?;
-        if !self.is_due(rules, start, dirty_from, until, now) {
+        let is_due = cause != Cause::Schedule || self.is_due(rules, start, dirty_from, until, now);
+        if until <= dirty_from || !is_due {
             return None;
         }
         self.is_compacting = true;
         Some(Plan {
-            start,
             until,
             dirty_from,
             groups: self.groups(until),
             aborted: self.aborted.within(start, until),
             rules,
             files: self.files.clone(),
+            key_bytes: self.space.compaction_bytes,
+            codec_bytes: self.space.codec_bytes,
         })
     }
 
@@ -90,9 +102,6 @@ impl Log {
 
     #[allow(clippy::cast_precision_loss, reason = "a ratio")]
     fn is_due(&self, rules: Compaction, start: i64, from: i64, until: i64, now: Timestamp) -> bool {
-        if until <= from {
-            return false;
-        }
         let dirty = self.batches.size_within(from..until) as f64;
         let all = self.batches.size_within(start..until) as f64;
         let first = self.batches.timestamp_at(from).filter(|first| *first > 0);
@@ -104,12 +113,11 @@ impl Log {
     fn groups(&self, until: i64) -> Vec<Group> {
         let mut groups: Vec<Group> = Vec::new();
         for (segment, end) in self.segments.within(until) {
-            let Slice { pieces, size, .. } = self.batches.read(segment, end, usize::MAX, false);
-            let bytes = size as u64;
-            // So that no gap in it is taken for a damaged offset.
+            let Slice { pieces, size: bytes, .. } =
+                self.batches.read(segment, end, usize::MAX, false);
+            // Kafka's index has 32 bits for an offset within its segment.
             let fits = |group: &Group| {
-                let base = group.segments.first().copied().unwrap_or(segment);
-                group.bytes + bytes <= self.rules.segment_bytes && end - base <= i32::MAX.into()
+                group.bytes + bytes <= self.segment_bytes() && end - group.base() <= i32::MAX.into()
             };
             match groups.last_mut() {
                 Some(group) if fits(group) => {

@@ -4,10 +4,14 @@
 mod world;
 
 use super::compact;
+use crate::batch::Batch;
 use crate::broker::lock;
-use crate::log::changes::end;
-use crate::log::{Compaction, Rules};
+use crate::log::{Compaction, Rules, Space};
+use crate::self_test::client;
+use crate::storage::disk::injection;
+use kafka_coordination::producer::Origin;
 use proptest::prelude::*;
+use std::sync::Arc;
 use world::{
     DELETE_RETENTION_MS, KEYS, NOBODY, PRODUCERS, RETENTION_MS, Sent, Step, TRANSACTIONAL, Value,
     World, config, read,
@@ -31,6 +35,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         21 => use_of_log(),
         2 => Just(Step::Compact),
+        1 => Just(Step::Reclaim),
+        2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::Fail(after, count)),
         2 => (meanwhile(), meanwhile())
             .prop_map(|(before, after)| Step::CompactSlowly(before, after)),
         3 => (1_i64..150).prop_map(Step::Wait),
@@ -46,11 +52,14 @@ proptest! {
     fn the_last_value_of_each_key_stays(
         steps in prop::collection::vec(step(), 1..120),
         deletes: bool,
+        compaction_bytes in prop::sample::select(vec![200, usize::MAX]),
         has_files in prop::bool::weighted(0.8),
         compression in prop::sample::select(vec!["producer", "gzip", "snappy", "lz4", "zstd"]),
     ) {
-        end::after(None);
-        let mut world = World::new(config(deletes), has_files, compression);
+        injection::clear();
+        let mut config = config(deletes);
+        config.space = Arc::new(Space { compaction_bytes, ..Space::default() });
+        let mut world = World::new(config, has_files, compression);
         for step in steps {
             world.step(step);
             world.check();
@@ -85,17 +94,40 @@ fn a_process_may_end_before_any_change_of_a_file() {
     for deletes in [false, true] {
         for changes in 0.. {
             let mut world = World::new(config(deletes), true, "producer");
-            end::after(Some(changes));
+            injection::crash_after(changes);
             for step in rounds() {
                 world.step(step);
             }
-            let has_ended = !end::is_due();
-            end::after(None);
+            let has_ended = !injection::is_planned();
+            injection::clear();
             world.check();
             world.step(Step::Restart);
             world.check();
             (0..NOBODY).for_each(|producer| world.step(Step::Retry { producer }));
             if !has_ended {
+                assert!(changes > 60, "{changes}");
+                break;
+            }
+        }
+    }
+}
+
+/// The process goes on, so an append that is acknowledged counts, and one that is refused does not.
+#[test]
+fn any_change_of_a_file_may_fail() {
+    for (deletes, failures) in [(true, 1), (false, 4)] {
+        for changes in 0.. {
+            let mut world = World::new(config(deletes), true, "producer");
+            world.step(Step::Fail(changes, failures));
+            for step in rounds() {
+                world.step(step);
+                world.check();
+            }
+            let has_failed = !injection::is_planned();
+            injection::clear();
+            world.step(Step::Restart);
+            world.check();
+            if !has_failed {
                 assert!(changes > 60, "{changes}");
                 break;
             }
@@ -223,13 +255,38 @@ fn aborted_records_are_not_seen_while_their_segments_go() {
         }
         world.now += RETENTION_MS + 1;
         write(&mut world, NOBODY, &[(0, Some(1))]);
-        end::after(Some(changes));
+        injection::crash_after(changes);
         world.step(Step::DeleteOld);
         world.check();
-        if end::is_due() {
-            end::after(None);
+        if injection::is_planned() {
+            injection::clear();
             assert!(changes > 5 && lock(&world.log).start() > 0);
             break;
         }
+    }
+}
+
+/// Otherwise the tombstones would go while the values before them stay.
+#[test]
+fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
+    let mut config = config(false);
+    config.space = Arc::new(Space { compaction_bytes: 200, ..Space::default() });
+    let mut world = World::new(config, true, "producer");
+    for value in [Some(1), None] {
+        write(&mut world, NOBODY, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
+    }
+    world.step(Step::Reclaim);
+    assert!(offsets(&world).is_empty());
+}
+
+#[test]
+fn records_without_timestamps_expire_with_the_time_of_their_segment() {
+    let mut world = World::new(config(true), false, "producer");
+    let batch = Batch::parse(&client::batch(&[-1], 1).unwrap(), 12).unwrap();
+    lock(&world.log).append(batch, Origin::Client, None, world.time()).unwrap();
+    for (wait, start) in [(RETENTION_MS, 0), (1, 1)] {
+        world.now += wait;
+        lock(&world.log).enforce_retention(world.time()).unwrap();
+        assert_eq!(lock(&world.log).start(), start);
     }
 }

@@ -110,13 +110,7 @@ fn what_is_read_is_what_was_appended() {
         let mut model = Model { random: Pcg32::new(seed, 0), known: Vec::new(), end: 7 };
         for _ in 0..600 {
             match model.below(20) {
-                // As a segment that is opened again.
-                0 => {
-                    let several: Vec<_> = (0..20).map(|_| model.next()).collect();
-                    let bytes: Vec<_> = several.iter().map(|(bytes, _)| &**bytes).collect();
-                    let headers = several.iter().map(|(bytes, header)| (*header, bytes.len()));
-                    batches.extend(bytes.concat().into(), &headers.collect::<Vec<_>>());
-                }
+                0 => batches.end_piece(),
                 1 => {
                     let most = model.below(400_000);
                     batches.retain(most);
@@ -126,8 +120,7 @@ fn what_is_read_is_what_was_appended() {
                 }
                 _ => {
                     let (bytes, header) = model.next();
-                    let size = bytes.len();
-                    batches.extend(bytes, &[(header, size)]);
+                    batches.push(bytes, &header);
                 }
             }
             assert_equal(&batches, &mut model);
@@ -147,7 +140,7 @@ fn small_batches_come_in_large_pieces() {
     let count = 10_000;
     for _ in 0..count {
         header.base_offset = batches.end();
-        batches.extend(Bytes::from_static(&[7; 100]), &[(header, 100)]);
+        batches.push(Bytes::from_static(&[7; 100]), &header);
     }
     let slice = batches.read(0, batches.end(), usize::MAX, true);
     let expected = count * 100 / (64 << 10) + 1;

@@ -2,13 +2,12 @@
 //! that was.
 
 use crate::batch::Batch;
-use crate::budget::Budget;
 use crate::log::{Aborted, Log, LogConfig, Recovered, Rules};
 use crate::self_test::client::{Writer, batch_of};
 use crate::self_test::crash::Directory;
 use kafka_coordination::producer::{
-    CachedBatch, EndMarker, MarkerKind, OngoingTransaction, Origin, ProducerConfig,
-    TransactionVersion, Verify,
+    BatchHeader, CachedBatch, EndMarker, MarkerKind, OngoingTransaction, Origin, ProducerConfig,
+    RecordBatch, TransactionVersion, Verify,
 };
 use kafka_coordination::{Random, Timestamp};
 use rand_pcg::Pcg32;
@@ -19,18 +18,17 @@ use std::sync::Arc;
 
 const PRODUCERS: u32 = 3;
 const STEPS: usize = 80;
-const NOW: Timestamp = Timestamp::from_millis(1_000);
+pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// Segments of a few batches, all of which stay.
-fn config(retention_bytes: Option<usize>) -> LogConfig {
+pub(super) fn config(retention_bytes: Option<usize>) -> LogConfig {
     let producers = ProducerConfig::default().with_verification(Verify::Off);
-    let memory = Arc::new(Budget::new(usize::MAX));
     let rules = Rules { retention_bytes, segment_bytes: 600, ..Rules::default() };
-    LogConfig { rules, memory, producers }
+    LogConfig { rules, space: Arc::default(), producers }
 }
 
 /// Producers that write to a log by chance.
-struct Writers {
+pub(super) struct Writers {
     random: Pcg32,
     sequences: BTreeMap<i64, i32>,
 }
@@ -41,7 +39,7 @@ impl Writers {
     }
 
     /// Appends a batch or ends a transaction.
-    fn step(&mut self, log: &mut Log) {
+    pub(super) fn step(&mut self, log: &mut Log) {
         let id = i64::from(self.below(PRODUCERS));
         let is_open = log.producers.has_ongoing_transaction(id, 0);
         // The last of them writes outside of transactions.
@@ -64,7 +62,7 @@ impl Writers {
 
 /// What readers and writers of a log notice.
 #[derive(Debug, PartialEq)]
-struct Noticed {
+pub(super) struct Noticed {
     start: i64,
     end: i64,
     last_stable_offset: i64,
@@ -74,7 +72,7 @@ struct Noticed {
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
-fn noticed(log: &Log) -> Noticed {
+pub(super) fn noticed(log: &Log) -> Noticed {
     let producers = log.producers.producers().map(|(id, entry)| {
         let newest = entry.window().newest();
         (id, entry.coordinator_epoch(), entry.current_transaction(), newest)
@@ -103,7 +101,7 @@ fn open(directory: &Directory, config: &LogConfig) -> (Log, Recovered) {
     Log::open(config, directory.path().to_owned(), NOW).unwrap()
 }
 
-fn writers(seed: u64) -> Writers {
+pub(super) fn writers(seed: u64) -> Writers {
     Writers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
@@ -183,6 +181,19 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
     }
 }
 
+/// The offsets of the batches that readers of committed records leave out. Where a transaction
+/// began is not known after a restart if that segment is deleted, and makes no difference.
+fn aborted_batches(log: &Log) -> Vec<i64> {
+    let aborted = log.aborted.within(log.start(), log.end());
+    let batches = (0..log.batches.len()).map(|number| log.batches.get(number).unwrap());
+    let headers = batches.map(|batch| *RecordBatch::read(&batch).unwrap().header());
+    let is_aborted = |header: &BatchHeader| {
+        let mut own = aborted.iter().filter(|it| it.producer_id == header.producer_id);
+        own.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset))
+    };
+    headers.filter(is_aborted).map(|header| header.base_offset).collect()
+}
+
 #[test]
 fn retention_deletes_files_and_a_log_is_opened_at_its_start() {
     let config = config(Some(1_500));
@@ -193,10 +204,10 @@ fn retention_deletes_files_and_a_log_is_opened_at_its_start() {
         writers.step(&mut log);
         let image = directory.crash("retention-image").unwrap();
         let (opened, _) = open(&image, &config);
+        assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
         let (opened, kept) = (noticed(&opened), noticed(&log));
         assert_eq!((opened.start, opened.end), (kept.start, kept.end), "step {step}");
         assert_eq!(opened.last_stable_offset, kept.last_stable_offset, "step {step}");
-        assert_eq!(opened.aborted, kept.aborted, "step {step}");
     }
     assert!(log.start() > 0);
     let (logs, snapshots) = (directory.files("log").unwrap(), directory.files("snapshot").unwrap());

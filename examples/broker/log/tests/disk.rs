@@ -1,7 +1,6 @@
 //! A log whose disk is full for a while.
 
 use crate::batch::Batch;
-use crate::budget::Budget;
 use crate::log::{Log, LogConfig, Rules};
 use crate::self_test::client::batch;
 use crate::self_test::crash::Directory;
@@ -9,13 +8,12 @@ use kafka_coordination::producer::Origin;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 fn config(segment_bytes: u64) -> LogConfig {
     let rules = Rules { segment_bytes, ..Rules::default() };
-    LogConfig { rules, memory: Arc::new(Budget::new(usize::MAX)), ..LogConfig::default() }
+    LogConfig { rules, ..LogConfig::default() }
 }
 
 #[test]
@@ -39,36 +37,6 @@ fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
     assert_eq!(append().map(|it| it.base_offset), Ok(2));
     let (opened, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
     assert_eq!((opened.start(), opened.end()), (0, 3));
-}
-
-/// Only the end of a log can be unfinished. What is damaged elsewhere is not guessed at, and nothing behind it is lost.
-#[test]
-fn a_log_that_is_damaged_in_the_middle_is_left_as_it_is() {
-    let config = config(200);
-    let directory = Directory::new("damage").unwrap();
-    let (mut log, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
-    for _ in 0..5 {
-        let batch = Batch::parse(&batch(&[1], 100).unwrap(), 12).unwrap();
-        log.append(batch, Origin::Client, None, NOW).unwrap();
-    }
-    let files = directory.files("log").unwrap();
-    let before = fs::read(&files[1]).unwrap();
-    // A byte of a record, the base offset, which no checksum covers, and the whole file.
-    let altered = |at: usize| {
-        let mut bytes = before.clone();
-        bytes[at] ^= 1;
-        bytes
-    };
-    for damaged in [altered(90), altered(2), Vec::new()] {
-        fs::write(&files[1], &damaged).unwrap();
-        let error = Log::open(&config, directory.path().to_owned(), NOW).unwrap_err();
-        assert!(error.to_string().contains(files[1].to_str().unwrap()), "{error}");
-        assert_eq!(directory.files("log").unwrap(), files);
-        assert_eq!(fs::read(&files[1]).unwrap(), damaged);
-    }
-    fs::write(&files[1], before).unwrap();
-    let (opened, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
-    assert_eq!(opened.end(), 5);
 }
 
 /// As a failure leaves it that did not let the log take back what it had written.

@@ -3,5 +3,6 @@
 mod aborted;
 mod batches;
 mod crash;
+mod damage;
 #[cfg(target_os = "linux")]
 mod disk;

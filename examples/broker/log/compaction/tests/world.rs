@@ -3,17 +3,15 @@
 use crate::args::Args;
 use crate::batch::Batch;
 use crate::broker::lock;
-use crate::budget::Budget;
-use crate::compression;
-use crate::log::changes::end;
-use crate::log::compaction::{clean, compact, plan, put_in_place};
+use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
 use crate::log::{Aborted, Compaction, Isolation, Log, LogConfig, Rules, Wish};
+use crate::records::Records;
 use crate::self_test::crash::Directory;
 use crate::settings::{Defaults, Given, Settings};
+use crate::storage::disk::injection;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerConfig, RecordBatch,
-    TransactionVersion, Verify,
+    BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerConfig, TransactionVersion, Verify,
 };
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -49,6 +47,8 @@ pub(super) enum Step {
         producer: i64,
     },
     Compact,
+    /// Compaction for lack of room.
+    Reclaim,
     /// The same, while others use the log: before the new segments are written, and after.
     CompactSlowly(Vec<Self>, Vec<Self>),
     DeleteOld,
@@ -58,6 +58,8 @@ pub(super) enum Step {
     Restart,
     /// The process ends after so many changes of files, in the middle of whatever it does.
     EndAfter(usize),
+    /// After so many changes of files so many fail, and the process goes on.
+    Fail(usize, usize),
 }
 
 /// A record that was stored.
@@ -85,6 +87,9 @@ pub(super) struct World {
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
     process: usize,
+    /// Whether failures of files stand for the end of the process, and whether any were planned.
+    crashes: bool,
+    may_fail: bool,
     pub(super) now: i64,
     stored: BTreeMap<i64, Stored>,
     end: i64,
@@ -112,7 +117,7 @@ pub(super) fn config(deletes: bool) -> LogConfig {
         ..Rules::default()
     };
     let producers = ProducerConfig::default().with_verification(Verify::Off);
-    LogConfig { rules, memory: Arc::new(Budget::new(usize::MAX)), producers }
+    LogConfig { rules, space: Arc::default(), producers }
 }
 
 impl World {
@@ -129,6 +134,8 @@ impl World {
             settings,
             log,
             process: 0,
+            crashes: true,
+            may_fail: false,
             now: 1_000_000,
             stored: BTreeMap::new(),
             end: 0,
@@ -157,12 +164,16 @@ impl World {
             Step::Retry { producer } => self.retry(producer),
             Step::Compact => {
                 let compacted = compact(&self.log, self.time());
-                assert!(compacted.is_ok() || end::has_come(), "{compacted:?}");
+                assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
+            }
+            Step::Reclaim => {
+                let reclaimed = reclaim(&self.log, self.time());
+                assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
             }
             Step::CompactSlowly(before, after) => self.compact_slowly(before, after),
             Step::DeleteOld if !has_open => {
-                let moved = lock(&self.log).let_go(self.time());
-                assert!(moved.is_ok() || end::has_come(), "{moved:?}");
+                let moved = lock(&self.log).enforce_retention(self.time());
+                assert!(moved.is_ok() || self.has_failed(), "{moved:?}");
             }
             Step::DeleteRecords(percent) if !has_open => self.delete(percent),
             Step::DeleteOld | Step::DeleteRecords(_) => {}
@@ -170,33 +181,42 @@ impl World {
             Step::Restart => self.restart(),
             Step::EndAfter(changes) => {
                 if self.directory.is_some() {
-                    end::after(Some(changes));
+                    self.crashes = true;
+                    injection::crash_after(changes);
                 }
+            }
+            Step::Fail(after, count) => {
+                (self.crashes, self.may_fail) = (false, true);
+                injection::fail_after(after, count);
             }
         }
         self.gone_until = self.gone_until.max(lock(&self.log).start());
-        if end::has_come() {
-            end::after(None);
+        if self.crashes && injection::is_failing() {
+            injection::clear();
             self.restart();
         }
     }
 
+    fn has_failed(&self) -> bool {
+        self.may_fail || injection::is_failing()
+    }
+
     fn compact_slowly(&mut self, before: Vec<Step>, after: Vec<Step>) {
         let process = self.process;
-        let Some(plan) = lock(&self.log).plan(self.time()) else { return };
+        let Some(mut pass) = Pass::begin(&self.log, self.time(), Cause::Schedule) else { return };
         for step in before {
             self.step(step);
         }
         if self.process != process {
             return;
         }
-        let cleaned = clean(&self.log, &plan, self.time());
+        let cleaned = pass.rewrite_next();
         for step in after {
             self.step(step);
         }
         if self.process == process {
-            let compacted = put_in_place(&self.log, plan, cleaned);
-            assert!(compacted.is_ok() || end::has_come(), "{compacted:?}");
+            let compacted = pass.finish(&self.log, cleaned);
+            assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
         }
     }
 
@@ -206,11 +226,13 @@ impl World {
         self.process += 1;
         let open = || Log::open(&self.config, directory.path().to_owned(), self.time());
         let mut opened = open();
-        if end::has_come() {
-            end::after(None);
+        if injection::is_failing() || self.may_fail && opened.is_err() {
+            injection::clear();
             opened = open();
         }
         self.log = Mutex::new(opened.unwrap().0);
+        assert!(lock(&self.log).start() <= self.gone_until, "a refused deletion has happened");
+        assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
     }
 
     fn batch(&self, sent: &Sent) -> Batch {
@@ -258,10 +280,11 @@ impl World {
         let appended = lock(&self.log).append(batch.clone(), origin, None, self.time());
         match appended {
             Ok(appended) => assert_eq!(appended.base_offset, self.end),
+            Err(_) if !self.crashes => return,
             Err(refusal) => {
-                assert!(end::has_come(), "{refusal:?}");
+                assert!(injection::is_failing(), "{refusal:?}");
                 // Nobody was told whether it is stored, and both are right.
-                end::after(None);
+                injection::clear();
                 self.restart();
                 if lock(&self.log).end() == self.end {
                     return;
@@ -307,15 +330,17 @@ impl World {
     fn delete(&mut self, percent: i64) {
         let mut log = lock(&self.log);
         let before = log.start() + (log.end() - log.start()) * percent / 100;
-        match log.delete_records(before) {
+        let start = log.start();
+        match log.delete_records(before, self.time()) {
             Ok(start) => {
                 assert_eq!(start, before);
                 self.deleted_until = before;
             }
-            Err(_) => assert!(end::has_come() || !self.config.rules.may_delete),
+            Err(_) => {
+                assert!(self.has_failed() || !self.config.rules.may_delete);
+                assert_eq!(log.start(), start);
+            }
         }
-        // It may have happened.
-        self.gone_until = self.gone_until.max(before);
     }
 
     fn first_open(&self, producer: i64) -> Option<i64> {
@@ -326,7 +351,7 @@ impl World {
     pub(super) fn check(&self) {
         let log = lock(&self.log);
         assert_eq!(log.end(), self.end);
-        assert!(log.start() >= self.deleted_until);
+        assert!((self.deleted_until..=self.gone_until).contains(&log.start()));
         let open = (0..TRANSACTIONAL).filter_map(|producer| self.first_open(producer)).min();
         let stable = open.unwrap_or(self.end);
         assert_eq!(log.last_stable_offset(), stable);
@@ -384,9 +409,8 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
         if header.is_transactional && in_aborted.contains(&header.producer_id) {
             continue;
         }
-        let opened = compression::open(&batch).unwrap();
-        for record in RecordBatch::read(&opened).unwrap().records().unwrap() {
-            let record = record.unwrap();
+        let mut stored = Records::of(&batch, usize::MAX);
+        while let Some(record) = stored.next().unwrap() {
             let offset = header.base_offset + i64::from(record.offset_delta);
             if offset >= log.start() {
                 let value = record.value.map(|value| u16::from_be_bytes(value.try_into().unwrap()));

@@ -1,0 +1,211 @@
+//! Recovery removes only a torn write. Other damage is named, and no record is lost to it.
+
+use super::crash::{NOW, config, noticed, writers};
+use crate::log::{Log, LogConfig, Recovered};
+use crate::self_test::crash::Directory;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A log with several segments, snapshots and aborted transactions, and its files.
+struct Subject {
+    directory: Directory,
+    config: LogConfig,
+    log: Log,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl Subject {
+    fn new(name: &str, start: i64) -> Self {
+        let (directory, config) = (Directory::new(name).unwrap(), config(None));
+        let (mut log, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
+        let mut writers = writers(1);
+        while log.segments.bases().len() < 3
+            || log.segments.last_bytes() < 250
+            || directory.files("txnindex").unwrap().is_empty()
+        {
+            writers.step(&mut log);
+        }
+        log.delete_records(start, NOW).unwrap();
+        Self { files: directory.contents(), directory, config, log }
+    }
+
+    fn open(&self) -> io::Result<(Log, Recovered)> {
+        Log::open(&self.config, self.directory.path().to_owned(), NOW)
+    }
+
+    fn restore(&self) {
+        for path in self.directory.contents().keys().filter(|it| !self.files.contains_key(*it)) {
+            fs::remove_file(path).unwrap();
+        }
+        self.files.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    }
+
+    fn last_segment(&self) -> PathBuf {
+        self.directory.files("log").unwrap().pop().unwrap()
+    }
+
+    /// Checks that the log is not opened, that the error names a file, and that none is changed.
+    fn assert_refused(&self, path: &Path, what: &str) {
+        let before = self.directory.contents();
+        let error = self.open().map(drop).expect_err(what).to_string();
+        assert!(error.contains(path.to_str().unwrap()), "{what}: {error}");
+        assert!(self.directory.contents() == before, "{what}");
+    }
+
+    fn assert_whole(&self, opened: &Log, what: &str) {
+        assert_eq!(noticed(opened), noticed(&self.log), "{what}");
+        let bytes = |log: &Log| log.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
+        assert!(bytes(opened) == bytes(&self.log), "{what}");
+    }
+}
+
+/// Each bit of the first bytes of each batch, which no checksum covers, and one of each other byte.
+fn bits(segment: &[u8]) -> Vec<(usize, usize)> {
+    let (mut bits, mut batch) = (Vec::new(), 0);
+    while batch < segment.len() {
+        let length = u32::from_be_bytes(segment[batch + 8..batch + 12].try_into().unwrap());
+        let size = 12 + length as usize;
+        let of_byte = |at: usize| if at < 17 { 0..8 } else { at % 8..at % 8 + 1 };
+        bits.extend(
+            (0..size).flat_map(|at| of_byte(at).map(move |bit| (at, (batch + at) * 8 + bit))),
+        );
+        batch += size;
+    }
+    bits
+}
+
+fn flip(path: &Path, bytes: &[u8], bit: usize) {
+    let mut bytes = bytes.to_vec();
+    bytes[bit / 8] ^= 1 << (bit % 8);
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
+    let subject = Subject::new("flipped-segment", 0);
+    for path in subject.directory.files("log").unwrap() {
+        let whole = &subject.files[&path];
+        for (in_batch, bit) in bits(whole) {
+            let what = format!("{}, bit {bit}", path.display());
+            flip(&path, whole, bit);
+            if (12..16).contains(&in_batch) {
+                // The leader epoch is known without the file.
+                subject.assert_whole(&subject.open().unwrap().0, &what);
+                subject.restore();
+            } else {
+                subject.assert_refused(&path, &what);
+            }
+        }
+        subject.restore();
+    }
+}
+
+#[test]
+fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
+    let subject = Subject::new("flipped-derived", 0);
+    let derived = ["txnindex", "snapshot"].map(|kind| subject.directory.files(kind).unwrap());
+    for path in derived.concat() {
+        let whole = &subject.files[&path];
+        for bit in (0..whole.len() * 8).step_by(9) {
+            flip(&path, whole, bit);
+            let damaged = fs::read(&path).unwrap();
+            subject.assert_whole(&subject.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
+            subject.restore();
+        }
+    }
+}
+
+#[test]
+fn aborted_records_stay_aborted_without_their_index() {
+    let subject = Subject::new("no-index", 0);
+    let indexes = subject.directory.files("txnindex").unwrap();
+    indexes.iter().for_each(|index| fs::remove_file(index).unwrap());
+    subject.assert_whole(&subject.open().unwrap().0, "without indexes");
+    assert!(indexes.iter().all(|index| fs::read(index).unwrap() == subject.files[index]));
+}
+
+#[test]
+fn a_missing_or_emptied_segment_is_named() {
+    let subject = Subject::new("missing", 0);
+    let last = subject.last_segment();
+    for path in subject.directory.files("log").unwrap() {
+        fs::remove_file(&path).unwrap();
+        subject.assert_refused(&path, "missing");
+        if path != last {
+            fs::write(&path, []).unwrap();
+            subject.assert_refused(&path, "emptied");
+        }
+        subject.restore();
+    }
+}
+
+#[test]
+fn a_torn_write_is_removed_with_the_zeros_behind_it() {
+    let subject = Subject::new("torn", 0);
+    let path = subject.last_segment();
+    let whole = &subject.files[&path];
+    let last = subject.log.batches.get(subject.log.batches.len() - 1).unwrap();
+    for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
+        fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
+        let (opened, recovered) = subject.open().unwrap();
+        subject.assert_whole(&opened, &format!("{written} bytes and {zeros} zeros"));
+        assert_eq!((recovered.bytes_cut, &fs::read(&path).unwrap()), (written + zeros, whole));
+    }
+}
+
+#[test]
+fn an_overwritten_header_is_no_torn_write() {
+    let subject = Subject::new("overwritten", 0);
+    let path = subject.last_segment();
+    for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
+        let mut damaged = subject.files[&path].clone();
+        damaged[bytes.clone()].fill(value);
+        fs::write(&path, damaged).unwrap();
+        subject.assert_refused(&path, &format!("{bytes:?}"));
+    }
+    // Neither the length nor the checksum is left.
+    let mut damaged = subject.files[&path].clone();
+    (damaged[9], damaged[18]) = (1, !damaged[18]);
+    fs::write(&path, damaged).unwrap();
+    subject.assert_refused(&path, "two bytes");
+}
+
+#[test]
+fn the_start_may_have_whitespace_but_no_other_value() {
+    let subject = Subject::new("start", 3);
+    let path = subject.directory.path().join("start");
+    for text in ["3", "3\n", " 3\r\n", "\u{feff}3"] {
+        fs::write(&path, text).unwrap();
+        assert_eq!(subject.open().unwrap().0.start(), 3, "{text:?}");
+    }
+    for text in ["2", "13", "", "-3", "three"] {
+        fs::write(&path, text).unwrap();
+        subject.assert_refused(&path, text);
+    }
+    fs::remove_file(&path).unwrap();
+    subject.assert_refused(&path, "missing");
+    // Earlier versions wrote no marker.
+    fs::remove_file(subject.directory.files("start").unwrap().pop().unwrap()).unwrap();
+    fs::write(&path, "1000").unwrap();
+    subject.assert_refused(&path, "beyond the end");
+    fs::write(&path, "2").unwrap();
+    assert_eq!(subject.open().unwrap().0.start(), 2);
+}
+
+#[test]
+fn a_damaged_list_of_compacted_segments_deletes_none() {
+    let subject = Subject::new("list", 0);
+    let bases = subject.log.segments.bases();
+    let (list, first) = (subject.directory.path().join("cleaned"), subject.files.keys().nth(1));
+    for text in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
+        fs::write(&list, &text).unwrap();
+        let is_last = text.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
+        let named = if is_last || text.len() < 3 { &list } else { subject.directory.path() };
+        subject.assert_refused(named, &text);
+    }
+    fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
+    subject.assert_refused(first.unwrap(), "a replacement without its new segment");
+}

@@ -1,0 +1,42 @@
+//! How `--memory-bytes` is divided.
+//!
+//! Records take all of it. Everything else that clients can make the broker hold has a limit of a
+//! fraction of it plus a constant, chosen so that the process stays within twice `--memory-bytes`
+//! plus 64 MiB. `docs/broker.md` has the same table.
+
+use crate::args::Args;
+use crate::machine;
+
+const MIB: usize = 1 << 20;
+
+/// The limits, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// The batches of clients' topics.
+    pub(crate) records: usize,
+    /// The log of each coordinator.
+    pub(crate) group_log: usize,
+    pub(crate) transaction_log: usize,
+    /// The producer states of all partitions.
+    pub(crate) producers: usize,
+    /// The keys of a compaction, and the segment that it copies.
+    pub(crate) compaction: usize,
+    /// The window of one decoder, and a batch that is compressed anew.
+    pub(crate) codec: usize,
+}
+
+impl Limits {
+    pub(crate) fn of(args: &Args) -> Self {
+        let memory = args.memory_bytes.unwrap_or_else(machine::memory);
+        let share = |divisor: usize, mebibytes: usize| memory / divisor + mebibytes * MIB;
+        Self {
+            records: memory,
+            group_log: share(6, 4),
+            transaction_log: share(32, 2),
+            producers: share(32, 2),
+            compaction: share(64, 1),
+            // No Java consumer reads a larger window.
+            codec: share(64, 4).min(128 * MIB),
+        }
+    }
+}

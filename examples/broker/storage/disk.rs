@@ -1,0 +1,170 @@
+//! The file operations of the broker. Every change goes through [`change`], where tests inject
+//! failures and crashes.
+//!
+//! No file stays open, so that there may be more logs than the process may have open files.
+
+use std::cmp::Ordering;
+use std::fmt::Display;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// The unit in which common file systems allocate space.
+pub(crate) const BLOCK: usize = 4 << 10;
+
+/// The extension of a file that is being written in the place of another one.
+pub(crate) const NEW: &str = "new";
+
+/// Adds the path to an error.
+pub(crate) fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// The error for a file whose content no crash explains.
+pub(crate) fn damaged(path: &Path, reason: impl Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
+}
+
+/// Makes one change.
+pub(crate) fn change<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    #[cfg(test)]
+    injection::check()?;
+    change()
+}
+
+/// Writes all bytes. A failure may leave some of them in the file.
+pub(crate) fn write_all(file: &mut File, bytes: &[u8]) -> io::Result<()> {
+    #[cfg(test)]
+    injection::check()
+        .or_else(|error| file.write_all(&bytes[..bytes.len() / 2]).and(Err(error)))?;
+    file.write_all(bytes)
+}
+
+/// Creates an empty file, unless the file exists.
+pub(crate) fn touch(path: &Path) -> io::Result<()> {
+    change(|| OpenOptions::new().create(true).append(true).open(path))
+        .map(drop)
+        .map_err(about(path))
+}
+
+/// Appends to a file that has `len` valid bytes. After an error it has the same valid bytes; what
+/// may be left behind them is removed by the next append, or by recovery.
+pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
+    let appended = (|| {
+        let mut file = change(|| OpenOptions::new().create(len == 0).append(true).open(path))?;
+        match file.metadata()?.len().cmp(&len) {
+            Ordering::Less => return Err(io::Error::other("another process truncated the file")),
+            Ordering::Equal => {}
+            Ordering::Greater => change(|| file.set_len(len))?,
+        }
+        write_all(&mut file, bytes).inspect_err(|_| drop(change(|| file.set_len(len))))
+    })();
+    appended.map_err(about(path))
+}
+
+pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
+    change(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(about(path))
+}
+
+/// Writes a file anew. After an error it is removed, since it would take scarce space.
+pub(crate) fn write(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    let written = change(|| File::create(path)).and_then(|mut file| {
+        pieces.iter().try_for_each(|piece| write_all(&mut file, piece.as_ref()))
+    });
+    written.inspect_err(|_| drop(remove(path))).map_err(about(path))
+}
+
+/// Replaces the content of a file atomically.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = with_suffix(path, NEW);
+    write(&new, &[bytes])?;
+    rename(&new, path).inspect_err(|_| drop(remove(&new)))
+}
+
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    change(|| fs::rename(from, to)).map_err(about(from))
+}
+
+/// Deletes a file, if it exists.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    if_found(change(|| fs::remove_file(path))).map(drop).map_err(about(path))
+}
+
+/// The bytes of a file, if it exists.
+pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    if_found(fs::read(path)).map_err(about(path))
+}
+
+/// The names in a directory; none if it does not exist.
+pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_found(fs::read_dir(directory)).map_err(about(directory))?.into_iter().flatten()
+    {
+        names.extend(entry.map_err(about(directory))?.file_name().into_string());
+    }
+    Ok(names)
+}
+
+/// Turns the error for a missing file into `None`.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The path with one more extension.
+pub(crate) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(".");
+    path.push(extension);
+    path.into()
+}
+
+/// Failures of the changes that the current thread makes.
+#[cfg(test)]
+pub(crate) mod injection {
+    use std::cell::Cell;
+    use std::io;
+
+    thread_local! {
+        /// How many changes still succeed, and how many fail after them.
+        static PLAN: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+    }
+
+    pub(super) fn check() -> io::Result<()> {
+        match PLAN.get() {
+            (_, 0) => {}
+            (0, failures) => {
+                PLAN.set((0, failures - 1));
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            (successes, failures) => PLAN.set((successes - 1, failures)),
+        }
+        Ok(())
+    }
+
+    /// After so many changes so many fail, as on a full disk.
+    pub(crate) fn fail_after(successes: usize, failures: usize) {
+        PLAN.set((successes, failures));
+    }
+
+    /// After so many changes the process makes none any more.
+    pub(crate) fn crash_after(successes: usize) {
+        fail_after(successes, usize::MAX);
+    }
+
+    pub(crate) fn clear() {
+        fail_after(0, 0);
+    }
+
+    /// Whether the next change fails.
+    pub(crate) fn is_failing() -> bool {
+        matches!(PLAN.get(), (0, 1..))
+    }
+
+    /// Whether failures are still to come.
+    pub(crate) fn is_planned() -> bool {
+        PLAN.get().1 > 0
+    }
+}

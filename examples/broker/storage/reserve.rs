@@ -1,0 +1,120 @@
+//! Disk space that is kept for the way out of a full disk.
+//!
+//! Deleting takes space before it frees any: for a tombstone, a line in the journal, or the copy
+//! that compaction makes. So does the end of a transaction. The file `reserve` holds that space, as
+//! zeros. Logs claim what they may need, and records are accepted only while the file covers all
+//! claims. On a full disk the file is truncated for the writes that it is kept for.
+
+use super::disk::{self, BLOCK, about};
+use crate::broker::lock;
+use crate::budget::{Budget, Part};
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+/// What is kept beside the claims of logs.
+const BASE: usize = 8 * BLOCK;
+/// The file grows in steps of so many bytes.
+const STEP: usize = 4 * BLOCK;
+
+/// How much of the reserve a write may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// None of what is needed.
+    Normal,
+    /// A little, but nothing that a log has claimed: a marker that ends no transaction.
+    Fence,
+    /// All of it: the write deletes or ends something.
+    Release,
+}
+
+/// The reserve. By default there is none, as for a broker without files.
+#[derive(Debug, Default)]
+pub(crate) struct Reserve {
+    path: Option<PathBuf>,
+    claims: Arc<Budget>,
+    /// The length of the file.
+    len: Mutex<usize>,
+}
+
+impl Reserve {
+    /// The reserve in this file, which is created with the first records.
+    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
+        let metadata = disk::if_found(fs::metadata(&path)).map_err(about(&path))?;
+        let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
+        Ok(Self { path: Some(path), claims: Arc::default(), len: Mutex::new(len) })
+    }
+
+    /// A claim of no bytes yet.
+    pub(crate) fn claim(&self) -> Part {
+        Part::of(&self.claims)
+    }
+
+    fn needed(&self) -> usize {
+        BASE + self.claims.taken()
+    }
+
+    /// Makes the file cover all claims and `more` bytes. What it has gained stays after an error.
+    pub(crate) fn secure(&self, more: usize) -> io::Result<()> {
+        let Some(path) = &self.path else { return Ok(()) };
+        let needed = self.needed() + more;
+        let wanted = needed.next_multiple_of(STEP);
+        let mut len = lock(&self.len);
+        if *len > 2 * wanted {
+            self.shrink(&mut len, wanted);
+        }
+        if *len >= needed {
+            return Ok(());
+        }
+        let opened = disk::change(|| OpenOptions::new().create(true).append(true).open(path));
+        let mut file = opened.map_err(about(path))?;
+        let missing = wanted - *len;
+        let mut steps = (0..missing).step_by(STEP).map(|done| STEP.min(missing - done));
+        let grown = steps.try_for_each(|bytes| disk::write_all(&mut file, &vec![0; bytes]));
+        *len = file.metadata().map_err(about(path))?.len().try_into().unwrap_or(usize::MAX);
+        if *len >= needed { Ok(()) } else { grown.map_err(about(path)) }
+    }
+
+    /// Makes a write of about so many bytes, which changes nothing if it fails. If the disk is full
+    /// the write is repeated with the space that its priority allows.
+    pub(crate) fn write(
+        &self,
+        priority: Priority,
+        bytes: usize,
+        mut write: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut written = write();
+        if !is_full(&written) {
+            return written;
+        }
+        let floor = match priority {
+            Priority::Normal => self.needed(),
+            Priority::Fence => self.needed() - BASE / 2,
+            Priority::Release => 0,
+        };
+        let mut len = lock(&self.len);
+        // No more than needed at first: other programs may take whatever is free.
+        for target in [len.saturating_sub(bytes + BLOCK).max(floor), floor] {
+            if is_full(&written) && self.shrink(&mut len, target) {
+                written = write();
+            }
+        }
+        written
+    }
+
+    /// Truncates the file. Returns whether that has freed space.
+    fn shrink(&self, len: &mut usize, target: usize) -> bool {
+        let path = self.path.as_ref().filter(|_| target < *len);
+        let has_shrunk = path.is_some_and(|path| disk::truncate(path, target as u64).is_ok());
+        if has_shrunk {
+            *len = target;
+        }
+        has_shrunk
+    }
+}
+
+fn is_full(written: &io::Result<()>) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    written.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
+}

@@ -1,0 +1,53 @@
+//! Telling a torn write at the end of a segment from damage. The controller shares this file.
+//!
+//! A write that a crash interrupts leaves the start of one batch. File systems may add zeros. Such
+//! a batch was never acknowledged, and recovery removes it. Anything else may have been.
+
+use kafka_coordination::producer::RecordBatch;
+
+/// The bytes of a batch header, and the positions of its fields.
+const HEADER: usize = 61;
+const LENGTH: usize = 8;
+const LENGTH_END: usize = 12;
+const MAGIC: usize = 16;
+const CHECKSUM: usize = 17;
+const CHECKED_FROM: usize = 21;
+const LAST_OFFSET_DELTA: usize = 23;
+
+/// Whether `tail`, all that follows the last valid batch, is a torn write. The valid batches end at
+/// `end_offset`.
+pub(crate) fn is_torn(tail: &[u8], end_offset: i64) -> bool {
+    let written = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    if written < HEADER {
+        return true;
+    }
+    let Ok(length) = usize::try_from(i32::from_be_bytes(field(tail, LENGTH))) else { return false };
+    let size = LENGTH_END + length;
+    // Records can end with zeros, so a batch of exactly its size counts as written in full.
+    let is_incomplete = written < size && tail.len() != size;
+    is_incomplete && field(tail, MAGIC) == [2] && !has_other_end(tail, written, end_offset)
+}
+
+/// Whether the first batch is complete at another length than its header has, which the checksum
+/// does not cover: its checksum matches there, or the next batch begins there.
+fn has_other_end(tail: &[u8], written: usize, end_offset: i64) -> bool {
+    let offsets = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
+    let next = end_offset.saturating_add(offsets).to_be_bytes();
+    let expected = u32::from_be_bytes(field(tail, CHECKSUM));
+    let (mut checksum, mut checked_until) = (0, CHECKED_FROM);
+    (HEADER..=tail.len()).any(|end| {
+        let (batch, rest) = tail.split_at(end);
+        let is_followed = rest.starts_with(&next);
+        if !is_followed && end + next.len() < written {
+            return false;
+        }
+        checksum = crc32c::crc32c_append(checksum, batch.split_at(checked_until).1);
+        checked_until = end;
+        let is_valid = |(next, _): (RecordBatch<'_>, _)| next.check_checksum().is_ok();
+        checksum == expected || is_followed && RecordBatch::read_first(rest).is_ok_and(is_valid)
+    })
+}
+
+fn field<const N: usize>(header: &[u8], at: usize) -> [u8; N] {
+    header.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
+}
