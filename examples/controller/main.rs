@@ -62,6 +62,8 @@ mod server;
 mod signals;
 mod status;
 mod storage;
+#[path = "../broker/torn.rs"]
+mod torn;
 
 use args::Args;
 use client::Failure;

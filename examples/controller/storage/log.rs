@@ -4,6 +4,7 @@
 //! copied into a new file, which has its name once it is whole.
 
 use super::files;
+use crate::torn::is_torn;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{MetadataBatch, MetadataBatches};
@@ -14,8 +15,8 @@ use std::path::{Path, PathBuf};
 /// The bytes of a batch that tell how long it is.
 const LENGTH_END: usize = 12;
 
-/// Bytes behind the last good batch that are searched for another: a batch has 8 MiB at most, so one that is damaged and
-/// the next are in there.
+/// The bytes behind the last valid batch that are examined. A batch has 8 MiB at most, so a damaged
+/// one and the next are in there.
 const TAIL: u64 = 17 << 20;
 
 /// What a file is called behind its number while it is written.
@@ -55,14 +56,16 @@ impl Log {
     }
 
     /// Opens the log, which is made if there is none, and cuts off what is no whole batch at its end. Gives how many
-    /// bytes that was, too. `may_start_at` says whether records before an offset may be missing.
+    /// bytes that was, too. `may_start_at` says whether records before an offset may be missing. No batch has a later
+    /// epoch than `max_epoch`.
     ///
     /// # Errors
-    /// Records before the first one are missing; there are whole batches behind a damaged one, which no crash of the
-    /// process leaves; or a file cannot be read.
+    /// Records before the first one are missing; the file has other damage than a torn write;
+    /// or a file cannot be read.
     pub(super) fn open(
         directory: &Path,
         may_start_at: impl Fn(i64) -> bool,
+        max_epoch: i32,
     ) -> io::Result<(Self, u64)> {
         let names = files::names(directory)?;
         for name in names.iter().filter(|name| name.ends_with(NEW)) {
@@ -79,19 +82,19 @@ impl Log {
             };
             return Err(files::invalid(directory, reason));
         }
-        for older in segments {
-            // A crash has kept it from being deleted: all that counts of it is in the other one, or in a snapshot.
-            files::remove(&segment(directory, older))?;
-        }
         let mut log = Self::create(directory, start_offset)?;
         let length = log.file.metadata()?.len();
-        log.read_index(length)?;
+        log.read_index(length, max_epoch)?;
         let cut = length - log.bytes;
         if cut > 0 {
             log.check_tail()?;
             log.file.set_len(log.bytes)?;
         }
         log.file.sync_all()?;
+        for older in segments {
+            // A crash has kept it from being deleted: all that counts of it is in the other one, or in a snapshot.
+            files::remove(&segment(directory, older))?;
+        }
         Ok((log, cut))
     }
 
@@ -109,11 +112,13 @@ impl Log {
     }
 
     /// Reads the file up to the first batch that is not whole or does not continue the log.
-    fn read_index(&mut self, length: u64) -> io::Result<()> {
+    fn read_index(&mut self, length: u64, max_epoch: i32) -> io::Result<()> {
         let mut buffer = Vec::new();
         while read_batch(&mut self.file, self.bytes, length, &mut buffer)? {
             let Some(Ok(batch)) = MetadataBatches::new(&buffer).next() else { break };
-            if batch.base_offset != self.end_offset() {
+            // The checksum covers neither the base offset nor the epoch.
+            let epochs = self.batches.last().map_or(0, |last| last.epoch)..=max_epoch;
+            if batch.base_offset != self.end_offset() || !epochs.contains(&batch.epoch) {
                 break;
             }
             self.note(&batch);
@@ -121,21 +126,15 @@ impl Log {
         Ok(())
     }
 
-    /// Checks that no whole batch follows on what is none: a write that was not completed is the last one.
+    /// Checks that what follows the last valid batch is a torn write.
     fn check_tail(&mut self) -> io::Result<()> {
         let mut tail = Vec::new();
         self.file.seek(SeekFrom::Start(self.bytes))?;
         (&self.file).take(TAIL).read_to_end(&mut tail)?;
         let end_offset = self.end_offset();
-        let is_later = |from: usize| {
-            let rest = tail.get(from..).unwrap_or_default();
-            // What cannot be later is most of it, and its checksum need not be looked at.
-            rest.first_chunk().is_some_and(|offset| i64::from_be_bytes(*offset) >= end_offset)
-                && matches!(MetadataBatches::new(rest).next(), Some(Ok(_)))
-        };
-        if (1..tail.len()).any(is_later) {
+        if !is_torn(&tail, end_offset) {
             let reason = format!(
-                "damaged at byte {}, offset {end_offset}, with whole batches behind that: what may be committed is lost",
+                "damaged at byte {}, offset {end_offset}: the records from there on may be committed",
                 self.bytes
             );
             return Err(files::invalid(&self.path(), reason));

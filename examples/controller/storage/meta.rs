@@ -2,6 +2,7 @@
 
 use super::files;
 use kafka_coordination::kraft::voters::DirectoryId;
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
@@ -22,7 +23,9 @@ impl Meta {
     pub(super) fn read(root: &Path) -> io::Result<Option<Self>> {
         let path = root.join(FILE);
         let Some(content) = files::read(&path)? else { return Ok(None) };
-        let content = String::from_utf8(content).map_err(|error| files::invalid(&path, error))?;
+        // Java reads such files as Latin-1. Some editors add the byte order mark of UTF-8.
+        let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&content);
+        let content: String = content.iter().copied().map(char::from).collect();
         let meta = Self::parse(&content).map_err(|error| files::invalid(&path, error))?;
         Ok(Some(meta))
     }
@@ -36,12 +39,9 @@ impl Meta {
     }
 
     fn parse(content: &str) -> Result<Self, String> {
-        let get = |key: &str| {
-            let lines = content.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-            let mut properties = lines.filter_map(|line| line.split_once('='));
-            let found = properties.find(|(name, _)| name.trim() == key);
-            found.map(|(_, value)| value.trim()).ok_or_else(|| format!("no {key}"))
-        };
+        let properties = properties(content)?;
+        let get =
+            |key: &str| properties.get(key).map(|it| it.trim()).ok_or_else(|| format!("no {key}"));
         if get("version")? != VERSION {
             return Err(format!("version {} is not known", get("version")?));
         }
@@ -52,5 +52,53 @@ impl Meta {
                 .parse()
                 .map_err(|error| format!("directory.id: {error}"))?,
         })
+    }
+}
+
+/// Reads the format of `java.util.Properties`, in which the last value of a key counts.
+fn properties(content: &str) -> Result<HashMap<String, String>, String> {
+    let content = content.replace("\r\n", "\n");
+    let mut lines = content.split(['\n', '\r']).map(str::trim_ascii_start);
+    let mut properties = HashMap::new();
+    while let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '!'])) {
+        let mut line = first.to_owned();
+        // An odd number of backslashes at its end continues a line.
+        while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
+            line.pop();
+            line.push_str(lines.next().unwrap_or_default());
+        }
+        let is_separator = |letter: char| letter.is_ascii_whitespace() || "=:".contains(letter);
+        let (key, rest) = unescape(&line, is_separator)?;
+        let rest = rest.trim_ascii_start();
+        let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_ascii_start();
+        properties.insert(key, unescape(rest, |_| false)?.0);
+    }
+    Ok(properties)
+}
+
+/// Resolves escapes up to the first unescaped character that `ends` the text. Also returns the rest.
+fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
+    let mut text = String::new();
+    loop {
+        let mut letters = rest.chars();
+        let letter = match letters.next().filter(|letter| !ends(*letter)) {
+            None => return Ok((text, rest)),
+            Some('\\') => match letters.next().unwrap_or_default() {
+                't' => '\t',
+                'n' => '\n',
+                'r' => '\r',
+                'f' => '\x0c',
+                'u' => {
+                    let digits: String = letters.by_ref().take(4).collect();
+                    let unit = u32::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
+                    let unit = unit.ok_or_else(|| format!("a malformed escape \\u{digits}"))?;
+                    char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER)
+                }
+                other => other,
+            },
+            Some(letter) => letter,
+        };
+        text.push(letter);
+        rest = letters.as_str();
     }
 }

@@ -1,8 +1,8 @@
 //! What a node finds on its disk when it starts.
 //!
 //! 1. `meta.properties` says whose directory it is; one without is formatted.
-//! 2. The log is read, batch after batch, and cut off at the first that is not whole.
-//!    If there are whole ones behind that, or no log where promises were made, the disk has lost what no crash takes.
+//! 2. The log is read, batch after batch, and a torn write at its end is cut off.
+//!    If it has other damage, or there is no log where promises were made, the disk has lost what no crash takes.
 //! 3. If the latest snapshot is ahead of the log, a crash has come between the two: the log starts there.
 //! 4. [`ControlLog::next_read`] says of which snapshot and which batches the control records are to be read.
 
@@ -11,9 +11,9 @@ use super::log::Log;
 use super::meta::Meta;
 use super::snapshots::Snapshots;
 use super::{Disk, METADATA, files, lock, quorum_state};
-use kafka_coordination::kraft::Storage;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, MetadataBatches, NextRead};
 use kafka_coordination::kraft::voters::VoterSet;
+use kafka_coordination::kraft::{ElectionState, Storage};
 use kafka_coordination::{Random, Timestamp};
 use std::fs;
 use std::io;
@@ -72,7 +72,10 @@ impl Disk {
         }
         let snapshots = Snapshots::open(&directory)?;
         let has_snapshot = |offset| snapshots.ids().iter().any(|id| id.offset == offset);
-        let (log, bytes_cut) = Log::open(&directory, |start| start == 0 || has_snapshot(start))?;
+        // An epoch is persisted before a batch of it is appended.
+        let max_epoch = election.as_ref().map_or(i32::MAX, ElectionState::epoch);
+        let (log, bytes_cut) =
+            Log::open(&directory, |start| start == 0 || has_snapshot(start), max_epoch)?;
         let mut disk = Self { log, snapshots, directory, _lock: lock };
         let index = disk.index()?;
         let control = disk.control_log(&index, static_voters)?;

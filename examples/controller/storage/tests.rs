@@ -131,22 +131,25 @@ fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
 }
 
 #[test]
-fn a_batch_whose_bytes_are_damaged_is_cut_off() {
-    let place = Place::new("damaged");
-    let mut disk = place.open().unwrap().disk;
-    append(&mut disk, 1, 2);
-    drop(disk);
-    let log = place.file("00000000000000000000.log");
-    let whole = fs::read(&log).unwrap();
-    for at in whole.len() / 2..whole.len() {
-        let mut bytes = whole.clone();
-        bytes[at] ^= 0x40;
-        fs::write(&log, &bytes).unwrap();
-        let recovered = place.open().unwrap();
-        let epoch_is_unchecked = (12..16).contains(&(at - whole.len() / 2));
-        let end = if epoch_is_unchecked { 6 } else { 3 };
-        assert_eq!(recovered.storage.log.end_offset(), end, "byte {at}");
+fn meta_properties_is_read_as_java_reads_it() {
+    let place = Place::new("properties");
+    let meta = place.open().unwrap().meta;
+    let path = place.0.join("meta.properties");
+    let text = fs::read_to_string(&path).unwrap();
+    for content in [
+        format!("node.id=2\n{text}").into_bytes(),
+        text.replace('=', ": ").into_bytes(),
+        text.replace('=', " ").into_bytes(),
+        text.replace('\n', "\r").into_bytes(),
+        text.replace("#\n", "\u{feff}").into_bytes(),
+        text.replace("=cluster", "=cl\\\r\n   \\u0075ster").into_bytes(),
+        [b"# caf\xe9\\\n", text.replace("#\n", "").as_bytes()].concat(),
+    ] {
+        fs::write(&path, &content).unwrap();
+        assert_eq!(place.open().unwrap().meta, meta, "{}", content.escape_ascii());
     }
+    fs::write(&path, format!("{text}node.id=2\n")).unwrap();
+    assert!(place.open().is_err(), "the last value counts");
 }
 
 #[test]

@@ -10,16 +10,16 @@ use kafka_coordination::kraft::{ElectionState, Persist};
 use std::fs;
 
 #[test]
-fn damage_before_whole_batches_is_refused_and_left_as_it_is() {
+fn damage_in_any_batch_is_refused_and_left_as_it_is() {
     let place = Place::new("middle");
     let mut disk = place.open().unwrap().disk;
     append(&mut disk, 1, 3);
+    let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
+    disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
     drop(disk);
     let log = place.file("00000000000000000000.log");
     let whole = fs::read(&log).unwrap();
-    let length = whole.len() / 3;
-    // The batch's epoch is not in its checksum.
-    for at in (0..2 * length).filter(|at| !(12..16).contains(&(at % length))) {
+    for at in 0..whole.len() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x40;
         fs::write(&log, &bytes).unwrap();
