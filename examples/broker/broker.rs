@@ -2,20 +2,19 @@
 
 use crate::args::Args;
 use crate::batch::Refusal;
-use crate::budget::Budget;
+use crate::budget::{Budget, Part};
 use crate::faults::Faults;
 use crate::fetch::Waiting;
 use crate::groups::Groups;
-use crate::internal::{GROUPS, Reclaimer, TRANSACTIONS};
+use crate::internal::{GROUPS, Reclaimer, TRANSACTIONS, is_internal};
 use crate::log::{Appended, Log, LogConfig, Space};
-use crate::machine;
 use crate::memory::Limits;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use crate::settings::{self, Defaults, Given, Settings};
 use crate::stats::{Cached, Stats};
 use crate::storage::{Reserve, Store, StoredTopic};
-use crate::topics::{Topic, Topics};
+use crate::topics::{PARTITION_BYTES, Topic, Topics};
 use crate::traffic::Traffic;
 use crate::transactions::Transactions;
 use kafka_coordination::fetch::{CacheConfig, Change, ChangeTracking, FetchCache, Marked};
@@ -31,13 +30,13 @@ use tracing::info;
 /// The id of this broker, the only one of its cluster.
 pub(crate) const NODE_ID: i32 = 1;
 
-/// Fetch sessions take at most one part in so many of the memory.
-const CACHE_SHARE: usize = 16;
-
 /// The most producers that a partition knows, and what each takes of the memory at most. Beyond
 /// that, those are forgotten that have been idle for the longest time.
 const MAX_PRODUCERS: u32 = 100_000;
 const PRODUCER_BYTES: usize = 256;
+
+/// A coordinator's topic of up to so many bytes is created even if memory is full.
+const MAX_INTERNAL: usize = 8 << 10;
 
 /// How logs are kept: those of clients' topics, and that of each coordinator.
 #[derive(Debug)]
@@ -91,6 +90,7 @@ impl LogConfigs {
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) args: Args,
+    pub(crate) limits: Limits,
     pub(crate) cluster_id: String,
     pub(crate) stats: Stats,
     pub(crate) traffic: Traffic,
@@ -108,8 +108,9 @@ pub(crate) struct Broker {
     pub(crate) defaults: Defaults,
     /// Locked for a moment only, also while the cache is.
     topics: Mutex<Topics>,
-    /// Held by whoever changes the topics, until the groups know.
-    changing: Mutex<()>,
+    /// Held by whoever changes the topics, until the groups know. It holds what the topics take of
+    /// the memory for records.
+    changing: Mutex<Part>,
     logs: LogConfigs,
     producer_ids: ProducerIds,
     store: Option<Store>,
@@ -118,17 +119,16 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn new(args: Args) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let mut random = HostRandom::new();
+        let (mut random, limits) = (HostRandom::new(), Limits::of(&args));
         // One lock guards the cache, so one shard is enough, and holds exactly as many sessions as asked for. Half of them
         // are for one program at most, should it leave its sessions behind.
         let config = CacheConfig::default()
             .with_shards(1)?
             .with_slots(args.sessions)?
-            .with_cached_bytes_max((machine::memory() / CACHE_SHARE) as u64)
+            .with_cached_bytes_max(limits.sessions as u64)
             .with_principal_sessions_max((args.sessions / 2).max(2))
             .with_hash_seed(random.draw())
             .with_change_tracking(ChangeTracking::On);
-        let limits = Limits::of(&args);
         let defaults = Defaults::of(&args);
         let (clock, stats) = (SystemClock::new(), Stats::default());
         let mut cluster_id = format!("{:032x}", random.bits());
@@ -143,15 +143,18 @@ impl Broker {
             topics = store.restore(&defaults, config, &stats.recovery, clock.timestamp())?;
         }
         let group_configs = store.as_ref().map(Store::group_configs).unwrap_or_default();
-        let groups = Groups::new(&args, topics.clone(), group_configs);
+        let groups = Groups::new(&args, &limits, topics.clone(), group_configs)?;
+        let mut topic_memory = Part::of(&logs.clients.records);
+        topic_memory.set(topics.memory.saturating_sub(limits.topics));
         let broker = Self {
             faults: Faults::new(args.drop_responses, args.seed),
             args,
+            limits,
             cluster_id,
             stats,
-            traffic: Traffic::new(limits.records),
+            traffic: Traffic::new(&limits),
             waiting: Waiting::default(),
-            transactions: Transactions::new(random.draw()),
+            transactions: Transactions::new(&limits, random.draw()),
             groups,
             reclaimer: Reclaimer::default(),
             cache: Mutex::new(FetchCache::new(config)),
@@ -159,7 +162,7 @@ impl Broker {
             random: Mutex::new(random),
             defaults,
             topics: Mutex::new(topics),
-            changing: Mutex::default(),
+            changing: Mutex::new(topic_memory),
             logs,
             producer_ids: ProducerIds::default(),
             store,
@@ -232,10 +235,11 @@ impl Broker {
             Settings::new(&self.defaults, given).map_err(|_| ErrorCode::InvalidConfig)?;
         let topic = self.change_topics(|topics| {
             let count = topics.check_new(name, partitions)?;
+            self.check_topic_memory(topics, name, count * PARTITION_BYTES)?;
             let logs = self.new_logs(id, &self.logs.of(name, &settings), 0..count)?;
             let topic =
                 Topic { id, name: TopicName::from(name), settings: Arc::new(settings), logs };
-            self.store_topic(&topic)?;
+            self.store_topic(topics, &topic)?;
             topics.put(topic)
         })?;
         info!(topic = %name, partitions, "topic created");
@@ -250,12 +254,13 @@ impl Broker {
             let count = topics.check_growth(old, partitions)?;
             let mut topic = Topic::clone(old);
             let more = topic.logs.len()..count;
+            self.check_topic_memory(topics, name, more.len() * PARTITION_BYTES)?;
             topic.logs.extend(self.new_logs(
                 topic.id,
                 &self.logs.of(name, &topic.settings),
                 more,
             )?);
-            self.store_topic(&topic)?;
+            self.store_topic(topics, &topic)?;
             topics.put(topic)
         })?;
         self.topic_changed(&topic);
@@ -272,7 +277,7 @@ impl Broker {
         self.change_topics(|topics| {
             let mut topic = Topic::clone(topics.by_name(name).ok_or_else(unknown)?);
             topic.settings = Arc::new(change(topic.settings.given())?);
-            let stored = self.store_topic(&topic).and_then(|()| topics.put(topic));
+            let stored = self.store_topic(topics, &topic).and_then(|()| topics.put(topic));
             let topic =
                 stored.map_err(|error| Refusal::of(error, &"the settings cannot be stored"))?;
             topic.logs.iter().for_each(|log| lock(log).obey(topic.settings.rules.clone()));
@@ -328,9 +333,10 @@ impl Broker {
         &self,
         change: impl FnOnce(&mut Topics) -> Result<T, E>,
     ) -> Result<T, E> {
-        let _turn = lock(&self.changing);
+        let mut memory = lock(&self.changing);
         let mut topics = self.topics();
         let changed = change(&mut topics)?;
+        memory.set(topics.memory.saturating_sub(self.limits.topics));
         lock(&self.topics).clone_from(&topics);
         self.groups.topics_changed(self, &topics);
         Ok(changed)
@@ -380,8 +386,30 @@ impl Broker {
         store.put_group_configs(group_id, configs).map_err(failed)
     }
 
+    /// Refuses to let a topic grow by more than there is memory for. Beyond their own limit, topics
+    /// take up to half of the memory for records.
+    fn check_topic_memory(
+        &self,
+        topics: &Topics,
+        name: &str,
+        more: usize,
+    ) -> Result<(), ErrorCode> {
+        let records = &self.logs.clients.records;
+        let excess = (topics.memory + more).saturating_sub(self.limits.topics);
+        let fits = excess <= records.max() / 2 && excess.min(more) <= records.left();
+        if fits
+            || more == 0
+            || is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL
+        {
+            return Ok(());
+        }
+        Err(ErrorCode::PolicyViolation)
+    }
+
     /// Stores what a topic is to be, before it is.
-    fn store_topic(&self, topic: &Topic) -> Result<(), ErrorCode> {
+    fn store_topic(&self, topics: &Topics, topic: &Topic) -> Result<(), ErrorCode> {
+        let before = topics.by_id(topic.id).map_or(0, |it| it.memory());
+        self.check_topic_memory(topics, &topic.name, topic.memory().saturating_sub(before))?;
         let Some(store) = &self.store else { return Ok(()) };
         let stored = StoredTopic {
             name: topic.name.to_string(),

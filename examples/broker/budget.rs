@@ -41,10 +41,6 @@ impl Part {
         Self { budget: Arc::clone(budget), bytes: 0 }
     }
 
-    pub(crate) fn budget(&self) -> &Arc<Budget> {
-        &self.budget
-    }
-
     /// Takes more bytes. Whether there are so many is the caller's question.
     pub(crate) fn take(&mut self, bytes: usize) {
         self.bytes += bytes;

@@ -14,7 +14,7 @@ const FIRST_ALLOCATION: usize = 16 << 10;
 /// A frame that is coming in.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    len: usize,
+    pub(crate) len: usize,
     bytes: BytesMut,
 }
 
@@ -31,7 +31,7 @@ impl Incoming {
         };
         let len = usize::try_from(claimed).ok().filter(|len| *len <= max);
         let len = len.ok_or_else(|| invalid_length(claimed, max))?;
-        Ok(Some(Self { len, bytes: BytesMut::with_capacity(len.min(FIRST_ALLOCATION)) }))
+        Ok(Some(Self { len, bytes: BytesMut::new() }))
     }
 
     /// Takes what comes next; how many bytes, which is none once the frame is whole.
@@ -40,6 +40,9 @@ impl Incoming {
         stream: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<usize> {
         let missing = self.len - self.bytes.len();
+        if self.bytes.len() == self.bytes.capacity() {
+            self.bytes.reserve(missing.min(self.bytes.len().max(FIRST_ALLOCATION)));
+        }
         let missing = u64::try_from(missing).map_err(|_| io::ErrorKind::InvalidData)?;
         match stream.take(missing).read_buf(&mut self.bytes).await? {
             0 if missing > 0 => Err(io::ErrorKind::UnexpectedEof.into()),

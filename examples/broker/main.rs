@@ -19,6 +19,7 @@
     reason = "a program, which has the standard library"
 )]
 
+mod admission;
 mod api;
 mod args;
 mod batch;
@@ -38,6 +39,7 @@ mod log;
 mod machine;
 mod memory;
 mod pattern;
+mod pool;
 mod producer_ids;
 mod random;
 mod records;

@@ -23,6 +23,19 @@ pub(crate) struct Limits {
     pub(crate) compaction: usize,
     /// The window of one decoder, and a batch that is compressed anew.
     pub(crate) codec: usize,
+    /// What topics take before they count as records.
+    pub(crate) topics: usize,
+    /// The state of each coordinator, and the fetch sessions.
+    pub(crate) groups: usize,
+    pub(crate) transactions: usize,
+    pub(crate) sessions: usize,
+    pub(crate) connections: usize,
+    /// Each pool: of requests that arrive, of those being handled, and of responses. Beside it,
+    /// each has memory for small ones.
+    pub(crate) pool: usize,
+    pub(crate) small: usize,
+    /// One decoded request with its response.
+    pub(crate) decoded: usize,
 }
 
 impl Limits {
@@ -37,6 +50,19 @@ impl Limits {
             compaction: share(64, 1),
             // No Java consumer reads a larger window.
             codec: share(64, 4).min(128 * MIB),
+            topics: 4 * MIB,
+            groups: share(8, 3),
+            transactions: share(32, 1),
+            sessions: share(32, 1),
+            connections: share(64, 6),
+            pool: share(16, 4),
+            small: share(256, 1),
+            decoded: share(4, 12),
         }
+    }
+
+    /// How many requests decompress at once.
+    pub(crate) const fn decoders(&self) -> usize {
+        1 + self.records / 32 / self.codec
     }
 }

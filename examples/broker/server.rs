@@ -1,12 +1,16 @@
 //! Accepting connections, and serving each one's requests in order.
 
-use crate::api::{self, Answer};
+use crate::admission;
+use crate::api::Answer;
 use crate::broker::Broker;
 use crate::connections::{Connection, Connections};
 use crate::console::Trouble;
 use crate::groups;
+use crate::pool::Reservation;
 use crate::stats::Client;
+use crate::traffic;
 use crate::transactions;
+use kafka_protocol::messages::ApiKey;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +26,9 @@ const LARGE: usize = 256 << 10;
 
 /// How often a connection with unread requests is looked at for its end while a fetch waits.
 const HANG_UP_CHECK: Duration = Duration::from_secs(1);
+
+/// What an idle connection takes of the memory.
+const CONNECTION_BYTES: usize = 3 << 10;
 
 static REFUSED: Trouble = Trouble::new();
 
@@ -44,6 +51,8 @@ pub(crate) struct Peer {
     pub(crate) from: SocketAddr,
     /// The program that connected, once it has said so.
     pub(crate) client: Arc<Client>,
+    /// The memory for the response to the current request.
+    pub(crate) response: Option<Reservation>,
 }
 
 /// Serves for ever, and lets the time pass for the coordinators.
@@ -57,7 +66,8 @@ pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
 
 /// Accepts connections for ever.
 async fn accept(broker: Arc<Broker>, listener: TcpListener) {
-    let connections = Connections::new(broker.args.connections);
+    let connections =
+        Connections::new(broker.args.connections.min(broker.limits.connections / CONNECTION_BYTES));
     for number in 0.. {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -88,21 +98,29 @@ async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) 
         reached_at: stream.local_addr()?,
         from: stream.peer_addr()?,
         client: broker.stats.client("", ""),
+        response: None,
     };
     loop {
         let request = broker.traffic.read(&mut stream);
-        let Some(request) = connection.listen(request).await.transpose()?.flatten() else {
+        let Some((request, received)) = connection.listen(request).await.transpose()?.flatten()
+        else {
             return Ok(());
         };
+        // A peer that sends its last records and leaves at once has them stored.
+        let may_abort = admission::api_key(&request) != Some(ApiKey::Produce);
         let answer = tokio::select! {
-            // In this order: a peer that sends its last records and leaves at once has them stored.
             biased;
-            answer = api::answer(broker, &mut peer, request) => answer,
+            // Boxed, so that an idle connection is small.
+            answer = Box::pin(admission::answer(broker, &mut peer, request, received)) => answer,
             // Dropping the request's future aborts a waiting fetch.
-            () = hung_up(&stream) => return Ok(()),
+            () = hung_up(&stream), if may_abort => return Ok(()),
         };
+        let reservation = peer.response.take();
         match answer {
-            Answer::Reply(frame) => broker.traffic.write(&mut stream, frame).await?,
+            Answer::Reply(frame) => {
+                let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
+                traffic::write(&mut stream, frame, reservation).await?;
+            }
             Answer::Silence => {}
             Answer::HangUp => return Ok(()),
             Answer::Close => return Err(io::ErrorKind::InvalidData.into()),

@@ -18,6 +18,11 @@ const MAX_PARTITIONS: usize = 100_000;
 /// The longest name of a topic.
 pub(crate) const MAX_NAME: usize = 249;
 
+/// What a topic, a partition without records, and a config beside its text take of the memory.
+const TOPIC_BYTES: usize = 1_024;
+pub(crate) const PARTITION_BYTES: usize = size_of::<Log>() + 256;
+const CONFIG_BYTES: usize = 128;
+
 /// A topic and its partitions' logs.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
@@ -30,6 +35,13 @@ pub(crate) struct Topic {
 impl Topic {
     pub(crate) fn log(&self, partition: i32) -> Option<&Arc<Mutex<Log>>> {
         self.logs.get(usize::try_from(partition).ok()?)
+    }
+
+    /// The memory that it takes without records.
+    pub(crate) fn memory(&self) -> usize {
+        let configs = self.settings.given().values().map(|value| CONFIG_BYTES + value.len());
+        // The journal keeps the configs too.
+        TOPIC_BYTES + self.logs.len() * PARTITION_BYTES + 2 * configs.sum::<usize>()
     }
 
     /// The partitions' indexes.
@@ -47,6 +59,8 @@ pub(crate) struct Topics {
     /// What the last change did.
     changes: Arc<ImageChanges>,
     partitions: usize,
+    /// That of all topics without their records.
+    pub(crate) memory: usize,
     /// Changes of the image are numbered from here on. Groups keep the numbers, so they go on rising when the broker starts
     /// anew.
     since: i64,
@@ -156,6 +170,8 @@ impl Topics {
         }
         self.apply(&delta)?;
         self.partitions += topic.logs.len() - before;
+        self.memory =
+            self.memory + topic.memory() - self.by_id(topic.id).map_or(0, |it| it.memory());
         let topic = Arc::new(topic);
         self.stored.insert_mut(topic.id, Arc::clone(&topic));
         Ok(topic)
@@ -168,6 +184,7 @@ impl Topics {
         let topic = self.by_id(id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
         self.apply(&delta)?;
         self.partitions -= topic.logs.len();
+        self.memory -= topic.memory();
         self.stored.remove_mut(&id);
         Ok(topic)
     }

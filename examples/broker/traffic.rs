@@ -1,10 +1,12 @@
-//! Requests that are coming in, and answers that are going out.
+//! Requests that are coming in, and responses that are going out.
 //!
-//! Both take memory for as long as their peer takes, so all of them together have a budget. What is left of it bounds how
-//! many records the next answer brings; and when little is left, peers lose their connection that are slow.
+//! Both take memory for as long as their peer takes, so each has a reservation in a [`Pool`]. While
+//! others wait for that memory, slow peers lose their connection.
 
-use crate::budget::{Budget, Part};
+use crate::console::Trouble;
 use crate::frame::{Incoming, MAX_REQUEST};
+use crate::memory::Limits;
+use crate::pool::{Pool, Reservation};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -13,84 +15,113 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-/// The most bytes under way.
-const MAX: usize = 256 << 20;
 /// How long a peer may take or send nothing (Kafka's `connections.max.idle.ms`).
 const IDLE: Duration = Duration::from_secs(600);
-/// When little is left, a peer has so long, and then has to keep up this rate.
+/// Under pressure a peer may stall for so long.
+const STALL: Duration = Duration::from_secs(2);
+/// Under pressure a peer has so long, and then has to keep up this rate.
 const GRACE: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND: u64 = 64 << 10;
 /// The most bytes that a connection hands to the system at once. Then it is the others' turn.
 const TURN: usize = 256 << 10;
 /// How often a peer that takes or sends nothing is looked at.
-const LOOK: Duration = Duration::from_secs(1);
+const LOOK: Duration = Duration::from_millis(500);
+
+static REFUSED: Trouble = Trouble::new();
 
 /// All that is under way.
 #[derive(Debug)]
-pub(crate) struct Traffic(Arc<Budget>);
+pub(crate) struct Traffic {
+    max_request: usize,
+    requests: Arc<Pool>,
+    /// Requests that are being handled, or wait for records.
+    pub(crate) work: Arc<Pool>,
+    pub(crate) responses: Arc<Pool>,
+    /// A permit for each request that decompresses.
+    pub(crate) decoders: Semaphore,
+    /// Held while a response is built that grows with the state of the broker.
+    pub(crate) queries: Mutex<()>,
+}
 
-/// One request or answer under way.
+/// One request or response under way.
 #[derive(Debug)]
 struct Transfer {
-    part: Part,
+    reservation: Reservation,
     begun: Instant,
     /// The bytes that have come or gone.
     done: u64,
 }
 
 impl Traffic {
-    /// Traffic for a broker that may take so much memory for records.
-    pub(crate) fn new(memory: usize) -> Self {
-        Self(Arc::new(Budget::new(MAX.min(memory / 4))))
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let pool = || Pool::new(limits.pool, limits.small);
+        Self {
+            max_request: MAX_REQUEST.min(limits.pool),
+            requests: pool(),
+            work: pool(),
+            responses: pool(),
+            decoders: Semaphore::new(limits.decoders()),
+            queries: Mutex::new(()),
+        }
     }
 
-    /// How many bytes of records one more answer may bring.
+    /// How many bytes of records one more response may bring.
     pub(crate) fn share(&self) -> usize {
-        self.0.left() / 8
+        self.responses.left() / 4
     }
 
     /// Reads the next request; `None` when the peer has closed the connection.
-    pub(crate) async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<Bytes>> {
+    pub(crate) async fn read(
+        &self,
+        stream: &mut TcpStream,
+    ) -> io::Result<Option<(Bytes, Reservation)>> {
         let begun = timeout(IDLE, Incoming::begin(stream, MAX_REQUEST)).await??;
         let Some(mut frame) = begun else { return Ok(None) };
-        let mut transfer = self.begin();
-        loop {
-            match transfer.step(frame.take(stream)).await? {
-                0 => return Ok(Some(frame.finish())),
-                came => transfer.part.take(came),
-            }
+        let (len, max) = (frame.len, self.max_request);
+        if len > max {
+            REFUSED.tell(format_args!(
+                "a connection is closed: its request has {len} bytes, and --memory-bytes leaves {max}"
+            ));
+            return Err(io::ErrorKind::InvalidData.into());
         }
-    }
-
-    /// Sends an answer.
-    pub(crate) async fn write(&self, stream: &mut TcpStream, mut frame: Frame) -> io::Result<()> {
-        let mut transfer = self.begin();
-        transfer.part.take(frame.len);
-        while frame.has_remaining() {
-            if transfer.step(stream.write_buf(&mut frame)).await? == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            if frame.has_remaining() {
-                yield_now().await;
-            }
-        }
-        Ok(())
-    }
-
-    fn begin(&self) -> Transfer {
-        Transfer { part: Part::of(&self.0), begun: Instant::now(), done: 0 }
+        let mut transfer = Transfer::begin(self.requests.reserve(len).await);
+        while transfer.step(frame.take(stream)).await? > 0 {}
+        Ok(Some((frame.finish(), transfer.reservation)))
     }
 }
 
+/// Sends a response.
+pub(crate) async fn write(
+    stream: &mut TcpStream,
+    mut frame: Frame,
+    reservation: Reservation,
+) -> io::Result<()> {
+    let mut transfer = Transfer::begin(reservation);
+    while frame.has_remaining() {
+        if transfer.step(stream.write_buf(&mut frame)).await? == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        if frame.has_remaining() {
+            yield_now().await;
+        }
+    }
+    Ok(())
+}
+
 impl Transfer {
+    fn begin(reservation: Reservation) -> Self {
+        Self { reservation, begun: Instant::now(), done: 0 }
+    }
+
     /// Waits until the peer has taken or sent some bytes; how many. Fails if that takes too long.
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
         let waits_since = Instant::now();
-        while waits_since.elapsed() < IDLE && !self.is_in_the_way() {
+        while waits_since.elapsed() < IDLE && !self.is_in_the_way(waits_since.elapsed()) {
             if let Ok(moved) = timeout(LOOK, &mut io).await {
                 let moved = moved?;
                 self.done += moved as u64;
@@ -100,12 +131,11 @@ impl Transfer {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Whether others need the memory, and the peer is slow.
-    fn is_in_the_way(&self) -> bool {
-        let (budget, age) = (self.part.budget(), self.begun.elapsed());
-        budget.left() < budget.max() / 4
-            && age > GRACE
-            && self.done < age.as_secs() * BYTES_PER_SECOND
+    /// Whether the peer, which has stalled for so long, is slow while others need the memory.
+    fn is_in_the_way(&self, stalled: Duration) -> bool {
+        let age = self.begun.elapsed();
+        let is_slow = age > GRACE && self.done < age.as_secs() * BYTES_PER_SECOND;
+        (stalled >= STALL || is_slow) && self.reservation.is_under_pressure()
     }
 }
 
@@ -167,26 +197,19 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A transfer of so many bytes that was begun some time ago, and of which so many are done.
-    fn transfer(traffic: &Traffic, bytes: usize, age: Duration, done: u64) -> Transfer {
-        let mut transfer = traffic.begin();
-        transfer.part.take(bytes);
-        Transfer { begun: transfer.begun.checked_sub(age).unwrap(), done, ..transfer }
-    }
-
     #[test]
-    fn slow_peers_leave_something_to_the_others_and_lose_their_connection_at_last() {
-        let traffic = Traffic::new(4_000_000);
-        let slow: Vec<_> =
-            (0..40).map(|_| transfer(&traffic, traffic.share(), 60 * SECOND, 10)).collect();
-        assert!((1..10_000).contains(&traffic.share()));
-        assert!(slow.iter().all(Transfer::is_in_the_way));
-        assert!(!transfer(&traffic, 0, SECOND, 0).is_in_the_way(), "it has only begun");
-        let steady = 60 * BYTES_PER_SECOND;
-        assert!(!transfer(&traffic, 0, 60 * SECOND, steady).is_in_the_way(), "it keeps up");
-        drop(slow);
-        assert_eq!(traffic.share(), 125_000);
-        assert!(!transfer(&traffic, 0, 60 * SECOND, 10).is_in_the_way(), "nobody needs it");
+    fn slow_peers_lose_their_connection_only_under_pressure() {
+        let pool = Pool::new(1_000_000, 0);
+        let transfer = |age: Duration, done: u64| {
+            let begun = Instant::now().checked_sub(age).unwrap();
+            Transfer { reservation: pool.try_reserve(200_000).unwrap(), begun, done }
+        };
+        let (slow, new) = (transfer(60 * SECOND, 10), transfer(SECOND, 0));
+        let steady = transfer(60 * SECOND, 61 * BYTES_PER_SECOND);
+        assert!(!slow.is_in_the_way(STALL), "no connection needs the memory");
+        assert!(pool.try_reserve(500_000).is_none());
+        assert!(slow.is_in_the_way(Duration::ZERO) && steady.is_in_the_way(STALL));
+        assert!(!new.is_in_the_way(SECOND) && !steady.is_in_the_way(SECOND));
     }
 
     #[test]

@@ -127,6 +127,30 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
     .contains(&0)
 }
 
+/// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
+/// it. The decoded request and most responses grow with this number, so a host can budget its memory
+/// by it.
+///
+/// O(fields and elements of the request). Allocates nothing.
+///
+/// # Errors
+///
+/// Those of [`decode_request`], except for values that only decoding refuses.
+///
+/// # Examples
+///
+/// ```
+/// use kafka_coordination::wire::request_elements;
+///
+/// // Metadata (3) version 1 for the topics "a" and "b".
+/// let request = b"\0\x03\0\x01\0\0\0\x07\xff\xff\0\0\0\x02\0\x01a\0\x01b";
+/// assert!(matches!(request_elements(request), Ok(2)));
+/// ```
+pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
+    let Preamble { api_key, api_version, .. } = Preamble::read(request)?;
+    Ok(guard::check_request(request, api_key, api_version)?.elements())
+}
+
 /// Decodes a response to a fetch request of this version, header and body, under the same checks
 /// as [`decode_request`].
 ///

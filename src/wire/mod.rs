@@ -35,6 +35,7 @@ mod guard;
 
 pub use decode::{
     MAX_AMPLIFICATION, Preamble, decode_fetch_response, decode_request, decode_response,
+    request_elements,
 };
 pub use encode::{encode_request, encode_response};
 pub use error::WireError;

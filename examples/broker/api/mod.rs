@@ -24,6 +24,7 @@ mod producer_id;
 mod topics;
 mod write_markers;
 
+use crate::admission;
 use crate::broker::Broker;
 use crate::fetch;
 use crate::server::{Peer, aside};
@@ -126,6 +127,15 @@ pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> An
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let client_id = header.client_id.as_deref().unwrap_or_default().to_owned();
     drop(header);
+    if !admission::keys_fit(broker, &request) {
+        return Answer::Close;
+    }
+    // A few compressed bytes can be any amount of work.
+    let (_decoder, bytes) = if admission::needs_codec(broker, &request) {
+        (broker.traffic.decoders.acquire().await.ok(), usize::MAX)
+    } else {
+        (None, bytes)
+    };
     if let RequestKind::Fetch(request) = request {
         let fetched = fetch::answer(broker, peer, &client_id, version, request).await;
         peer.client.called(served.name, version);
@@ -135,6 +145,9 @@ pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> An
     let response = match request {
         RequestKind::Produce(request) => {
             Some(aside(bytes, || produce::answer(broker, peer, version, request)).into())
+        }
+        RequestKind::ListOffsets(request) => {
+            Some(aside(bytes, || list_offsets::answer(broker, version, request)).into())
         }
         request => respond(broker, peer, &client_id, version, request).await,
     };
@@ -216,7 +229,6 @@ async fn respond(
         RequestKind::IncrementalAlterConfigs(request) => {
             configs::alter::incrementally(broker, request).into()
         }
-        RequestKind::ListOffsets(request) => list_offsets::answer(broker, version, request).into(),
         request => return groups::answer(broker, peer, client_id, version, request).await,
     })
 }

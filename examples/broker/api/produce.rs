@@ -6,6 +6,7 @@ use crate::batch::{Batch, MAX_RECORD_ERRORS, Refusal};
 use crate::broker::{Broker, lock};
 use crate::internal::is_internal;
 use crate::server::Peer;
+use crate::storage::Priority;
 use crate::topics::{Topic, Topics};
 use crate::transactions::{Client, Start};
 use kafka_coordination::producer::{Guard, Origin};
@@ -154,7 +155,13 @@ fn produce(
     let appended = lock(log).append(batch, Origin::Client, guard, broker.timestamp());
     let appended = match appended {
         Ok(appended) => appended,
-        Err(refusal) => return refused_by_log(refusal),
+        Err(refusal) => {
+            if refusal.code == ErrorCode::KafkaStorageError && broker.args.data_dir.is_some() {
+                // Obsolete records of the coordinators may be what fills the disk.
+                broker.reclaimer.run(broker, Some(Priority::Normal));
+            }
+            return refused_by_log(refusal);
+        }
     };
     if appended.is_duplicate {
         broker.stats.duplicates.add(1);

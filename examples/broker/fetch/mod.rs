@@ -15,6 +15,7 @@ mod respond;
 mod waiting;
 
 use crate::broker::{Broker, lock};
+use crate::pool::Reservation;
 use crate::server::{Peer, aside};
 use crate::topics::{MAX_NAME, Topics};
 use bytes::Bytes;
@@ -44,7 +45,7 @@ pub(crate) struct Fetched {
 /// Answers one fetch request.
 pub(crate) async fn answer(
     broker: &Broker,
-    peer: &Peer,
+    peer: &mut Peer,
     client_id: &str,
     version: i16,
     mut request: FetchRequest,
@@ -68,7 +69,8 @@ pub(crate) async fn answer(
     };
     let (context, visit) = begin(broker, version, sender, &request);
     drop(request);
-    let pass = wait(broker, &context, visit, &reader, deadline).await;
+    let (pass, reservation) = wait(broker, &context, visit, &reader, deadline).await;
+    peer.response = Some(reservation);
     aside(pass.found.len() * PARTITION, || respond::finish(broker, peer, version, context, pass))
 }
 
@@ -124,9 +126,9 @@ async fn wait(
     mut visit: Visit,
     reader: &Reader,
     deadline: Instant,
-) -> Pass {
+) -> (Pass, Reservation) {
     let mut waiter: Option<Waiter<'_>> = None;
-    let mut missing = None;
+    let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
     loop {
         let pass = aside(visit.wanted.len() * PARTITION, || {
             reader.read(&visit.topics, &visit.wanted, broker.traffic.share())
@@ -136,8 +138,18 @@ async fn wait(
             // A partition that is missing from the start is no news; one that has gone meanwhile is.
             || *missing.get_or_insert(pass.missing) < pass.missing;
         let is_due = context.kind() == ContextKind::Error || pass.is_due(context.partition_count());
-        if is_due || is_over || Instant::now() >= deadline {
-            return pass;
+        must_respond |= is_due || is_over || Instant::now() >= deadline;
+        if must_respond {
+            let (bytes, responses) = (pass.memory(), &broker.traffic.responses);
+            let fitting = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
+            if let Some(reservation) = fitting.or_else(|| responses.try_reserve(bytes)) {
+                return (pass, reservation);
+            }
+            // The records are read again once there is room for them.
+            drop((pass, visit));
+            reserved = Some(responses.reserve(bytes).await);
+            visit = visit_again(broker, context);
+            continue;
         }
         match &waiter {
             // What changes from here on wakes the waiter; what changed just before is found by reading once more.
@@ -147,6 +159,8 @@ async fn wait(
                 drop((pass, visit));
                 tokio::select! {
                     () = waiter.woken() => {}
+                    // Other requests need the memory that this one holds.
+                    () = broker.traffic.work.shortage() => must_respond = true,
                     () = tokio::time::sleep_until(deadline) => {}
                 }
             }

@@ -10,6 +10,8 @@ use kafka_protocol::messages::FetchRequest;
 
 /// Kafka's `fetch.max.bytes`.
 const MAX_BYTES: usize = 55 << 20;
+/// The most bytes of the fixed fields of a response, and of a partition with its topic.
+const FIELDS: usize = 80;
 
 /// A partition to read, by itself: the cache is not locked while the broker reads.
 #[derive(Debug)]
@@ -214,6 +216,17 @@ impl Pass {
             aborted: None,
             records: Vec::new(),
         });
+    }
+
+    /// The most bytes of a response with what was found.
+    pub(super) fn memory(&self) -> usize {
+        let of_partition = |found: &Found| {
+            let aborted = found.aborted.as_ref().map_or(0, Vec::len);
+            FIELDS
+                + found.topic.as_ref().map_or(0, |name| name.len())
+                + aborted * size_of::<Aborted>()
+        };
+        FIELDS + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
     }
 
     /// Whether the client should have its answer now. `partitions` counts the whole session: with change tracking an idle

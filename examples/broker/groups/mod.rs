@@ -18,6 +18,7 @@ use crate::args::Args;
 use crate::batch::Batch;
 use crate::broker::{Broker, lock};
 use crate::internal::{self, InternalLog};
+use crate::memory::Limits;
 use crate::random::HostRandom;
 use crate::settings::Given;
 use crate::settings::group::heartbeat_bounds;
@@ -27,8 +28,8 @@ use configs::GroupConfigs;
 use expressions::LookUp;
 pub(crate) use expressions::compiles;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupStats, GroupWrite,
-    GroupWriteKind,
+    GroupAnswer, GroupConfig, GroupConfigError, GroupCoordinator, GroupEffect, GroupEnv,
+    GroupStats, GroupWrite, GroupWriteKind,
 };
 use kafka_coordination::producer::{BatchHeader, EndMarker, MarkerKind};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId};
@@ -73,13 +74,20 @@ struct Host {
 
 impl Groups {
     /// No groups yet, in a cluster with these topics.
-    pub(crate) fn new(args: &Args, topics: Topics, configs: BTreeMap<String, Given>) -> Self {
+    pub(crate) fn new(
+        args: &Args,
+        limits: &Limits,
+        topics: Topics,
+        configs: BTreeMap<String, Given>,
+    ) -> Result<Self, GroupConfigError> {
         let mut random = HostRandom::new();
         let heartbeat_ms = args.heartbeat_ms;
         let config = GroupConfig::default()
             .with_hash_seed(random.draw())
+            .with_bytes_max(limits.groups)
             .with_initial_rebalance_delay_ms(args.rebalance_delay_ms)
             .with_consumer_heartbeat_interval_ms(heartbeat_ms, heartbeat_bounds(heartbeat_ms));
+        config.validate()?;
         let host = Host {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
@@ -93,7 +101,7 @@ impl Groups {
             priority: Priority::Normal,
             look_ups: Vec::new(),
         };
-        Self { host: Mutex::new(host), alarm: Notify::new() }
+        Ok(Self { host: Mutex::new(host), alarm: Notify::new() })
     }
 
     /// Asks the coordinator something that changes groups, or waits for such changes. The answer may come much later.

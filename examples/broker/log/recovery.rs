@@ -269,7 +269,7 @@ impl Log {
         for bytes in (first..last).map_while(|number| self.batches.get(number)) {
             let batch = RecordBatch::read(&bytes)?.producer_batch()?;
             let mut append = self.producers.append(Origin::Replication);
-            append.push(&batch)?;
+            let _never_a_duplicate = append.push(&batch)?;
             append.commit(now);
             // The aborted ones are known from reading the segments.
             while self.producers.next_completed().is_some() {

@@ -69,7 +69,7 @@ impl Log {
     /// Brings the usage up to date.
     pub(super) fn account(&mut self) {
         self.usage.aborted.set(self.aborted.memory());
-        self.usage.producers.set(self.producers.producer_count() * 256);
+        self.usage.producers.set(self.producers.stats().bytes);
         let for_compaction = match self.rules.compaction {
             _ if self.space.is_internal => self.size(),
             Some(_) => self.size().min(self.segment_bytes()),

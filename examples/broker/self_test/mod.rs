@@ -19,6 +19,8 @@ mod records;
 mod restart;
 mod retention;
 mod sessions;
+#[cfg(test)]
+mod shortage;
 mod small;
 mod topics;
 mod transactional;

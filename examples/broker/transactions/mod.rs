@@ -17,6 +17,7 @@ mod verify;
 use crate::broker::{Broker, lock};
 use crate::groups::until;
 use crate::internal::TRANSACTIONS;
+use crate::memory::Limits;
 use crate::storage::{Priority, Store};
 use coordinator::Coordinator;
 use kafka_coordination::transaction::{
@@ -47,8 +48,11 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new(hash_seed: u64) -> Self {
-        let config = TransactionConfig::default().with_ids_max(MAX_IDS).with_hash_seed(hash_seed);
+    pub(crate) fn new(limits: &Limits, hash_seed: u64) -> Self {
+        let config = TransactionConfig::default()
+            .with_ids_max(MAX_IDS)
+            .with_bytes_max(limits.transactions)
+            .with_hash_seed(hash_seed);
         Self { config, coordinator: Mutex::default(), alarm: Notify::new() }
     }
 

@@ -15,11 +15,19 @@ const MAX_STRING: usize = 32_767;
 /// all strings are UTF-8, which is not looked at.
 ///
 /// O(fields and elements that are there); allocates nothing.
-pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<bool, WireError> {
+pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<Walked, WireError> {
     let unknown = UnknownTags::of(cursor.remaining());
-    let mut check = Check { cursor, layout, unknown, is_plain: true };
+    let mut check = Check { cursor, layout, unknown, is_plain: true, elements: 0 };
     check.structure(layout.name, layout.fields)?;
-    Ok(check.is_plain)
+    Ok(Walked { is_plain: check.is_plain, elements: check.elements })
+}
+
+/// What [`check`] has found.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Walked {
+    pub(super) is_plain: bool,
+    /// The elements of all arrays, and the unknown tagged fields.
+    pub(super) elements: usize,
 }
 
 /// How many sections may have unknown tagged fields that are decoded.
@@ -55,6 +63,7 @@ struct Check<'c, 'a> {
     layout: &'c Layout,
     unknown: UnknownTags,
     is_plain: bool,
+    elements: usize,
 }
 
 impl Check<'_, '_> {
@@ -146,6 +155,7 @@ impl Check<'_, '_> {
                 limit: MAX_ELEMENTS,
             });
         }
+        self.elements += count;
         if let Kind::Fixed(size) = element {
             return self.cursor.take(name, count * size).map(drop);
         }
@@ -198,6 +208,7 @@ impl Check<'_, '_> {
             } else {
                 self.cursor.take(name, to_usize(size))?;
                 self.is_plain &= tag < FIRST_KEPT_TAG;
+                self.elements += 1;
                 has_unknown = true;
             }
         }

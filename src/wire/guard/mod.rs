@@ -14,7 +14,7 @@ mod tests;
 mod translate;
 mod utf8;
 
-use self::check::check;
+use self::check::{Walked, check};
 use self::cursor::Cursor;
 use self::messages::{REQUESTS, RESPONSES};
 use self::schema::{Layout, Message};
@@ -60,9 +60,15 @@ struct Part {
     range: Range<usize>,
     /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
     is_plain: bool,
+    elements: usize,
 }
 
 impl Checked {
+    /// The elements of all arrays, and the unknown tagged fields.
+    pub(super) const fn elements(&self) -> usize {
+        self.header.elements + self.body.elements
+    }
+
     /// Decodes `message`, which is the one that was checked: each part at the version that `header` or `body` is given. What is
     /// decoded shares the message's bytes, unless they had to be written anew.
     pub(super) fn decode<H, B, E: Display, F: Display>(
@@ -182,8 +188,8 @@ fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<Checked, Wi
 impl Part {
     fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
         let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
-        let is_plain = check(&mut cursor, &layout)?;
-        Ok(Self { layout, range: start..cursor.offset(), is_plain })
+        let Walked { is_plain, elements } = check(&mut cursor, &layout)?;
+        Ok(Self { layout, range: start..cursor.offset(), is_plain, elements })
     }
 
     /// Decodes this part of `message`, with which `rest` begins, and takes it off `rest`.

@@ -1,0 +1,162 @@
+//! What a request may take of the memory, from its decoding to its response.
+//!
+//! Reservations are made in one order, so that no two connections wait for each other: the frame,
+//! the work on it, a decoder, the response.
+
+use crate::api::{self, Answer};
+use crate::broker::Broker;
+use crate::console::Trouble;
+use crate::pool::{Reservation, SMALL};
+use crate::server::Peer;
+use bytes::{Buf, Bytes};
+use kafka_coordination::producer::{Compression, RecordBatch};
+use kafka_coordination::wire::{Preamble, request_elements};
+use kafka_protocol::messages::{ApiKey, RequestKind};
+use std::future::poll_fn;
+use std::pin::pin;
+
+/// The timestamp with which `ListOffsets` asks for the record with the largest one.
+const MAX_TIMESTAMP: i64 = -3;
+
+static TOO_LARGE: Trouble = Trouble::new();
+
+/// The API of a request.
+pub(crate) fn api_key(frame: &[u8]) -> Option<ApiKey> {
+    ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
+}
+
+/// What an element of a request takes, decoded and with its part of the response.
+const fn element_bytes(key: Option<ApiKey>) -> usize {
+    match key {
+        // The response lists all configs of a topic.
+        Some(ApiKey::CreateTopics) => 6 << 10,
+        Some(ApiKey::DescribeConfigs) => 12 << 10,
+        _ => 512,
+    }
+}
+
+/// Whether the response grows with the state of the broker, and the request may be repeated.
+const fn is_query(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::ConsumerGroupDescribe
+            | ApiKey::DescribeConfigs
+            | ApiKey::DescribeGroups
+            | ApiKey::DescribeLogDirs
+            | ApiKey::DescribeProducers
+            | ApiKey::DescribeTopicPartitions
+            | ApiKey::DescribeTransactions
+            | ApiKey::ListGroups
+            | ApiKey::ListTransactions
+            | ApiKey::Metadata
+            | ApiKey::OffsetFetch
+    )
+}
+
+/// Handles a request within the limits. The reservation for its response is left in `peer`.
+pub(crate) async fn answer(
+    broker: &Broker,
+    peer: &mut Peer,
+    frame: Bytes,
+    received: Reservation,
+) -> Answer {
+    let (traffic, key) = (&broker.traffic, api_key(&frame));
+    let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
+    if !fits(broker, decoded) {
+        return Answer::Close;
+    }
+    // Records are copied once. Other bytes also become state, a write, and a batch.
+    let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
+    let mut work = Some(traffic.work.reserve(decoded + copies * frame.len()).await);
+    drop(received);
+    if key.is_some_and(is_query) {
+        return query(broker, peer, &frame).await;
+    }
+    let answer = {
+        // These wait for other members, and have dropped their request by then.
+        let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
+        let mut answer = pin!(api::answer(broker, peer, frame));
+        poll_fn(|context| {
+            let polled = answer.as_mut().poll(context);
+            work.take_if(|_| waits);
+            polled
+        })
+        .await
+    };
+    let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
+    // A response may wait for room only while other memory accounts for it. A member joins again.
+    if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
+        return Answer::Close;
+    }
+    peer.response = Some(traffic.responses.reserve(bytes).await);
+    answer
+}
+
+/// Builds one such response at a time. If there is no room for it, it is dropped, and built again
+/// once there is.
+async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> Answer {
+    loop {
+        let turn = broker.traffic.queries.lock().await;
+        let answer = api::answer(broker, peer, frame.clone()).await;
+        let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
+        drop((answer, turn));
+        peer.response = Some(broker.traffic.responses.reserve(bytes).await);
+    }
+}
+
+/// Reserves for a response without waiting. Returns its size if there is no room.
+fn unreserved(broker: &Broker, peer: &mut Peer, answer: &Answer) -> Option<usize> {
+    let Answer::Reply(frame) = answer else { return None };
+    let bytes = frame.remaining();
+    if peer.response.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
+        peer.response = None;
+        peer.response = broker.traffic.responses.try_reserve(bytes);
+    }
+    peer.response.is_none().then_some(bytes)
+}
+
+/// Whether a request may take so much memory beside its own bytes.
+fn fits(broker: &Broker, bytes: usize) -> bool {
+    let max = broker.limits.decoded;
+    if bytes > max {
+        TOO_LARGE.tell(format_args!(
+            "a connection is closed: its request would take {bytes} bytes, and --memory-bytes \
+             leaves {max}"
+        ));
+    }
+    bytes <= max
+}
+
+/// Whether the records of a commit fit, each of which repeats the group id.
+pub(crate) fn keys_fit(broker: &Broker, request: &RequestKind) -> bool {
+    let (group_id, partitions): (_, usize) = match request {
+        RequestKind::OffsetCommit(it) => {
+            (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())
+        }
+        RequestKind::TxnOffsetCommit(it) => {
+            (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())
+        }
+        _ => return true,
+    };
+    fits(broker, partitions.saturating_mul(3 * group_id.len()))
+}
+
+/// Whether a request may decompress or compress records.
+pub(crate) fn needs_codec(broker: &Broker, request: &RequestKind) -> bool {
+    match request {
+        RequestKind::Produce(request) => request.topic_data.iter().any(|data| {
+            let topics = broker.topics();
+            let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
+            let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
+            let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());
+            let wanted = topic.and_then(|topic| topic.settings.intake.compression);
+            let mut codecs = batches.map(|(batch, _)| batch.header().compression).chain(wanted);
+            codecs.any(|codec| codec != Compression::None)
+        }),
+        RequestKind::ListOffsets(request) => {
+            let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| matches!(partition.timestamp, MAX_TIMESTAMP | 0..))
+        }
+        _ => false,
+    }
+}
