@@ -8,12 +8,14 @@ use crate::broker::Broker;
 use crate::console::Trouble;
 use crate::pool::{Reservation, SMALL};
 use crate::server::Peer;
+use crate::traffic::TURN_TO_QUERY;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_coordination::wire::{Preamble, request_elements};
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::time::Instant;
 
 /// The timestamp with which `ListOffsets` asks for the record with the largest one.
 const MAX_TIMESTAMP: i64 = -3;
@@ -95,12 +97,14 @@ pub(crate) async fn answer(
 /// Builds one such response at a time. If there is no room for it, it is dropped, and built again
 /// once there is.
 async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> Answer {
+    let arrived = Instant::now();
     loop {
-        let turn = broker.traffic.queries.lock().await;
+        // A request that holds memory for its response already is the newest here.
+        let turn = broker.traffic.queries.reserve(TURN_TO_QUERY).await;
         let answer = api::answer(broker, peer, frame.clone()).await;
         let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
         drop((answer, turn));
-        peer.response = Some(broker.traffic.responses.reserve(bytes).await);
+        peer.response = Some(broker.traffic.responses.reserve_since(bytes, arrived).await);
     }
 }
 

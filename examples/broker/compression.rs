@@ -305,7 +305,7 @@ pub(crate) fn compress(
             encoder.finish()?;
         }
         Compression::Zstd => {
-            ruzstd::encoding::compress(&mut source, sink, CompressionLevel::Fastest)
+            ruzstd::encoding::compress(&mut source, sink, CompressionLevel::Fastest);
         }
         _ => return Err(io::ErrorKind::Unsupported.into()),
     }

@@ -73,7 +73,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 fn main() -> ExitCode {
-    let ended = run(Args::parse());
+    let args = Args::parse();
+    memory::configure_allocator(&args);
+    let ended = run(args);
     if let Err(error) = &ended {
         console::fatal(error);
     }

@@ -66,3 +66,24 @@ impl Limits {
         1 + self.records / 32 / self.codec
     }
 }
+
+/// Makes glibc return large buffers to the system when they are freed, and share one heap among the
+/// threads. By default each heap keeps tens of megabytes, more than a small `--memory-bytes` allows.
+///
+/// Safe code can configure the allocator only through the environment, so the process replaces
+/// itself, under the same id. If that fails, or the user has configured glibc, it goes on as it is.
+pub(crate) fn configure_allocator(args: &Args) {
+    const THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
+    let is_small = args.memory_bytes.is_some_and(|bytes| bytes < 1_024 * MIB);
+    if !is_small || std::env::var_os(THRESHOLD).is_some() {
+        return;
+    }
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if let Ok(program) = std::env::current_exe() {
+        use std::os::unix::process::CommandExt;
+        let mut arguments = std::env::args_os();
+        let mut command = std::process::Command::new(program);
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+        let _failed = command.env(THRESHOLD, "131072").env("MALLOC_ARENA_MAX", "1").exec();
+    }
+}

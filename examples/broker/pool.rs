@@ -28,7 +28,7 @@ pub(crate) struct Pool {
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiters: BTreeMap<u64, Arc<Notify>>,
+    waiters: BTreeMap<Place, Arc<Notify>>,
     tickets: u64,
     last_shortage: Option<Instant>,
 }
@@ -41,8 +41,10 @@ pub(crate) struct Reservation {
     bytes: usize,
 }
 
-/// A place in the queue.
-struct Ticket<'a>(&'a Pool, u64);
+/// A place in the queue: when the request arrived, and a number that makes it unique.
+type Place = (Instant, u64);
+
+struct Ticket<'a>(&'a Pool, Place);
 
 impl Pool {
     pub(crate) fn new(large: usize, small: usize) -> Arc<Self> {
@@ -74,25 +76,37 @@ impl Pool {
 
     /// Reserves as soon as there is room.
     pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Reservation {
+        self.reserve_since(bytes, Instant::now()).await
+    }
+
+    /// The same for a request that arrived earlier.
+    pub(crate) async fn reserve_since(
+        self: &Arc<Self>,
+        bytes: usize,
+        arrived: Instant,
+    ) -> Reservation {
         if let Some(reservation) = self.try_reserve(bytes) {
             return reservation;
         }
         let freed = Arc::new(Notify::new());
-        let _ticket = self.enqueue(Arc::clone(&freed));
+        let ticket = self.enqueue(arrived, Arc::clone(&freed));
         loop {
-            if let Some(reservation) = self.try_reserve(bytes) {
+            let is_next = lock(&self.queue).waiters.keys().next_back() == Some(&ticket.1);
+            if (is_next || bytes <= SMALL)
+                && let Some(reservation) = self.try_reserve(bytes)
+            {
                 return reservation;
             }
             let _ = timeout(RENEWAL, freed.notified()).await;
         }
     }
 
-    fn enqueue(&self, freed: Arc<Notify>) -> Ticket<'_> {
+    fn enqueue(&self, arrived: Instant, freed: Arc<Notify>) -> Ticket<'_> {
         let mut queue = lock(&self.queue);
         queue.tickets += 1;
-        let number = queue.tickets;
-        queue.waiters.insert(number, freed);
-        Ticket(self, number)
+        let place = (arrived, queue.tickets);
+        queue.waiters.insert(place, freed);
+        Ticket(self, place)
     }
 
     fn wake_newest(&self) {

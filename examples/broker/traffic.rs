@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
@@ -31,6 +31,9 @@ const TURN: usize = 256 << 10;
 /// How often a peer that takes or sends nothing is looked at.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// All of the pool of queries.
+pub(crate) const TURN_TO_QUERY: usize = 1 << 20;
+
 static REFUSED: Trouble = Trouble::new();
 
 /// All that is under way.
@@ -43,8 +46,9 @@ pub(crate) struct Traffic {
     pub(crate) responses: Arc<Pool>,
     /// A permit for each request that decompresses.
     pub(crate) decoders: Semaphore,
-    /// Held while a response is built that grows with the state of the broker.
-    pub(crate) queries: Mutex<()>,
+    /// Has room for one [`TURN_TO_QUERY`], which is held while a response is built that grows with
+    /// the state of the broker.
+    pub(crate) queries: Arc<Pool>,
 }
 
 /// One request or response under way.
@@ -65,7 +69,7 @@ impl Traffic {
             work: pool(),
             responses: pool(),
             decoders: Semaphore::new(limits.decoders()),
-            queries: Mutex::new(()),
+            queries: Pool::new(TURN_TO_QUERY, 0),
         }
     }
 

@@ -241,7 +241,7 @@ impl Host {
         let now = broker.now();
         while self.coordinator.next_deadline().is_some_and(|due| due <= now) {
             self.with_priority(Priority::Release, |it| {
-                it.call(broker, GroupCoordinator::handle_timeout)
+                it.call(broker, GroupCoordinator::handle_timeout);
             });
         }
     }

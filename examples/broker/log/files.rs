@@ -72,7 +72,9 @@ impl Files {
         let mut stray = offsets(&names, INDEX).filter(|base| segments.binary_search(base).is_err());
         stray.try_for_each(|base| disk::remove(&self.path(base, INDEX)))?;
         if offsets(&names, EXISTS).count() < segments.len() {
-            segments.iter().for_each(|base| self.mark_existing(*base));
+            for base in segments {
+                self.mark_existing(*base);
+            }
         }
         Ok(())
     }

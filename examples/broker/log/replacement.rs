@@ -44,8 +44,11 @@ fn cleaned(files: &Files, segment: i64, extension: &str) -> PathBuf {
     with_suffix(&files.path(segment, extension), CLEANED)
 }
 
-/// The replacements in the list, if there is one: the segment that keeps its name, and the others.
-fn read_list(files: &Files) -> io::Result<Option<Vec<(i64, Vec<i64>)>>> {
+/// The segment that keeps its name, and the others that it replaces.
+type Replacement = (i64, Vec<i64>);
+
+/// The replacements in the list, if there is one.
+fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
     let path = files.named(CLEANED);
     let Some(text) = disk::read(&path)? else { return Ok(None) };
     let parse = |line: &str| {

@@ -8,6 +8,7 @@ use super::transactions::{committed, seen};
 use crate::args::Args;
 use crate::broker::{Broker, lock};
 use crate::internal::GROUPS;
+use crate::log::{Isolation, Wish};
 use crate::storage::disk::injection;
 use crate::{fields, records};
 use kafka_coordination::producer::{Compression, Record, RecordBatch};
@@ -99,8 +100,16 @@ async fn write_while_failing(successes: usize, failures: usize) {
     let what = format!("{failures} failures after {successes} changes");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
-    let end = lock(&subject.broker.topics().by_name("t").unwrap().logs[0]).end();
-    assert_eq!(end, 2 + i64::from(is_aborted) + i64::from(is_produced), "{what}");
+    // A restart may repeat a marker, so the offsets do not tell.
+    let wish =
+        Wish { offset: 0, max_bytes: MIB, at_least_one: true, isolation: Isolation::Uncommitted };
+    let read = lock(&subject.broker.topics().by_name("t").unwrap().logs[0]).read(wish).unwrap();
+    let (bytes, mut plain) = (read.records.concat(), 0);
+    let mut rest = &bytes[..];
+    while let Ok((batch, behind)) = RecordBatch::read_first(rest) {
+        (plain, rest) = (plain + usize::from(!batch.header().is_transactional), behind);
+    }
+    assert_eq!(plain, usize::from(is_produced), "{what}");
     if is_aborted {
         let (_, _, aborted) = seen(&committed(&subject, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
@@ -199,4 +208,19 @@ async fn compressed_batches_of_groups_are_loaded() {
     fields::seal(&mut compressed);
     fs::write(&path, compressed).unwrap();
     assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
+}
+
+/// Each record has all partitions so far, which is twice what the log of transactions holds.
+#[tokio::test]
+async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
+    let (subject, mut client) = start(small()).await;
+    let topic = client.create("t", 1_500).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "id", 600_000).await.unwrap();
+    for partition in 0..1_500 {
+        assert_eq!(producer.add(&topic, partition).await.unwrap(), 0, "partition {partition}");
+    }
+    assert_eq!(producer.end(true).await.unwrap(), 0);
+    let topics = subject.broker.topics();
+    assert!(topics.by_name("t").unwrap().logs.iter().all(|log| lock(log).end() == 1));
+    assert_eq!(producer.add(&topic, 0).await.unwrap(), 0, "the next one begins");
 }

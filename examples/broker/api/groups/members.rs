@@ -66,7 +66,7 @@ pub(super) async fn answer(
         RequestKind::LeaveGroup(request) => {
             let answer = with_leave_group(&request, version, |leave| {
                 groups.ask_as(broker, Priority::Release, |groups, id, env| {
-                    groups.leave(id, leave, env)
+                    groups.leave(id, leave, env);
                 })
             });
             let GroupAnswer::Leave(result) = answer.await.ok()? else { return None };

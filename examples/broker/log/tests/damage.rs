@@ -122,7 +122,9 @@ fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
 fn aborted_records_stay_aborted_without_their_index() {
     let subject = Subject::new("no-index", 0);
     let indexes = subject.directory.files("txnindex").unwrap();
-    indexes.iter().for_each(|index| fs::remove_file(index).unwrap());
+    for index in &indexes {
+        fs::remove_file(index).unwrap();
+    }
     subject.assert_whole(&subject.open().unwrap().0, "without indexes");
     assert!(indexes.iter().all(|index| fs::read(index).unwrap() == subject.files[index]));
 }

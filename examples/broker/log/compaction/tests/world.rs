@@ -331,15 +331,12 @@ impl World {
         let mut log = lock(&self.log);
         let before = log.start() + (log.end() - log.start()) * percent / 100;
         let start = log.start();
-        match log.delete_records(before, self.time()) {
-            Ok(start) => {
-                assert_eq!(start, before);
-                self.deleted_until = before;
-            }
-            Err(_) => {
-                assert!(self.has_failed() || !self.config.rules.may_delete);
-                assert_eq!(log.start(), start);
-            }
+        if let Ok(moved) = log.delete_records(before, self.time()) {
+            assert_eq!(moved, before);
+            self.deleted_until = before;
+        } else {
+            assert!(self.has_failed() || !self.config.rules.may_delete);
+            assert_eq!(log.start(), start);
         }
     }
 
