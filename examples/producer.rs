@@ -93,7 +93,7 @@ impl Log {
                 let batches = self.disk.segments.get(&segment).into_iter().flatten();
                 for batch in batches.filter(|it| it.base_offset >= from && it.last_offset < until) {
                     let mut append = self.states.begin(Origin::Replication);
-                    self.states.push(&mut append, batch)?;
+                    let _never_a_duplicate = self.states.push(&mut append, batch)?;
                     self.states.commit(append, NOW)?;
                     while self.states.next_completed().is_some() {
                         self.states.confirm_completed();

@@ -90,8 +90,9 @@ impl Log {
         let mut append = self.producers.append(Origin::Client);
         match append.push(&header.map_err(|error| error.code() as i16)?) {
             Ok(ProducerVerdict::Duplicate(known)) => return Ok(known.first_offset()),
-            verdict => verdict.map_err(|error| error.code() as i16)?,
-        };
+            Ok(_) => {}
+            Err(error) => return Err(error.code() as i16),
+        }
         // ]
         batch.splice(..8, base_offset.to_be_bytes());
         // [

@@ -16,6 +16,7 @@ use crate::transaction_version::TransactionVersion;
 /// What to do with a batch that is not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "written or known")]
+#[must_use = "a duplicate must not be written again"]
 pub enum ProducerVerdict {
     /// Write it.
     New,
