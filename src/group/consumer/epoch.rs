@@ -52,7 +52,7 @@ impl ConsumerGroupMut<'_> {
         let reason = match reason {
             Some(reason) => reason,
             None if hash != self.group.metadata.metadata_hash() => "topic metadata changed",
-            None if self.group.has_stale_target(self.image) => "regex matches other topics",
+            None if self.group.has_stale_target(self.image, false) => "regex matches other topics",
             None => return Ok(false),
         };
         let epoch = self.group.next_epoch()?;
@@ -104,15 +104,16 @@ impl ConsumerGroup {
     }
 
     /// Whether the target gives a member a topic that its resolved regex does not match, and no new
-    /// target is due. O(members and partitions) in a group with regexes, else O(1).
+    /// target is due. After a failed resolution, a regex that is not resolved matches nothing.
+    /// O(members and partitions) in a group with regexes, else O(1).
     ///
     /// Deviation: Kafka bumps the epoch neither for a new regex nor for an empty resolution, so the
     /// partitions of a member whose new regex matches nothing have no consumer (KAFKA-21582).
-    fn has_stale_target(&self, image: &dyn MetadataImage) -> bool {
+    pub(super) fn has_stale_target(&self, image: &dyn MetadataImage, has_failed: bool) -> bool {
         let is_stale = |member: &Member| {
             let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
             let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
-            self.matches(member.metadata()).is_some()
+            (has_failed || self.matches(member.metadata()).is_some())
                 && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
         };
         self.subscribed_regexes() > 0

@@ -282,7 +282,9 @@ impl ConsumerGroupMut<'_> {
         }
         let member = key.or_else(|| self.group.find(member_id));
         let member = member.ok_or(ConsumerGroupError::NoMember)?;
-        self.resolve_if_due(request, regexes);
+        if self.resolve_if_due(request, regexes) && self.group.has_stale_target(self.image, true) {
+            bump = bump.or(Some("regex cannot be resolved"));
+        }
         Ok(Update { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
     }
 

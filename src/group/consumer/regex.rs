@@ -112,44 +112,69 @@ impl ConsumerGroupMut<'_> {
         }
     }
 
-    /// Asks the host for the topics of all regexes of the group, if that is due.
-    pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) {
+    /// Asks the host for the topics of all regexes of the group, if that is due. Returns whether it
+    /// has repeated a resolution that failed.
+    pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.subscribed_regexes();
         if subscribed == 0 || !self.backoff.may_resolve(self.now) {
-            return;
+            return false;
         }
         let is_running = self.resolving.contains(self.id);
         let regexes = GroupRegexes { subscribed, is_running, ..before };
-        if self.config.consumer.regex_refresh.is_due(regexes, self.new_topics, self.time) {
-            let used = self.group.expressions().filter(|(_, regex)| regex.subscribers > 0);
-            let expressions = used.map(|(regex, _)| regex.into()).collect();
-            self.resolving.insert(self.id.into());
-            let group = self.id.into();
-            self.effects.push_back(GroupEffect::Resolve { request, group, expressions });
+        if !self.config.consumer.regex_refresh.is_due(regexes, self.new_topics, self.time) {
+            return false;
         }
+        let used = self.group.expressions().filter(|(_, regex)| regex.subscribers > 0);
+        let expressions = used.map(|(regex, _)| regex.into()).collect();
+        self.resolving.insert(self.id.into());
+        let group = self.id.into();
+        self.effects.push_back(GroupEffect::Resolve { request, group, expressions });
+        self.backoff.take_failed_resolution()
     }
 
+    /// Regexes whose topics exceed a batch are written last, with a group epoch of their own. If
+    /// the log refuses them, the others are resolved all the same, and no rebalance is repeated.
     fn write_resolution(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
         let mut found = resolved.topics.to_vec();
         crate::sort::sort_by_key(&mut found, |&(regex, _)| regex);
-        let (mut has_other_topics, mut size) = (false, RecordsSize::record(32 + self.id.len()));
-        let mut resolutions = Vec::new();
-        for (regex, topics) in found {
+        let (fitting, oversized): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|&it| self.journal.fits_batch(self.records_size(&[it])));
+        self.write_topics(&ResolvedExpressions { topics: &fitting, ..*resolved })?;
+        if !oversized.is_empty() {
+            self.journal.split_point();
+            self.write_topics(&ResolvedExpressions { topics: &oversized, ..*resolved })?;
+        }
+        Ok(())
+    }
+
+    /// At most the size of the records of these regexes and of a group epoch.
+    fn records_size(&self, regexes: &[(&str, &[&str])]) -> RecordsSize {
+        let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
+        let sizes = regexes.iter().map(|(regex, topics)| {
+            record(regex.len() + topics.iter().map(|topic| 3 + topic.len()).sum::<usize>())
+        });
+        sizes.fold(record(0), RecordsSize::plus)
+    }
+
+    fn write_topics(
+        &mut self,
+        resolved: &ResolvedExpressions<'_>,
+    ) -> Result<(), ConsumerGroupError> {
+        let (mut has_other_topics, mut resolutions) = (false, Vec::new());
+        for &(regex, topics) in resolved.topics {
             let Some(known) = self.group.expression(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
             let topics = sorted_topics(topics.iter().copied().map(TopicName::from).collect());
             let before = known.resolution.as_ref().map(|resolution| &resolution.topics);
             has_other_topics |= before.map_or(!topics.is_empty(), |before| *before != topics);
-            let names = topics.iter().map(|topic| 3 + topic.len()).sum::<usize>();
-            size = size.plus(RecordsSize::record(32 + self.id.len() + regex.len() + names));
             let (version, time) = (resolved.image_offset, resolved.started);
             resolutions.push((regex, Resolution { topics, version, time }));
         }
-        if has_other_topics && !self.journal.fits_batch(size) {
+        if has_other_topics && !self.journal.fits_batch(self.records_size(resolved.topics)) {
             // The write will be split, and a log that ends within it needs the new epoch too.
             self.refresh_after_resolution(true)?;
         }

@@ -55,6 +55,11 @@ impl Backoff {
         self.resolution.take().is_some_and(|until| now < until)
     }
 
+    /// Whether the last resolution has failed. To be called when the next one begins.
+    pub(in crate::group) const fn take_failed_resolution(&mut self) -> bool {
+        self.resolution.take().is_some()
+    }
+
     pub(in crate::group) fn resolution_failed(&mut self, now: Monotonic) {
         self.resolution = Some(now.saturating_add(LEAST_INTERVAL_MS));
     }

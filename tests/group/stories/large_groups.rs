@@ -154,3 +154,25 @@ fn a_failed_resolution_is_repeated_after_ten_seconds() {
         }
     }
 }
+
+#[test]
+fn a_regex_that_no_batch_holds_neither_blocks_nor_rebalances_the_others() {
+    let mut host = host();
+    let topics = names("t", 1_000);
+    let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
+    let join_all = |host: &mut Host| {
+        for (regex, _) in resolved {
+            assert_eq!(host.join_with_regex(GROUP, regex, regex), ErrorCode::None);
+        }
+    };
+    join_all(&mut host);
+    let mut epochs = Vec::new();
+    for _ in 0..3 {
+        host.resolve(GROUP, &resolved);
+        host.pass(10_001);
+        join_all(&mut host);
+        assert_eq!(targets(&mut host), 4);
+        epochs.push(host.group().epoch);
+    }
+    assert_eq!(epochs, [epochs[0]; 3]);
+}

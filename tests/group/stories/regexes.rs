@@ -74,3 +74,16 @@ fn a_stale_target_in_a_log_of_kafka_is_replaced_after_a_load() {
     host.reload();
     assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
 }
+
+#[test]
+fn the_partitions_of_a_member_whose_regex_cannot_be_resolved_go_to_the_others() {
+    let mut host = group_after_the_change(&[]);
+    let mut epochs = Vec::new();
+    for _ in 0..3 {
+        host.call(|groups, env| groups.resolved(GROUP, None, env));
+        host.pass(10_001);
+        assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+        epochs.push(host.group().epoch);
+    }
+    assert_eq!(epochs, [epochs[0]; 3]);
+}
