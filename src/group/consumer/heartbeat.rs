@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use tracing::{debug, info};
 
 use super::assignment::{MemberState, OwnedReport, may_hold};
-use super::group::{AWAY, Change, MemberKey};
+use super::group::{Change, MemberKey};
 use super::handle::ConsumerGroupMut;
 use super::members::Sender;
 use super::reconcile::{MemberTarget, reconcile};
@@ -61,8 +61,8 @@ impl GroupCoordinator {
         if heartbeat.assignor.is_some_and(|name| !self.config.consumer.has_assignor(name)) {
             return Err(ConsumerGroupError::Assignor);
         }
-        if matches!(heartbeat.member_epoch, JOIN | AWAY) {
-            // These write each time that they are repeated.
+        if heartbeat.member_epoch == JOIN {
+            // A join may write each time that it is repeated.
             self.quota().check(Usage::NONE)?;
         }
         if heartbeat.member_epoch < JOIN {

@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 use tracing::info;
 
 use super::assignment::{CurrentAssignment, OwnedPartition};
-use super::group::{AWAY, Change, ConsumerGroup, MemberKey};
+use super::group::{AWAY, Change, ConsumerGroup, Member, MemberKey};
 use super::handle::ConsumerGroupMut;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, LEAVE};
 use super::timers::TimeoutKind;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
+use crate::group::limits::Usage;
 use crate::group::shared_list::SharedList;
 use crate::group::write::Records;
 use crate::sort::sort;
@@ -84,6 +85,11 @@ impl GroupCoordinator {
             let number = handle.key.number;
             self.remove_members(number, &[member], Removal::Left, env)?;
         } else {
+            if handle.group.member(member).is_some_and(Member::is_away) {
+                // Each repetition writes. The first request is never refused: the member's next
+                // process would get `UNRELEASED_INSTANCE_ID`, which is fatal.
+                handle.quota().check(Usage::NONE)?;
+            }
             handle.leave_temporarily(member);
         }
         Ok(ConsumerHeartbeatAnswer {

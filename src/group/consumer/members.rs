@@ -10,6 +10,7 @@ use super::handle::ConsumerGroupMut;
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat};
 use crate::codec::SHORT_TEXT_MAX;
+use crate::group::limits::Usage;
 use crate::group::name_order::compare_names;
 use crate::request_id::RequestId;
 use crate::topic::TopicName;
@@ -245,8 +246,10 @@ impl ConsumerGroupMut<'_> {
             Sender::Member(key) => (Some(key), false, None),
             Sender::New => (None, false, None),
             Sender::Replaces(former) => {
-                let lacks_target =
-                    self.group.member(former).is_some_and(|it| it.target_record().is_none());
+                let member = self.group.member(former).ok_or(ConsumerGroupError::NoMember)?;
+                let lacks_target = member.target_record().is_none();
+                let growth = member_id.len().saturating_sub(member.id().len());
+                self.quota().check(Usage::bytes(growth))?;
                 let bump = self.replace_member(former, member_id).then_some("member replaced");
                 (self.group.find(member_id), lacks_target, bump)
             }

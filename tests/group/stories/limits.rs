@@ -1,5 +1,6 @@
 //! What clients can create is limited, and what exists goes on working at the limit.
 
+use super::classic_client::Client;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
 use super::requests::{borrowed, code, names, offset};
 use bytes::Bytes;
@@ -197,6 +198,41 @@ fn a_log_that_is_behind_stops_joins_and_commits_until_it_has_caught_up() {
     host.call(|it, env| it.committed(i64::MAX, env));
     assert_eq!(host.groups.stats().pending_bytes, 0);
     assert_eq!(host.commit_to(GROUP, None, &[offset("a", 0)]), OK);
+}
+
+#[test]
+fn a_log_that_is_behind_stops_the_restarts_of_a_static_member_of_a_consumer_group() {
+    let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(50_000));
+    host.join_consumer(GROUP, "m", &["a"]);
+    host.replicates = false;
+    let mut codes = (0..200).map(|_| code(&Client::new("i", &["a"]).join(&mut host)));
+    assert_eq!(codes.find(|&code| code != OK), Some(ErrorCode::CoordinatorNotAvailable));
+}
+
+#[test]
+fn a_static_member_can_leave_temporarily_while_the_log_is_behind() {
+    let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(1));
+    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
+    let leave = ConsumerHeartbeat { member_epoch: -2, ..join("m") };
+    host.beat(&join("m"));
+    host.replicates = false;
+    host.commit_to("other", None, &[offset("a", 0)]);
+    assert_eq!(code(&host.beat(&leave)), OK);
+    assert_eq!(code(&host.beat(&leave)), ErrorCode::CoordinatorNotAvailable, "a repetition");
+    host.call(|it, env| it.committed(i64::MAX, env));
+    assert_eq!(code(&host.beat(&join("restarted"))), OK);
+}
+
+#[test]
+fn a_static_member_cannot_outgrow_the_reserve_with_a_longer_member_id() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
+    let long = "m".repeat(30_000);
+    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
+    host.beat(&join("m"));
+    host.beat(&ConsumerHeartbeat { member_epoch: -2, ..join("m") });
+    fill(&mut host);
+    assert_eq!(code(&host.beat(&join(&long))), FULL);
+    assert_eq!(code(&host.beat(&join("n"))), OK);
 }
 
 #[test]
