@@ -169,9 +169,10 @@ impl GroupCoordinator {
         let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
         let number = self.groups.find(group_id);
         let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
-        let (store, records) = self.journal.store_and_records();
         let deleted = served.and_then(|()| {
-            with_view(group, "", None, |view| store.delete(group_id, partitions, view, records))
+            with_view(group, "", None, |view| {
+                self.journal.delete_partitions(group_id, partitions, view)
+            })
         });
         let is_refused = deleted.is_err();
         let answer = OffsetsAnswer::Delete(deleted);

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use super::commit::CommitContext;
 use super::config::OffsetsConfig;
@@ -83,6 +84,8 @@ pub struct Offsets {
     replayed_end: Option<i64>,
     /// The memory in use after the load.
     loaded_bytes: usize,
+    /// Topics that were deleted during the load, each with the time of that.
+    deleted_topics: Vec<(Box<str>, TopicId, Timestamp)>,
     journal: Journal<DeletedGroup, DeferredResponse, OffsetStore>,
     effects: VecDeque<OffsetsEffect>,
 }
@@ -95,6 +98,7 @@ impl Offsets {
             journal: Journal::new(OffsetStore::new(&config), config.batch_max_bytes),
             replayed_end: None,
             loaded_bytes: 0,
+            deleted_topics: Vec::new(),
             config,
             status: Status::Loading,
             effects: VecDeque::new(),
@@ -133,6 +137,9 @@ impl Offsets {
             self.journal.finish(GroupWriteKind::Plain, Timestamp::default());
             self.loaded_bytes = self.journal.store.usage().bytes;
             (self.status, self.replayed_end) = (Status::Ready, None);
+            for (name, id, time) in core::mem::take(&mut self.deleted_topics) {
+                self.delete_offsets_of_topics(&[(&name, id)], time);
+            }
         }
     }
 
@@ -312,8 +319,8 @@ impl Offsets {
         time: Timestamp,
     ) {
         let served = self.serve();
-        let (store, records) = self.journal.store_and_records();
-        let deleted = served.and_then(|()| store.delete(group_id, partitions, group, records));
+        let deleted =
+            served.and_then(|()| self.journal.delete_partitions(group_id, partitions, group));
         match deleted {
             Ok(refused) => {
                 let answer = OffsetsAnswer::Delete(Ok(refused));
@@ -411,13 +418,23 @@ impl Offsets {
         is_gone
     }
 
-    /// Forgets the offsets of topics that were deleted, by name and id. O(their offsets).
+    /// Forgets the offsets of topics that were deleted, by name and id. During the load that
+    /// happens at its end. O(their offsets).
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
-        if self.serve().is_ok() {
-            let tombstones = self.journal.store.of_deleted(topics, true);
-            self.journal.delete_offsets(tombstones);
-            self.journal.finish(GroupWriteKind::Plain, time);
+        match self.status {
+            Status::Loading => {
+                self.deleted_topics
+                    .extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
+            }
+            Status::Ready => self.delete_offsets_of_topics(topics, time),
+            Status::Closed => {}
         }
+    }
+
+    fn delete_offsets_of_topics(&mut self, topics: &[(&str, TopicId)], time: Timestamp) {
+        let tombstones = self.journal.store.of_deleted(topics, true);
+        self.journal.delete_offsets(tombstones);
+        self.journal.finish(GroupWriteKind::Plain, time);
     }
 
     fn remove_group(

@@ -45,22 +45,19 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             self.split_point();
         }
     }
-}
 
-impl OffsetStore {
     /// `OffsetDelete`: forgets the offsets of topics that the group does not consume.
     /// O(partitions).
     ///
     /// # Errors
     /// [`OffsetsError`]. Nothing changed.
-    pub(in crate::group) fn delete(
+    pub(in crate::group) fn delete_partitions(
         &mut self,
         group_id: &str,
         partitions: &[(&str, i32)],
         group: Option<&GroupView<'_>>,
-        records: &mut Records,
     ) -> Result<RefusedPartitions, OffsetsError> {
-        let is_simple = group.is_none() && self.knows(group_id.into());
+        let is_simple = group.is_none() && self.store.knows(group_id.into());
         match group {
             None if !is_simple => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Share) => return Err(OffsetsError::UnknownGroup),
@@ -73,19 +70,24 @@ impl OffsetStore {
             _ => {}
         }
         let mut refused = RefusedPartitions::none(ErrorCode::GroupSubscribedToTopic);
-        let number = self.find(group_id.into());
+        let number = self.store.find(group_id.into());
+        let mut keys = Vec::new();
         for (place, &(topic, partition)) in partitions.iter().enumerate() {
             if group.is_some_and(|group| group.subscribes_to(topic)) {
                 refused.places.push(place);
             } else if let Some(group) = number
-                && let Some(topic) = self.find_topic(topic.into())
+                && let Some(topic) = self.store.find_topic(topic.into())
             {
-                self.write_tombstone(Key { group, topic, partition }, records)?;
+                keys.push(Key { group, topic, partition });
             }
         }
+        keys.reverse();
+        self.delete_offsets(PendingTombstones { keys, is_last: false });
         Ok(refused)
     }
+}
 
+impl OffsetStore {
     /// Writes the tombstone of a partition that has an offset, be it staged, and forgets it.
     fn write_tombstone(&mut self, key: Key, records: &mut Records) -> Result<(), TextTooLong> {
         if self.live(key).is_some() || self.is_open(key) {

@@ -25,6 +25,18 @@ fn a_group_with_more_offsets_than_a_batch_holds_is_deleted() {
 }
 
 #[test]
+fn more_offsets_than_a_batch_holds_are_deleted_by_one_request() {
+    let mut host = host();
+    for partition in 0..=500 {
+        host.call(commit(GROUP, [partition]));
+    }
+    let partitions: Vec<_> = (0..500).map(|partition| ("a", partition)).collect();
+    host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &partitions, env));
+    host.reload();
+    assert_eq!(host.fetch(GROUP, None), Ok(vec![500]));
+}
+
+#[test]
 fn a_sweep_forgets_more_groups_than_a_batch_holds() {
     for offsets in [0, 1, 3] {
         let mut host = host();

@@ -1,12 +1,14 @@
 //! Which changes of topics concern a group.
 
 use super::host::{GROUP, Host, REQUEST, joining};
+use super::requests::offset;
 use kafka_coordination::group::offsets::{
-    Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig,
+    Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
 };
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
 };
+use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::{Monotonic, Timestamp, TopicId};
 
 #[test]
@@ -57,4 +59,22 @@ fn offsets_go_with_any_deleted_topic_of_their_name() {
     store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
     let left: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
     assert_eq!(left, [2]);
+}
+
+#[test]
+fn offsets_alone_remember_a_topic_that_is_deleted_during_their_load() {
+    let mut host = Host::new(GroupConfig::default());
+    let topic_id = host.create_topic("t", 1);
+    host.commit_to(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)]);
+    let mut store = Offsets::new(OffsetsConfig::default());
+    store.delete_topics(&[("t", topic_id)], Monotonic::from_millis(0), Timestamp::from_millis(0));
+    for (key, value) in &host.log {
+        store.replay(&GroupRecord::decode(key, value.as_deref()).unwrap(), None);
+    }
+    store.loaded_at(2, 1);
+    assert_eq!(store.poll_effect(), None);
+    store.committed(2);
+    let Some(OffsetsEffect::Append(write)) = store.poll_effect() else { panic!("no tombstone") };
+    assert!(write.records().eq([(&*host.log[0].0, None)]));
+    assert_eq!(store.stats().offsets, 1);
 }
