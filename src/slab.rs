@@ -40,7 +40,7 @@ impl<T> Slab<T> {
     pub(crate) fn insert(&mut self, entry: T) -> u32 {
         let key = self.free.pop().unwrap_or_else(|| {
             if self.slots.is_empty() {
-                // Many hold one entry for ever, as groups of one member do.
+                // Many hold one entry forever, as groups of one member do.
                 self.slots.reserve_exact(1);
             } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
                 // Doubling would leave up to half of it unused.
@@ -88,7 +88,7 @@ impl<T> Slab<T> {
     }
 }
 
-/// What is kept in a [`Registry`]. Names are text, or bytes that may be something else.
+/// What is kept in a [`Registry`]. Names are strings, or bytes that may be something else.
 pub(crate) trait Named<N: ?Sized = str> {
     /// The name, which does not change.
     fn name(&self) -> &N;

@@ -1,5 +1,5 @@
 //! Kafka's serialisation of integers, strings, arrays and records: one checked reader and one
-//! writer forevery format of the crate.
+//! writer for every format of the crate.
 //!
 //! Two encodings are in use. In non-flexible versions a string has a length of 16 bits and an array
 //! one of 32, -1 for null. In flexible versions (KIP-482) both are *compact*: the length plus one

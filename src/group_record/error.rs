@@ -35,7 +35,7 @@ pub enum GroupRecordError {
     /// A length is negative, or there is none where there must be one.
     #[error("a text or list without length")]
     Length,
-    /// Text is not UTF-8.
+    /// A string is not UTF-8.
     #[error("text that is not UTF-8")]
     Text,
     /// A tag is not greater than the one before it.

@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// Hands each tagged field to `read`, which answers whether it knows the tag and has read the
+    /// Passes each tagged field to `read`, which returns whether it knows the tag and has read the
     /// field.
     pub(super) fn tags(
         &mut self,

@@ -60,7 +60,7 @@ impl<'a> OffsetCommitKey<'a> {
     }
 }
 
-/// Where a group goes on reading a partition.
+/// Where a group continues reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
 pub struct OffsetCommitValue<'a> {

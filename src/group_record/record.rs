@@ -154,8 +154,7 @@ pub enum GroupRecord<'a> {
 impl<'a> GroupRecord<'a> {
     /// Reads a record. Nothing is allocated. O(bytes).
     ///
-    /// As in Kafka, bytes behind the last field and tagged fields that are not known are passed
-    /// over.
+    /// As in Kafka, bytes behind the last field and tagged fields that are not known are skipped.
     ///
     /// # Errors
     /// [`GroupRecordError`]; `KeyType` for records of other groups, and for what newer brokers

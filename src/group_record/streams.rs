@@ -19,12 +19,12 @@ pub struct StreamsGroupMetadataValue {
     pub metadata_hash: i64,
     /// The epoch of the topology that was last found valid; -1 for none.
     pub validated_topology_epoch: i32,
-    /// What the last assignment was configured with; Kafka writes a list, be it empty, and reads
-    /// none as an empty one.
+    /// What the last assignment was configured with; Kafka writes a list, even if it is empty, and
+    /// reads none as an empty one.
     pub last_assignment_configs: Option<Vec<AssignmentConfig>>,
     /// The epoch of the topology whose description is stored; -1 for none, -2 if that is uncertain.
     pub stored_description_topology_epoch: i32,
-    /// The epoch of the topology whose description was refused for good; -1 for none.
+    /// The epoch of the topology whose description was refused permanently; -1 for none.
     pub failed_description_topology_epoch: i32,
 }
 

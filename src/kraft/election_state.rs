@@ -109,7 +109,7 @@ impl ElectionState {
     }
 
     /// Whether the replica has voted for `key`. A vote that was stored without a directory id is
-    /// forevery directory of its node.
+    /// for every directory of its node.
     ///
     /// # Errors
     ///

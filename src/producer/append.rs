@@ -59,7 +59,7 @@ impl Append {
         self
     }
 
-    /// Who appends.
+    /// The origin of an append.
     pub const fn origin(&self) -> Origin {
         self.origin
     }

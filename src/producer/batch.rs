@@ -7,7 +7,7 @@ use crate::codec::{BatchHeader, HEADER, Reader, Record, RecordBatch, RecordBatch
 use crate::codec::{Fixed, seal};
 use crate::time::Timestamp;
 
-/// Who appends.
+/// The origin of the append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's AppendOrigin")]
 pub enum Origin {
@@ -174,7 +174,7 @@ pub const fn follows(last: i32, next: i32) -> bool {
 /// -1 is less than every sequence.
 ///
 /// Deviation: Kafka compares plain integers. A producer with a pending batch on each side of the
-/// wrap then has the first one refused for ever.
+/// wrap then has the first one refused forever.
 pub const fn compare(one: i32, other: i32) -> Ordering {
     if one == other {
         return Ordering::Equal;

@@ -12,7 +12,7 @@ use super::verification::Guard;
 #[allow(clippy::exhaustive_enums, reason = "the record's time or the host's")]
 pub enum ExpiryTime {
     /// The timestamp of its last batch or marker, as in Kafka. In topics with the producers'
-    /// timestamps, an old one lets a producer expire at once, and a future one keeps it for ever.
+    /// timestamps, an old one lets a producer expire at once, and a future one keeps it forever.
     #[default]
     Record,
     /// The host's time at its last batch or marker. Snapshots do not hold it: after loading, it is
@@ -20,7 +20,7 @@ pub enum ExpiryTime {
     Append,
 }
 
-/// The settings of [`ProducerStates`](super::ProducerStates). The defaults are Kafka's; limits that
+/// The config of [`ProducerStates`](super::ProducerStates). The defaults are Kafka's; limits that
 /// Kafka does not have are off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerConfig {
@@ -35,7 +35,7 @@ pub struct ProducerConfig {
     pub(super) hash_seed: u64,
 }
 
-/// Why a setting was refused.
+/// Why a config value was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the message says what the fields are")]
 #[non_exhaustive]
@@ -64,15 +64,14 @@ impl Default for ProducerConfig {
 impl ProducerConfig {
     /// How long producers without an open transaction are remembered after their last batch, and
     /// verifications after they were started: Kafka's `producer.id.expiration.ms`. One day by
-    /// default (KIP-854). [`Duration::MAX`] keeps them for ever.
+    /// default (KIP-854). [`Duration::MAX`] keeps them forever.
     #[must_use]
     pub fn with_expiration(mut self, expiration: Duration) -> Self {
         self.expiration_ms = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
         self
     }
 
-    /// The same in milliseconds, in the range of Kafka's setting: 0 to 2147483647, which is 24
-    /// days.
+    /// The same in milliseconds, in the range of Kafka's config: 0 to 2147483647, which is 24 days.
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].
@@ -89,7 +88,7 @@ impl ProducerConfig {
         self
     }
 
-    /// The longest time-out that a transaction may have, in milliseconds: Kafka's
+    /// The longest timeout that a transaction may have, in milliseconds: Kafka's
     /// `transaction.max.timeout.ms`. 0 to 2147483647; 900000 by default.
     ///
     /// # Errors
@@ -151,7 +150,7 @@ impl ProducerConfig {
 
     /// The guard of the first verification. Number 1 by default.
     ///
-    /// A host that replaces the state of a partition while verifications are under way sets one
+    /// A host that replaces the state of a partition while verifications are in progress sets one
     /// that the old state did not reach. Kafka has one counter for all partitions of a process.
     #[must_use]
     pub const fn with_first_guard(mut self, guard: Guard) -> Self {
@@ -160,7 +159,7 @@ impl ProducerConfig {
     }
 
     /// The seed of the hash tables. Clients choose the keys, so draw it at random. 0 by default. No
-    /// answer depends on it.
+    /// response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;

@@ -22,8 +22,8 @@ pub(super) const NO_OFFSET: i64 = -1;
 /// What is remembered of one producer: Kafka's `ProducerStateEntry`.
 ///
 /// A plain value of some 150 bytes. Hosts that keep producers in storage of their own read it with
-/// [`from_bytes`](Self::from_bytes), let [`judge`](super::judge()) decide on a batch, change it with
-/// [`apply`](Self::apply), and write it in the same transaction as the batch.
+/// [`from_bytes`](Self::from_bytes), let [`judge`](super::judge()) decide on a batch, change it
+/// with [`apply`](Self::apply), and write it in the same transaction as the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -32,7 +32,7 @@ pub(super) const NO_OFFSET: i64 = -1;
 )]
 #[repr(C)]
 pub struct ProducerEntry {
-    // The epoch is read first, and then what tells a retry.
+    // The epoch is read first, and then the fields that identify a retry.
     epoch: i16,
     coordinator_epoch: i32,
     window: BatchWindow,
@@ -377,8 +377,8 @@ impl CachedBatch {
 /// The last batches of a producer, by which its retries are recognized: at most [`WINDOW`], oldest
 /// first, inline.
 ///
-/// What tells a retry stands first, for all batches; the rest follows, batch by batch. Among many
-/// producers a look-up costs the cache lines that it reads.
+/// The fields that identify a retry come first, for all batches; the rest follows, batch by batch.
+/// Among many producers a look-up costs the cache lines that it reads.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct BatchWindow {
@@ -421,7 +421,7 @@ impl BatchWindow {
     /// range over two, does not count.
     #[inline]
     pub fn find(&self, first_sequence: i32, last_sequence: i32) -> Option<CachedBatch> {
-        // One comparison of all tells most batches, which are new.
+        // One comparison of all rules out most batches, which are new.
         if !self.last_sequences.contains(&last_sequence) {
             return None;
         }

@@ -16,7 +16,7 @@ use super::transactions::{CompletedTransaction, OngoingTransaction, Unreplicated
 use super::verification::{Guard, Verification};
 use crate::time::Timestamp;
 
-/// All that [`ProducerStates`] hold, except for their settings. Snapshot files hold less.
+/// All that [`ProducerStates`] hold, except for their config. Snapshot files hold less.
 ///
 /// With the feature `serde` it can be stored. Every later release reads what this one wrote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub enum ProducerStateError {
     #[error("the verification of producer {producer_id} with guard {guard} is not possible")]
     Verification { producer_id: i64, guard: u64 },
     /// An offset is negative, or the covered log prefix does not end where the unconfirmed
-    /// transactions say.
+    /// transactions require.
     #[error("offset {offset} is not possible")]
     Offset { offset: i64 },
 }
@@ -145,8 +145,8 @@ impl ProducerStates {
         }
     }
 
-    /// The state that was exported. O(n). The guards go on from the exported state, not from the
-    /// first one in the settings.
+    /// The state that was exported. O(n). The guards continue from the exported state, not from the
+    /// first one in the config.
     ///
     /// # Errors
     /// [`ProducerStateError`], if the state contradicts itself.

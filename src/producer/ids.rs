@@ -141,8 +141,9 @@ impl ProducerIds {
         }
     }
 
-    /// Whether the host is to request a block. Returns `true` once a request; then report the outcome
-    /// with [`granted`](Self::granted), [`refused`](Self::refused) or [`timed_out`](Self::timed_out).
+    /// Whether the host is to request a block. Returns `true` once a request; then report the
+    /// outcome with [`granted`](Self::granted), [`refused`](Self::refused) or
+    /// [`timed_out`](Self::timed_out).
     pub const fn poll_request(&mut self) -> bool {
         core::mem::replace(&mut self.must_request, false)
     }

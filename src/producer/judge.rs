@@ -22,11 +22,11 @@ pub enum ProducerVerdict {
     New,
     /// Write it. It has no producer, and changes none.
     NoProducer,
-    /// Do not write it: the log has it. Answer success with these offsets, once the last one is
-    /// replicated as far as the producer asked for.
+    /// Do not write it: the log has it. Respond with success with these offsets, once the last one
+    /// is replicated as far as the producer asked for.
     ///
-    /// For a topic with the producers' timestamps, the append time in the answer is -1, as it was
-    /// the first time. Kafka answers the timestamp of the batch.
+    /// For a topic with the producers' timestamps, the append time in the response is -1, as it was
+    /// the first time. Kafka returns the timestamp of the batch.
     Duplicate(CachedBatch),
 }
 
@@ -43,7 +43,7 @@ pub enum FirstSequence {
     /// The first of several batches in flight to a new partition may be refused because metadata is
     /// late. The second one is then not taken for the first.
     ZeroInNewLog,
-    /// At 0. A producer that expired can only go on with a new epoch.
+    /// At 0. A producer that expired can only continue with a new epoch.
     Zero,
 }
 
@@ -63,7 +63,7 @@ pub enum Verify {
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the arguments of one function")]
 pub struct Circumstances<'a> {
-    /// Who appends.
+    /// The origin of the append.
     pub origin: Origin,
     /// The guard that the append presents.
     pub guard: Option<Guard>,

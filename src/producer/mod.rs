@@ -19,7 +19,7 @@
 //! | ongoing transaction | has no marker yet, or one that the host has not confirmed |
 //! | unreplicated transaction | has a marker that the high watermark has not passed |
 //! | last stable offset | where readers of committed records stop: at the first offset of an ongoing or unreplicated transaction |
-//! | verification, guard | the question to the coordinator whether a transaction may start here (KIP-890), and the number that ties the append to it |
+//! | verification, guard | the request that asks the coordinator whether a transaction may start here (KIP-890), and the number that ties the append to it |
 //! | map end | the end, exclusive, of the part of the log that the state covers |
 //! | snapshot offset | the map end at which a snapshot was taken; also the number in its file's name |
 //!

@@ -304,7 +304,7 @@ pub enum RebuildStep {
     },
 }
 
-/// A rebuild under way, which the host polls for the next step.
+/// A rebuild in progress, which the host polls for the next step.
 ///
 /// It ends with the state that was lost, up to the end of the log, except for what a snapshot does
 /// not hold: older batches than the newest one of a producer that did not write since, producers
@@ -328,8 +328,8 @@ enum Phase {
     Truncate,
     /// Load a snapshot. This one was tried before.
     Load(Option<i64>),
-    /// Go on with the segment of this number. The flag says that its snapshot was written, if it
-    /// was due.
+    /// Continue with the segment of this number. The flag means that its snapshot was written, if
+    /// it was due.
     Replay(usize, bool),
     Finish,
     Done,
@@ -360,7 +360,7 @@ impl ProducerStates {
 }
 
 impl Rebuild {
-    /// The next step; `None` when the state is complete. Carry out each step before you ask for the
+    /// The next step; `None` when the state is complete. Execute each step before you ask for the
     /// next one.
     pub fn next_step(&mut self, states: &mut ProducerStates) -> Option<RebuildStep> {
         loop {

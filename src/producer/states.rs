@@ -56,7 +56,7 @@ pub struct ProducerStates {
 pub struct CommitError;
 
 impl Default for ProducerStates {
-    /// The state of an empty log, with Kafka's settings.
+    /// The state of an empty log, with Kafka's defaults.
     fn default() -> Self {
         Self::new(ProducerConfig::default())
     }
@@ -434,7 +434,7 @@ impl ProducerStates {
         self.table.get(producer_id).is_some_and(|entry| entry.is_in_transaction(epoch))
     }
 
-    /// All producers by ascending id, with those that are due to expire: the answer to
+    /// All producers by ascending id, with those that are due to expire: the response to
     /// `DescribeProducers`. O(n) if they came in that order, else O(n log n).
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
         let slots = self.table.sorted().into_iter();
@@ -463,12 +463,12 @@ impl ProducerStates {
         self.settle();
     }
 
-    /// The settings.
+    /// The config.
     pub const fn config(&self) -> &ProducerConfig {
         &self.config
     }
 
-    /// Changes the settings. A lower limit or a shorter expiration takes effect with the next new
+    /// Changes the config. A lower limit or a shorter expiration takes effect with the next new
     /// producer, expiry or load. The first guard and the hash seed stay as they were.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.config = config;

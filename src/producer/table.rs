@@ -20,7 +20,7 @@ pub(super) struct ProducerTable {
     index: Index,
     hasher: FixedState,
     slots: Pages<Slot>,
-    /// When the producer was last heard of, in ms, or [`NEVER`].
+    /// When the producer was last seen, in ms, or [`NEVER`].
     stamps: Vec<i64>,
     /// Whether ids ascend from slot to slot.
     is_sorted: bool,

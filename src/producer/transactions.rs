@@ -12,7 +12,7 @@ use super::batch::{Position, ProducerBatch};
 use super::states::ProducerStates;
 use crate::time::Timestamp;
 
-/// How much longer than the longest time-out a transaction may take before it is late, in ms.
+/// How much longer than the longest timeout a transaction may take before it is late, in ms.
 const LATE_BUFFER_MS: i64 = 300_000;
 
 /// A transaction that has its marker.
@@ -39,8 +39,8 @@ pub struct OngoingTransaction {
     pub first_offset: i64,
     /// 0 and above.
     pub producer_id: i64,
-    /// Where the first batch lies. Unknown if the host did not say, and after the log was read
-    /// back.
+    /// Where the first batch lies. Unknown if the host passed no position, and after the log was
+    /// read back.
     pub position: Option<Position>,
 }
 
@@ -63,8 +63,8 @@ pub struct UnreplicatedTransaction {
     pub producer_id: i64,
     /// The offset of the marker.
     pub last_offset: i64,
-    /// Where the first batch lies. Unknown if the host did not say, and after the log was read
-    /// back.
+    /// Where the first batch lies. Unknown if the host passed no position, and after the log was
+    /// read back.
     pub position: Option<Position>,
 }
 
@@ -74,7 +74,8 @@ pub struct UnreplicatedTransaction {
 pub struct UnstableOffset {
     /// 0 and above.
     pub offset: i64,
-    /// Where the batch lies. Unknown if the host did not say, and after the log was read back.
+    /// Where the batch lies. Unknown if the host passed no position, and after the log was read
+    /// back.
     pub position: Option<Position>,
 }
 

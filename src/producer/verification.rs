@@ -56,7 +56,7 @@ pub enum EpochBump {
     Unsupported,
 }
 
-/// A pending question to the coordinator, whether a transaction may start here: Kafka's
+/// A pending verification of whether a transaction may start here: Kafka's
 /// `VerificationStateEntry`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -185,10 +185,11 @@ impl ProducerStates {
         started
     }
 
-    /// Drops a verification that the coordinator refused for good. Returns whether it was pending.
+    /// Drops a verification that the coordinator refused permanently. Returns whether it was
+    /// pending.
     ///
     /// Kafka keeps it, with the sequence that was requested. A late copy of an old batch then
-    /// blocks the producer's next transaction. A host that must answer exactly as Kafka does not
+    /// blocks the producer's next transaction. A host that must respond exactly as Kafka does not
     /// call this.
     pub fn abandon_verification(&mut self, producer_id: i64, guard: Guard) -> bool {
         self.verifications.remove_guarded(producer_id, guard)

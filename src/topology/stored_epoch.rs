@@ -85,7 +85,7 @@ impl StoredEpoch {
 
     /// Whether a member is asked for the description of the group's `current` topology.
     ///
-    /// That is the case forevery other stored epoch, also for a higher one, because the plugin is
+    /// That is the case for every other stored epoch, also for a higher one, because the plugin is
     /// only asked for the current epoch.
     pub fn wants_push(self, current: TopologyEpoch) -> bool {
         self != Self::Held(current)

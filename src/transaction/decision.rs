@@ -276,8 +276,8 @@ pub fn decide_end(
     }
 }
 
-/// Decides on `EndTxn` from version 5 on (KIP-890): the client goes on with a higher epoch, or with
-/// a new producer id.
+/// Decides on `EndTxn` from version 5 on (KIP-890): the client continues with a higher epoch, or
+/// with a new producer id.
 fn decide_end_with_new_epoch(
     entry: &TransactionEntry,
     is_pending: bool,

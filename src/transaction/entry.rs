@@ -269,7 +269,7 @@ pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 
 impl ListPool {
     /// Longer lists are given back to the allocator, so that a few large transactions do not hold
-    /// memory for ever.
+    /// memory forever.
     const LONGEST: usize = 64;
     /// The most lists that are kept.
     const LISTS_MAX: usize = 1_024;

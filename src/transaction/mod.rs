@@ -125,7 +125,7 @@
 //! let end = EndTransaction { transactional_id, producer, commit: true, client_version };
 //! coordinator.end_transaction(RequestId(3), &end, env);
 //! let responses = execute(&mut coordinator, &mut log, env);
-//! // The client goes on with the next epoch.
+//! // The client continues with the next epoch.
 //! let next = ProducerKey::new(4_000, 1);
 //! assert_eq!(responses, [TransactionResponse::EndTransaction(Ok(Some(next)))]);
 //! // The start, the partitions, the decision and the completion have a record each.

@@ -94,7 +94,7 @@ pub fn decode_transaction_key(key: &[u8]) -> Result<&str, TransactionRecordError
 ///
 /// `version` is the cluster's level of `transaction.version`, which decides the format. At level 0
 /// the format lacks some fields, which are left out. Deviation: Kafka fails to write an entry that
-/// uses them, and its id is blocked for good.
+/// uses them, and its id is blocked permanently.
 pub fn encode_transaction_value(
     entry: &TransactionEntry,
     change: &EntryChange,

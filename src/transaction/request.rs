@@ -147,7 +147,8 @@ pub enum TransactionError {
         /// The producer that has the transactional id.
         current: ProducerKey,
     },
-    /// The last transaction, or the last change of the id, is still under way. The client retries.
+    /// The last transaction, or the last change of the id, is still in progress. The client
+    /// retries.
     #[error("a change of the transactional id is under way")]
     Concurrent,
     /// The state of the transaction does not allow the request.
@@ -156,7 +157,7 @@ pub enum TransactionError {
         /// The state of the transaction.
         state: TransactionState,
     },
-    /// The partition is not in the transaction. The client aborts the transaction and goes on.
+    /// The partition is not in the transaction. The client aborts the transaction and continues.
     #[error("the partition is not in the transaction")]
     NotInTransaction,
     /// The request needs a producer id, and there is none.

@@ -18,11 +18,11 @@ use crate::time::{Monotonic, Timestamp};
 /// The time of a deadline that does not exist.
 pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// The most ids that one call checks for expiration.
+/// The maximum number of ids that one call checks for expiration.
 const EXPIRATION_CHUNK: usize = 4_096;
 
-/// The most bytes of a tombstone without its id: versions, lengths, offset, attributes, and neither
-/// value nor headers.
+/// The maximum number of bytes of a tombstone without its id: versions, lengths, offset,
+/// attributes, and neither value nor headers.
 const TOMBSTONE: usize = 28;
 
 /// How long after a timeout the coordinator looks again for a producer id that it needs for the
@@ -242,7 +242,7 @@ impl TransactionCoordinator {
         match metadata.entry.values.times_out() {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
-                // The client would have no producer id to go on with.
+                // The client would have no producer id to continue with.
                 Err(_) => self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_MS), env),
             },
             _ => self.schedule_timeout(id, env.now, env),

@@ -11,7 +11,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Decodable;
 
-/// The most bytes that decoding allocates for a byte of the message, beside 16 KiB for a message.
+/// The maximum number of bytes that decoding allocates for a byte of the message, beside 16 KiB for
+/// a message.
 ///
 /// Elements of few bytes decode into structures of many: an empty member of a `LeaveGroup` request
 /// has 3 bytes on the wire and 120 in memory. Byte strings add nothing, for they share the
@@ -20,8 +21,8 @@ pub const MAX_AMPLIFICATION: usize = 64;
 
 /// The start of every request, whatever its API and version.
 ///
-/// For requests that get a response without being decoded: an `ApiVersions` request of an unknown version gets
-/// a response of version 0 with error 35 (KIP-511).
+/// For requests that get a response without being decoded: an `ApiVersions` request of an unknown
+/// version gets a response of version 0 with error 35 (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Preamble {
@@ -58,31 +59,35 @@ impl Preamble {
 
 /// Decodes a request, header and body, given from its header on (behind the frame's length prefix).
 ///
-/// For each API that [`request_versions`](super::request_versions) has, it accepts what Apache Kafka
-/// 4.4.0 accepts, and reads the same from it, at each version that Kafka serves:
+/// For each API that [`request_versions`](super::request_versions) has, it accepts what Apache
+/// Kafka 4.4.0 accepts, and reads the same from it, at each version that Kafka serves:
 ///
 /// - Bytes behind the last field are left unread.
 /// - A string that is not UTF-8 has U+FFFD in place of each sequence that is malformed.
 /// - Any negative length stands for null.
 /// - Tagged fields may come in any order.
 ///
-/// The request is given as the types of `kafka-protocol`. What they have no place for is in [`fields`](super::fields).
+/// The request is given as the types of `kafka-protocol`. What they have no place for is in
+/// [`fields`](super::fields).
 ///
-/// `kafka-protocol` alone allocates what a count claims: 21 bytes can make it request 200 GB. So all lengths and counts are
-/// checked before it decodes, and at most [`MAX_AMPLIFICATION`] bytes are allocated for a byte of the request; unknown tagged
-/// fields that would take more are left out. Strings, byte strings and records share `request`, unless something in the body
-/// had to be written anew.
+/// `kafka-protocol` alone allocates what a count claims: 21 bytes can make it request 200 GB. So
+/// all lengths and counts are checked before it decodes, and at most [`MAX_AMPLIFICATION`] bytes
+/// are allocated for a byte of the request; unknown tagged fields that would take more are left
+/// out. Strings, byte strings and records share `request`, unless something in the body had to be
+/// written again.
 ///
 /// O(fields and elements of the request).
 ///
 /// # Errors
 ///
-/// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see [`request_versions`](super::request_versions).
+/// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see
+///   [`request_versions`](super::request_versions).
 /// - [`WireError::Malformed`]: the lengths fit, but a value is not what it should be.
-/// - Every other variant: a length or count that does not fit the bytes there, or more than Kafka reads.
+/// - Every other variant: a length or count that does not fit the bytes there, or more than Kafka
+///   reads.
 ///
-/// Deviation: Kafka reads a string at a version without compact lengths that takes more than 32,767 bytes once U+FFFD stands in
-/// it, and fails when it writes it. It is refused here.
+/// Deviation: Kafka reads a string at a version without compact lengths that takes more than 32,767
+/// bytes once U+FFFD stands in it, and fails when it writes it. It is refused here.
 ///
 /// # Examples
 ///
@@ -128,8 +133,8 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 }
 
 /// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
-/// it. The decoded request and most responses grow with this number, so a host can budget its memory
-/// by it.
+/// it. The decoded request and most responses grow with this number, so a host can budget its
+/// memory by it.
 ///
 /// O(fields and elements of the request). Allocates nothing.
 ///
@@ -164,8 +169,9 @@ pub fn decode_fetch_response(
     decode_response_as(response, ApiKey::Fetch, version)
 }
 
-/// Decodes a response to a request of this API and version, header and body, as [`decode_request`] does requests. See
-/// [`supported_response_versions`](super::supported_response_versions) for the APIs.
+/// Decodes a response to a request of this API and version, header and body, as [`decode_request`]
+/// does requests. See [`supported_response_versions`](super::supported_response_versions) for the
+/// APIs.
 ///
 /// # Errors
 ///
@@ -188,8 +194,8 @@ pub(super) fn decode_response_as<R: Decodable>(
     decode_checked(response, key, version, |body, version| R::decode(body, version))
 }
 
-/// A peer that does not know the version of an `ApiVersions` request responds at version 0 (KIP-511). So what does not decode at
-/// its own version is tried at that one.
+/// A peer that does not know the version of an `ApiVersions` request responds at version 0
+/// (KIP-511). So what does not decode at its own version is tried at that one.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(
     response: Bytes,

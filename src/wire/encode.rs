@@ -12,8 +12,10 @@ use kafka_protocol::protocol::Encodable;
 ///
 /// # Errors
 ///
-/// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see [`request_versions`](super::request_versions).
-/// - [`WireError::Malformed`]: the version lacks a field that the body sets, or something is too long to be sent.
+/// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see
+///   [`request_versions`](super::request_versions).
+/// - [`WireError::Malformed`]: the version lacks a field that the body sets, or something is too
+///   long to be sent.
 ///
 /// What is in `out` is then to be thrown away.
 pub fn encode_request(
@@ -34,8 +36,8 @@ pub fn encode_request(
     })
 }
 
-/// Appends a response to `out`, header and body, without the frame's length prefix: that to the request which starts with
-/// `request`, at its version.
+/// Appends a response to `out`, header and body, without the frame's length prefix: that to the
+/// request which starts with `request`, at its version.
 ///
 /// An `ApiVersions` request of an unknown version gets a response of version 0 (KIP-511).
 ///

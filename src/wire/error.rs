@@ -85,7 +85,7 @@ pub enum WireError {
         offset: usize,
         /// The count received.
         count: usize,
-        /// The most elements that are read.
+        /// The maximum number of elements that are read.
         limit: usize,
     },
     /// A string is longer than Kafka reads, or would be with U+FFFD in place of what is not UTF-8.
@@ -132,10 +132,11 @@ pub enum WireError {
     /// The records of a fetch are no batches that the quorum's log may hold.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// A control record of a fetch can be read, and makes no sense.
+    /// A control record of a fetch can be read, and is invalid.
     #[error(transparent)]
     ControlRecord(#[from] InvalidControlRecord),
-    /// The lengths fit, but a value makes no sense: null where it is not allowed, a tag that this version does not have.
+    /// The lengths fit, but a value is invalid: null where it is not allowed, a tag that this
+    /// version does not have.
     #[error("version {version} of api key {api_key} does not decode: {reason}")]
     Malformed {
         /// The API key received.

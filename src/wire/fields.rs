@@ -1,4 +1,5 @@
-//! Fields that Apache Kafka 4.4.0 has and the types of `kafka-protocol` lack, as methods of those types.
+//! Fields that Apache Kafka 4.4.0 has and the types of `kafka-protocol` lack, as methods of those
+//! types.
 //!
 //! | field | of | from version |
 //! | --- | --- | --- |
@@ -17,10 +18,12 @@
 //! assert_eq!(marker.transaction_version(), 2);
 //! ```
 //!
-//! Such a field is kept among the unknown tagged fields of its structure, under a tag that no message has.
-//! [`decode_request`](super::decode_request) and [`decode_response`](super::decode_response) put it there;
-//! [`encode_request`](super::encode_request) and [`encode_response`](super::encode_response) write it where Kafka has it, and leave
-//! it out at versions without it. `kafka-protocol` itself writes it as a tagged field, which Kafka passes over.
+//! Such a field is kept among the unknown tagged fields of its structure, under a tag that no
+//! message has. [`decode_request`](super::decode_request) and
+//! [`decode_response`](super::decode_response) put it there;
+//! [`encode_request`](super::encode_request) and [`encode_response`](super::encode_response) write
+//! it where Kafka has it, and leave it out at versions without it. `kafka-protocol` itself writes
+//! it as a tagged field, which Kafka skips.
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
@@ -215,7 +218,8 @@ impl AckWhenCommittedField for AddRaftVoterRequest {
     }
 }
 
-/// Whether a log directory takes new partitions, in the response to `DescribeLogDirs` from version 5 on (KIP-1066).
+/// Whether a log directory takes new partitions, in the response to `DescribeLogDirs` from version
+/// 5 on (KIP-1066).
 pub trait IsCordonedField: Sized {
     /// Whether no new partitions are put there.
     fn is_cordoned(&self) -> bool;
@@ -236,7 +240,8 @@ impl IsCordonedField for DescribeLogDirsResult {
     }
 }
 
-/// Puts fields for which the types of a request have a place where they belong, after it was decoded.
+/// Puts fields for which the types of a request have a place where they belong, after it was
+/// decoded.
 pub(super) fn settle(request: &mut RequestKind) {
     let settle = |id: &mut Uuid, tagged: &mut Tagged| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
     match request {

@@ -8,10 +8,10 @@
 //! [`encode_request`] are the client's side.
 //! [`fields`] has what the types of `kafka-protocol` lack.
 //!
-//! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and outputs of [`crate::fetch`],
-//! [`crate::group`], [`crate::kraft`] and [`crate::transaction`].
-//! With the feature `cluster`, `partition` does the same for replication.
-//! Records and other byte strings are moved or shared. Only what groups keep of their members is copied, so that it does not keep
+//! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
+//! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With
+//! the feature `cluster`, `partition` does the same for replication. Records and other byte strings
+//! are moved or shared. Only what groups keep of their members is copied, so that it does not keep
 //! whole requests in memory.
 
 #[cfg(feature = "cluster")]

@@ -6,7 +6,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 
-/// Calls in one moment that are enough foreverything that is due.
+/// Calls in one moment that are enough for everything that is due.
 const CALLS: usize = 20;
 
 /// Every choice of the timeouts that a replica has, from nothing up.

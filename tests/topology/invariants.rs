@@ -26,7 +26,7 @@
 //! - TB-17: each operation gets one response, when its write or call ends or times out, or its
 //!   shard is unloaded.
 //!
-//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, forevery order of steps of a
+//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of a
 //! few operations on one group.
 
 use crate::driver::{GROUPS, Step, act, broker, settle, steps};

@@ -91,7 +91,8 @@ impl ControllerConnection {
         (!common.is_empty()).then_some(common)
     }
 
-    /// `CreateTopics` in the broker's own name, as for an [`internal_topic`](super::internal_topic).
+    /// `CreateTopics` in the broker's own name, as for an
+    /// [`internal_topic`](super::internal_topic).
     pub fn create_topics(
         &mut self,
         request: &CreateTopicsRequest,
@@ -141,7 +142,8 @@ impl ControllerConnection {
         header
             .encode(&mut bytes, R::header_version(version))
             .map_err(malformed(R::KEY, version))?;
-        // A version beyond those of `kafka-protocol` only adds tagged fields, which the caller sets.
+        // A version beyond those of `kafka-protocol` only adds tagged fields, which the caller
+        // sets.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
         Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })

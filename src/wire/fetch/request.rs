@@ -123,7 +123,8 @@ impl RequestBuilder {
         }
     }
 
-    /// Starts the request of version 4 to 18 that a plan describes, with its session and its topics.
+    /// Starts the request of version 4 to 18 that a plan describes, with its session and its
+    /// topics.
     ///
     /// See [`FetchPlan::version`] for the version, and [`new`](Self::new) for `message`.
     /// O(partitions in the request).

@@ -19,7 +19,8 @@ use crate::group::{
 
 /// The first version of `JoinGroup` with a timeout for rebalances of its own.
 const REBALANCE_TIMEOUT: i16 = 1;
-/// The first version of `JoinGroup` whose response has null, and no empty string, where there is no protocol.
+/// The first version of `JoinGroup` whose response has null, and no empty string, where there is no
+/// protocol.
 const NULL_PROTOCOL: i16 = 7;
 /// The first version of `SyncGroup` that names the group's protocol type and protocol.
 const NAMED_PROTOCOL: i16 = 5;
@@ -104,7 +105,8 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
 /// Assignments are copied, so that no member keeps those of all others in memory.
 ///
 /// # Errors
-/// [`ClassicGroupError::Protocols`] if the request lacks the protocol, which it has from version 5 on. `call` is not called then.
+/// [`ClassicGroupError::Protocols`] if the request lacks the protocol, which it has from version 5
+/// on. `call` is not called then.
 pub fn with_sync_group<T>(
     request: &SyncGroupRequest,
     version: i16,
@@ -157,7 +159,8 @@ pub fn heartbeat_response(result: Result<(), ClassicGroupError>) -> HeartbeatRes
     HeartbeatResponse::default().with_error_code(code(&result))
 }
 
-/// Calls `call` with what a `LeaveGroup` request of this version contains: one member leaves up to version 2, and any number later.
+/// Calls `call` with what a `LeaveGroup` request of this version contains: one member leaves up to
+/// version 2, and any number later.
 pub fn with_leave_group<T>(
     request: &LeaveGroupRequest,
     version: i16,
@@ -174,7 +177,8 @@ pub fn with_leave_group<T>(
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 
-/// The response to a `LeaveGroup` request of this version. Up to version 2 it has one error, that of the group or else of the member.
+/// The response to a `LeaveGroup` request of this version. Up to version 2 it has one error, that
+/// of the group or else of the member.
 pub fn leave_group_response(
     result: Result<Vec<LeaveAnswer>, ClassicGroupError>,
     version: i16,

@@ -30,7 +30,8 @@ use crate::wire::fields::TopicIdField as _;
 /// The first versions that name topics by their ids alone.
 const COMMIT_BY_ID: i16 = 10;
 const STAGE_BY_ID: i16 = 6;
-/// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS` (KAFKA-7296).
+/// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS`
+/// (KAFKA-7296).
 const KNOWS_LOADING: i16 = 2;
 
 /// An offset as both requests have it.
@@ -90,7 +91,8 @@ pub struct PendingCommit {
 }
 
 impl PendingCommit {
-    /// Looks up the topics of a request of this version. `may_read` returns whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request of this version. `may_read` returns whether the client may
+    /// read a topic. O(partitions).
     ///
     /// # Errors
     /// The response, if no partition is left for the coordinator.
@@ -194,8 +196,9 @@ fn committed(
 
 /// A `TxnOffsetCommit` request until its response is sent.
 ///
-/// Before the coordinator is [asked](Self::ask), the host has the coordinator of the [transaction](Self::transactional_id) add
-/// the group's partition of `__consumer_offsets` to the transaction, or up to version 4 verify that it is there. If that fails, the host passes
+/// Before the coordinator is [asked](Self::ask), the host has the coordinator of the
+/// [transaction](Self::transactional_id) add the group's partition of `__consumer_offsets` to the
+/// transaction, or up to version 4 verify that it is there. If that fails, the host passes
 /// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code from
 /// [`TransactionSupport::offset_commit_error`](crate::producer::TransactionSupport::offset_commit_error).
 #[derive(Clone, Debug)]
@@ -207,7 +210,8 @@ pub struct PendingTxnCommit {
 }
 
 impl PendingTxnCommit {
-    /// Looks up the topics of a request of this version. `may_read` returns whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request of this version. `may_read` returns whether the client may
+    /// read a topic. O(partitions).
     ///
     /// # Errors
     /// The response, if no partition is left for the coordinator, or the group id is empty.
@@ -275,12 +279,14 @@ impl PendingTxnCommit {
         call(self.producer(), &commit)
     }
 
-    /// The response. Errors of a partition's leader, such as `NOT_ENOUGH_REPLICAS`, become those of a coordinator. O(partitions).
+    /// The response. Errors of a partition's leader, such as `NOT_ENOUGH_REPLICAS`, become those of
+    /// a coordinator. O(partitions).
     pub fn response(
         self,
         result: Result<RefusedPartitions, OffsetsError>,
     ) -> TxnOffsetCommitResponse {
-        // The coordinator translates the errors of its own writes, but never sees those of a verification.
+        // The coordinator translates the errors of its own writes, but never sees those of a
+        // verification.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
         staged(self.topics, self.version, |place| code(&result, place))
     }
@@ -318,7 +324,8 @@ pub struct PendingDelete {
 }
 
 impl PendingDelete {
-    /// Looks up the topics of a request. `may_read` returns whether the client may read a topic. O(partitions).
+    /// Looks up the topics of a request. `may_read` returns whether the client may read a topic.
+    /// O(partitions).
     ///
     /// # Errors
     /// The response, if the request names no group.
@@ -348,8 +355,8 @@ impl PendingDelete {
         &self.group_id
     }
 
-    /// Calls `call` with the group and the partitions that exist, of which there may be none: the coordinator reports whether the group
-    /// does. O(partitions).
+    /// Calls `call` with the group and the partitions that exist, of which there may be none: the
+    /// coordinator reports whether the group does. O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&str, &[(&str, i32)]) -> T) -> T {
         let partitions = self.topics.accepted();

@@ -26,9 +26,10 @@ const CONSUMER_MEMBER: i8 = 1;
 
 /// Calls `call` with what a `ConsumerGroupHeartbeat` request of this version contains.
 ///
-/// `compiles` returns whether the host's engine accepts a regular expression. It is not called for the empty one, which clears an
-/// earlier expression. A host that does not handle [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else
-/// the member joins and is never assigned the topics.
+/// `compiles` returns whether the host's engine accepts a regular expression. It is not called for
+/// the empty one, which clears an earlier expression. A host that does not handle
+/// [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else the member
+/// joins and is never assigned the topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,
@@ -103,8 +104,8 @@ fn message(error: ConsumerGroupError) -> Option<StrBytes> {
 }
 
 /// The part of a `ConsumerGroupDescribe` response about one group, from what
-/// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) returns for the same `image`. O(members and
-/// partitions).
+/// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) returns for
+/// the same `image`. O(members and partitions).
 ///
 /// If the request includes authorized operations, and there is no error, the host adds them, as for
 /// [`described_group`](super::described_group).

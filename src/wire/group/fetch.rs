@@ -63,13 +63,15 @@ pub struct PendingFetch {
 impl PendingFetch {
     /// The groups of a request of this version. O(n log n) in the number of partitions.
     ///
-    /// `may_describe` returns whether the client may see a topic that the request names. A request for all partitions names none, so a
-    /// host with access control passes it to [`response_for`](Self::response_for) as well.
+    /// `may_describe` returns whether the client may see a topic that the request names. A request
+    /// for all partitions names none, so a host with access control passes it to
+    /// [`response_for`](Self::response_for) as well.
     ///
-    /// Deviation: a group or partition that is named twice is in the response once. A small request could get a response of any size.
+    /// Deviation: a group or partition that is named twice is in the response once. A small request
+    /// could get a response of any size.
     ///
-    /// Deviation: a topic that is requested by name stands for the topic that has this name now. Kafka
-    /// also returns an offset that was committed for a deleted topic of the same name.
+    /// Deviation: a topic that is requested by name stands for the topic that has this name now.
+    /// Kafka also returns an offset that was committed for a deleted topic of the same name.
     pub fn each(
         request: OffsetFetchRequest,
         version: i16,
@@ -122,7 +124,8 @@ impl PendingFetch {
         })
     }
 
-    /// As [`response_for`](Self::response_for), on a broker without access control: the client may see every topic.
+    /// As [`response_for`](Self::response_for), on a broker without access control: the client may
+    /// see every topic.
     pub fn response(
         self,
         result: Result<FetchedOffsets, OffsetsError>,
@@ -133,8 +136,8 @@ impl PendingFetch {
 
     /// The group's part of the response. O(partitions).
     ///
-    /// If the request is for all partitions, this leaves out the topics for which `may_describe` returns `false`, and from version
-    /// 10 on those that `image` does not have.
+    /// If the request is for all partitions, this leaves out the topics for which `may_describe`
+    /// returns `false`, and from version 10 on those that `image` does not have.
     ///
     /// To refuse this group alone, pass [`OffsetsError::NotWritten`] with the code.
     pub fn response_for(
@@ -180,7 +183,8 @@ impl PendingFetch {
     }
 }
 
-/// The response to an `OffsetFetch` request of this version, from the [parts](PendingFetch::response) of its groups.
+/// The response to an `OffsetFetch` request of this version, from the
+/// [parts](PendingFetch::response) of its groups.
 pub fn offset_fetch_response(
     groups: Vec<OffsetFetchResponseGroup>,
     version: i16,
@@ -243,7 +247,8 @@ fn keep_first(topics: &mut [OffsetFetchRequestTopics]) {
     }
 }
 
-/// Fills in the name of a topic, or its present id. The topic need not exist if the request has its name.
+/// Fills in the name of a topic, or its present id. The topic need not exist if the request has its
+/// name.
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED`.

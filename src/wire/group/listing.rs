@@ -20,9 +20,11 @@ use crate::group::{
 /// The first version of `DescribeGroups` in which it is an error that there is no such group.
 const NOT_FOUND: i16 = 6;
 
-/// The groups that a `DescribeGroups`, `ConsumerGroupDescribe` or `DeleteGroups` request names, each once. O(n log n).
+/// The groups that a `DescribeGroups`, `ConsumerGroupDescribe` or `DeleteGroups` request names,
+/// each once. O(n log n).
 ///
-/// Deviation: Kafka describes a group as often as it is named. A small request could get a response of any size.
+/// Deviation: Kafka describes a group as often as it is named. A small request could get a response
+/// of any size.
 pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
     let mut named = BTreeSet::new();
     group_ids.iter().map(|id| id.as_str()).filter(|id| named.insert(*id)).collect()
@@ -31,8 +33,8 @@ pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
 /// The part of a `DescribeGroups` response of this version about one group, from what
 /// [`describe`](crate::group::GroupCoordinator::describe) returns. O(members).
 ///
-/// If the request includes authorized operations, and there is no error, the host adds them. Without
-/// access control these are all operations on a group, 3400 as a bit field.
+/// If the request includes authorized operations, and there is no error, the host adds them.
+/// Without access control these are all operations on a group, 3400 as a bit field.
 pub fn described_group(
     group_id: &str,
     result: Result<ClassicGroupView<'_>, ClassicGroupError>,
@@ -69,7 +71,8 @@ pub fn described_group(
         .with_members(members.collect())
 }
 
-/// What Kafka's tools show of a group that does not exist, or that is not of the type that the request describes.
+/// What Kafka's tools show of a group that does not exist, or that is not of the type that the
+/// request describes.
 pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
     StrBytes::from_string(if exists {
         format!("Group {group_id} is not a {group_type} group.")
@@ -78,8 +81,8 @@ pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBy
     })
 }
 
-/// Calls `call` with the filter of a `ListGroups` request, for [`list`](crate::group::GroupCoordinator::list) of all coordinators of the
-/// broker.
+/// Calls `call` with the filter of a `ListGroups` request, for
+/// [`list`](crate::group::GroupCoordinator::list) of all coordinators of the broker.
 ///
 /// ```
 /// use kafka_coordination::ErrorCode;
@@ -112,7 +115,8 @@ pub fn with_group_filter<T>(
     call(&GroupFilter { states: &states, types: &types })
 }
 
-/// The part of a `ListGroups` response about one group. Versions below 4 lack the state, and those below 5 the type.
+/// The part of a `ListGroups` response about one group. Versions below 4 lack the state, and those
+/// below 5 the type.
 pub fn listed_group(group: ListedGroup<'_>) -> Listed {
     Listed::default()
         .with_group_id(text(group.group_id).into())
@@ -121,7 +125,8 @@ pub fn listed_group(group: ListedGroup<'_>) -> Listed {
         .with_group_type(StrBytes::from_static_str(group.group_type))
 }
 
-/// The part of a `DeleteGroups` response about the groups of one coordinator, from its [response](crate::group::GroupAnswer::Delete).
+/// The part of a `DeleteGroups` response about the groups of one coordinator, from its
+/// [response](crate::group::GroupAnswer::Delete).
 pub fn deleted_groups(
     results: Vec<(Box<str>, Result<(), DeleteGroupError>)>,
 ) -> impl Iterator<Item = DeletableGroupResult> {

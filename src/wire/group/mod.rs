@@ -17,18 +17,20 @@
 //! | `DeleteGroups` | 0 to 3 | [`named_groups`] | [`deleted_groups`] |
 //! | all of them | | | [`error_response`], if the host refuses the whole request |
 //!
-//! Requests with lists are lent to a closure, which hands them to the coordinator. Functions take the version of the request where
-//! messages differ in more than their fields.
+//! Requests with lists are lent to a closure, which hands them to the coordinator. Functions take
+//! the version of the request where messages differ in more than their fields.
 //!
-//! Requests about offsets name topics, and the coordinator knows none. So the `Pending` types look them up: they fill in names and
-//! ids, keep back the partitions that do not exist, and put their errors into the response.
+//! Requests about offsets name topics, and the coordinator knows none. So the `Pending` types look
+//! them up: they fill in names and ids, keep back the partitions that do not exist, and put their
+//! errors into the response.
 //!
-//! The host serves `FindCoordinator` itself, with the leader of the group's [partition](crate::partition_of).
+//! The host serves `FindCoordinator` itself, with the leader of the group's
+//! [partition](crate::partition_of).
 //!
 //! # Requests with several groups
 //!
-//! The groups of one request may have different coordinators. The host passes each coordinator its groups, and refuses the other
-//! groups one by one. [`error_response`] would refuse them all.
+//! The groups of one request may have different coordinators. The host passes each coordinator its
+//! groups, and refuses the other groups one by one. [`error_response`] would refuse them all.
 //!
 //! | API | result that refuses one group with `code` |
 //! | --- | --- |
@@ -39,8 +41,8 @@
 //!
 //! # Access control
 //!
-//! This module checks only the rights that the host passes as closures. The host checks the others, and refuses a group with
-//! `GROUP_AUTHORIZATION_FAILED`.
+//! This module checks only the rights that the host passes as closures. The host checks the others,
+//! and refuses a group with `GROUP_AUTHORIZATION_FAILED`.
 //!
 //! | API | right on the group | other rights |
 //! | --- | --- | --- |
@@ -86,7 +88,7 @@
 //! // Requests that wait for a response, under the ids that the coordinator knows them by.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
-//! // OffsetCommit (8) version 2 of the group "billing": it goes on at offset 42 of orders-0.
+//! // OffsetCommit (8) version 2 of the group "billing": it continues at offset 42 of orders-0.
 //! let request = b"\0\x08\0\x02\0\0\0\x07\xff\xff\0\x07billing\xff\xff\xff\xff\0\0\
 //!     \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\x01\0\x06orders\0\0\0\x01\
 //!     \0\0\0\0\0\0\0\0\0\0\0\x2a\xff\xff";

@@ -16,8 +16,8 @@ use super::{
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError};
 
-/// The response to a request that the host refuses without a coordinator: there is none for the group, or the client lacks a right.
-/// `None` if the request is not of an API of this module.
+/// The response to a request that the host refuses without a coordinator: there is none for the
+/// group, or the client lacks a right. `None` if the request is not of an API of this module.
 ///
 /// While a coordinator is being loaded, heartbeats of classic members get no error, as Kafka does.
 ///

@@ -1,5 +1,5 @@
-//! The topics that a request about offsets names: which of their partitions reach the coordinator, and which errors the response has for the
-//! others.
+//! The topics that a request about offsets names: which of their partitions reach the coordinator,
+//! and which errors the response has for the others.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -48,8 +48,8 @@ pub(super) struct TopicResult {
 }
 
 impl<P> RequestedTopics<P> {
-    /// The topics of a request by name and id, of which one is empty. `find` returns what the host knows of a topic. Partitions
-    /// that the topic does not have are refused.
+    /// The topics of a request by name and id, of which one is empty. `find` returns what the host
+    /// knows of a topic. Partitions that the topic does not have are refused.
     pub(super) fn new<'i>(
         topics: impl Iterator<Item = (TopicName, Uuid, Vec<(i32, P)>)>,
         by_id: bool,
@@ -93,10 +93,11 @@ impl<P> RequestedTopics<P> {
         self.accepted().next().is_none()
     }
 
-    /// All results. `code` returns that of a partition which has reached the coordinator, by its place among these.
+    /// All results. `code` returns that of a partition which has reached the coordinator, by its
+    /// place among these.
     ///
-    /// The order is Kafka's. If all partitions have reached the coordinator, it is that of the request. Otherwise those that were
-    /// refused before stand first, and each topic once.
+    /// The order is Kafka's. If all partitions have reached the coordinator, it is that of the
+    /// request. Otherwise those that were refused before stand first, and each topic once.
     pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<TopicResult> {
         let (mut refused, mut results) = (Vec::new(), Vec::new());
         let mut place = 0;
@@ -142,7 +143,8 @@ fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
 
 /// Finds topics in an image, for a client that `may_read` some of them.
 ///
-/// The errors are `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED` and `UNKNOWN_TOPIC_OR_PARTITION`, in this order.
+/// The errors are `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED` and
+/// `UNKNOWN_TOPIC_OR_PARTITION`, in this order.
 pub(super) fn find_in<'i>(
     image: &'i dyn MetadataImage,
     by_id: bool,

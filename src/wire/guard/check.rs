@@ -11,8 +11,8 @@ const MAX_ELEMENTS: usize = 1_000_000;
 const MAX_TAGS: usize = 10_000;
 const MAX_STRING: usize = 32_767;
 
-/// Checks a part of a message, from the cursor on. Returns whether `kafka-protocol` reads the bytes as Kafka does, as long as
-/// all strings are UTF-8, which is not looked at.
+/// Checks a part of a message, from the cursor on. Returns whether `kafka-protocol` reads the bytes
+/// as Kafka does, as long as all strings are UTF-8, which is not looked at.
 ///
 /// O(fields and elements that are there); allocates nothing.
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<Walked, WireError> {
@@ -32,7 +32,8 @@ pub(super) struct Walked {
 
 /// How many sections may have unknown tagged fields that are decoded.
 ///
-/// `kafka-protocol` keeps them in a map, whose first node takes 408 bytes; what follows is paid for by its own bytes.
+/// `kafka-protocol` keeps them in a map, whose first node takes 408 bytes; what follows is paid for
+/// by its own bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnknownTags {
     sections_left: usize,

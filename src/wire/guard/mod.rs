@@ -1,9 +1,10 @@
 //! Between the bytes of a message and `kafka-protocol`.
 //!
-//! `kafka-protocol` allocates what a count claims, before it looks whether so many elements can follow, and it refuses much
-//! that Kafka reads. So a message is walked first, along a table of its fields ([`messages`]): [`check`](mod@check) refuses what
-//! Kafka refuses, and bounds what decoding allocates. Most messages are then decoded as they are. The others are written anew in
-//! the form that `kafka-protocol` reads ([`translate`]).
+//! `kafka-protocol` allocates what a count claims, before it looks whether so many elements can
+//! follow, and it refuses much that Kafka reads. So a message is walked first, along a table of its
+//! fields ([`messages`]): [`check`](mod@check) refuses what Kafka refuses, and bounds what decoding
+//! allocates. Most messages are then decoded as they are. The others are written again in the form
+//! that `kafka-protocol` reads ([`translate`]).
 
 mod check;
 mod cursor;
@@ -24,8 +25,8 @@ use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
 
-/// The versions of an API whose requests [`decode_request`](super::decode_request) decodes, if it does: those that Apache
-/// Kafka 4.4.0 serves.
+/// The versions of an API whose requests [`decode_request`](super::decode_request) decodes, if it
+/// does: those that Apache Kafka 4.4.0 serves.
 ///
 /// O(log n) in the number of APIs.
 pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
@@ -39,7 +40,8 @@ pub fn supported_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     find(REQUESTS, api_key).map(|message| message.first_version..=message.last_of_type)
 }
 
-/// The versions of an API whose responses [`decode_response`](super::decode_response) decodes, if it does.
+/// The versions of an API whose responses [`decode_response`](super::decode_response) decodes, if
+/// it does.
 ///
 /// O(log n) in the number of APIs.
 pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
@@ -69,8 +71,9 @@ impl Checked {
         self.header.elements + self.body.elements
     }
 
-    /// Decodes `message`, which is the one that was checked: each part at the version that `header` or `body` is given. What is
-    /// decoded shares the message's bytes, unless they had to be written anew.
+    /// Decodes `message`, which is the one that was checked: each part at the version that `header`
+    /// or `body` is given. What is decoded shares the message's bytes, unless they had to be
+    /// written again.
     pub(super) fn decode<H, B, E: Display, F: Display>(
         &self,
         message: &Bytes,
@@ -84,7 +87,8 @@ impl Checked {
     }
 }
 
-/// Checks a request, given from its header on. O(fields and elements that are there); allocates nothing.
+/// Checks a request, given from its header on. O(fields and elements that are there); allocates
+/// nothing.
 pub(super) fn check_request(
     bytes: &[u8],
     api_key: i16,
@@ -118,7 +122,8 @@ pub(super) fn check_controller_response(
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
-/// Appends the body of a request to `out`. `encode` appends what stands for it at the version that it is given.
+/// Appends the body of a request to `out`. `encode` appends what stands for it at the version that
+/// it is given.
 pub(super) fn encode_request<E: Display>(
     api_key: i16,
     version: i16,
@@ -128,7 +133,8 @@ pub(super) fn encode_request<E: Display>(
     encode_body(at_version(REQUESTS, api_key, version)?, version, out, encode)
 }
 
-/// As [`encode_request`], of a response. Those that have no table are known to `kafka-protocol` at each version.
+/// As [`encode_request`], of a response. Those that have no table are known to `kafka-protocol` at
+/// each version.
 pub(super) fn encode_response<E: Display>(
     api_key: i16,
     version: i16,

@@ -5,7 +5,7 @@ use core::ops::RangeInclusive;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Message as _, Request, VersionRange};
 
-/// A message: a table of fields in the order of the wire.
+/// A message: a table of fields in wire order.
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) api_key: i16,
@@ -22,8 +22,8 @@ pub(super) struct Message {
 /// For messages that are flexible at no version.
 pub(super) const NEVER: i16 = i16::MAX;
 
-/// A request without fields that is flexible at each version. The versions are those of its type; a table names the last
-/// one where Kafka 4.4.0 has later ones.
+/// A request without fields that is flexible at each version. The versions are those of its type; a
+/// table names the last one where Kafka 4.4.0 has later ones.
 pub(super) const fn request<R: Request>() -> Message {
     Message::empty(R::KEY, R::VERSIONS)
 }
@@ -75,8 +75,8 @@ impl Message {
         Layout { name: "header", fields: REQUEST_HEADER, ..self.body(version) }
     }
 
-    /// The layout of the header of a response. That to `ApiVersions` has tagged fields at no version, so that it can be read
-    /// by a client that knows no later one (KIP-511).
+    /// The layout of the header of a response. That to `ApiVersions` has tagged fields at no
+    /// version, so that it can be read by a client that knows no later one (KIP-511).
     pub(super) const fn response_header(&self, version: i16) -> Layout {
         const API_VERSIONS: i16 = ApiVersionsRequest::KEY;
         let is_flexible = self.is_flexible(version) && self.api_key != API_VERSIONS;
@@ -101,7 +101,8 @@ pub(super) struct Layout {
     pub(super) is_flexible: bool,
     pub(super) api_key: i16,
     pub(super) version: i16,
-    /// The version at which `kafka-protocol` reads and writes what stands for a message of this one.
+    /// The version at which `kafka-protocol` reads and writes what stands for a message of this
+    /// one.
     pub(super) version_of_type: i16,
 }
 

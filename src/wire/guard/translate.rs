@@ -10,13 +10,14 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
 
-/// Writes a part of a message anew, so that `kafka-protocol` reads at the version of its type what Kafka reads at that of the
-/// message. The part must have passed [`check`](super::check::check).
+/// Writes a part of a message again, so that `kafka-protocol` reads at the version of its type what
+/// Kafka reads at that of the message. The part must have passed [`check`](super::check::check).
 ///
 /// - Each bad sequence of a string that is not UTF-8 becomes U+FFFD.
 /// - Null has the length -1.
 /// - Unknown tagged fields that would take too much memory are left out.
-/// - A field that the type lacks moves to the tagged fields, where [`crate::wire::fields`] finds it.
+/// - A field that the type lacks moves to the tagged fields, where [`crate::wire::fields`] finds
+///   it.
 pub(super) fn to_type(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
     let Layout { version, version_of_type, .. } = *layout;
     translate(bytes, layout, version, version_of_type, UnknownTags::of(bytes.len()))
@@ -135,8 +136,8 @@ impl<'a> Translation<'a> {
         Ok(string.map(utf8::read))
     }
 
-    /// The tagged field that a field becomes; none if it has its default. Of a string it has the bytes alone. That may be too short
-    /// to pay for its place, so it counts as an unknown one.
+    /// The tagged field that a field becomes; none if it has its default. Of a string it has the
+    /// bytes alone. That may be too short to pay for its place, so it counts as an unknown one.
     fn moved(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
             let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());

@@ -6,8 +6,9 @@ use core::char::REPLACEMENT_CHARACTER;
 
 /// The string of these bytes, with U+FFFD in place of each sequence that is malformed.
 ///
-/// How many bytes such a sequence has is Java's own rule. It differs from that of [`String::from_utf8_lossy`] for surrogates,
-/// which are one sequence of three bytes each, and for a character that the end cuts short.
+/// How many bytes such a sequence has is Java's own rule. It differs from that of
+/// [`String::from_utf8_lossy`] for surrogates, which are one sequence of three bytes each, and for
+/// a character that the end cuts short.
 pub(super) fn read(bytes: &[u8]) -> Cow<'_, str> {
     let malformed = match core::str::from_utf8(bytes) {
         Ok(string) => return Cow::Borrowed(string),

@@ -12,8 +12,8 @@ use crate::error_code::ErrorCode;
 use crate::kraft::{NodeDescription, QuorumDescription, ReplicaDescription};
 
 /// The response to `DescribeQuorum`: of a replica that leads, its description at the version of the
-/// request; of another, that it does not lead. Every other partition than that of the metadata log is
-/// unknown.
+/// request; of another, that it does not lead. Every other partition than that of the metadata log
+/// is unknown.
 ///
 /// What the version does not carry must not be in the description: see
 /// [`describe_quorum`](crate::kraft::voter_changes::Leader::describe_quorum).

@@ -64,7 +64,7 @@ pub(super) fn response(reply: &Answer<()>, version: i16) -> EndQuorumEpochRespon
         .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
-/// Each version encodes the candidates in its own way and passes over the other one.
+/// Each version encodes the candidates in its own way and skips the other one.
 pub(super) fn request(end: &EndQuorumEpochRequest, cluster_id: &str) -> Message {
     let candidate = |key: &ReplicaKey| {
         ReplicaInfo::default()

@@ -1,7 +1,7 @@
 //! `Fetch` of the metadata partition, versions 13 to 18, and the batches that its response carries.
 //!
-//! It names the topic by its id alone. A request of a lower version is treated as one that names another topic, as Kafka's
-//! controllers do.
+//! It names the topic by its id alone. A request of a lower version is treated as one that names
+//! another topic, as Kafka's controllers do.
 
 use super::partition::{self, METADATA_TOPIC_ID, Origin, only};
 use crate::kraft::ReadRecords;
@@ -169,7 +169,7 @@ pub(super) fn parse_response(
 fn fetched(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {
     let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
     let diverging = OffsetAndEpoch::new(diverging.end_offset, diverging.epoch);
-    // One of the two alone makes no sense, which is for the replica to see.
+    // One of the two alone is invalid, which is for the replica to see.
     let is_snapshot = snapshot.end_offset >= 0 || snapshot.epoch >= 0;
     let snapshot = OffsetAndEpoch::new(snapshot.end_offset, snapshot.epoch);
     Ok(FetchedRecords {
@@ -194,10 +194,11 @@ fn node(endpoint: &NodeEndpoint) -> Option<Node> {
     Some(Node { id: endpoint.node_id.0, host: Host::from(endpoint.host.as_str()), port })
 }
 
-/// The batches in bytes of the quorum's log: each as it is, checksum verified, with its control records beside it if it
-/// is a control batch. What is compressed, which only data can be, is not looked into.
+/// The batches in bytes of the quorum's log: each as it is, checksum verified, with its control
+/// records beside it if it is a control batch. What is compressed, which only data can be, is not
+/// looked into.
 ///
-/// A last batch that is cut is passed over. The batches share `records`. O(bytes).
+/// A last batch that is cut is skipped. The batches share `records`. O(bytes).
 ///
 /// # Errors
 /// [`WireError::Batch`], [`WireError::ControlRecord`].

@@ -1,4 +1,5 @@
-//! The messages of a [`Replica`](crate::kraft::Replica), from and to bytes: frames without their length prefix.
+//! The messages of a [`Replica`](crate::kraft::Replica), from and to bytes: frames without their
+//! length prefix.
 //!
 //! | when | call |
 //! | --- | --- |
@@ -55,10 +56,11 @@
 //!
 //! # Changes of voters without a replica
 //!
-//! [`add_voter`](fn@add_voter), [`remove_voter`] and [`update_voter`] convert requests to the arguments of
-//! [`VoterChanges`](crate::kraft::voter_changes::VoterChanges), and [`add_voter_response`] and its like convert its responses.
-//! [`add_voter_request`] and its like are the requests of a tool. `kafka-protocol` lacks version 1 of `AddRaftVoter`
-//! (KIP-1186): [`decode_add_voter`] and [`encode_add_voter`] have it.
+//! [`add_voter`](fn@add_voter), [`remove_voter`] and [`update_voter`] convert requests to the
+//! arguments of [`VoterChanges`](crate::kraft::voter_changes::VoterChanges), and
+//! [`add_voter_response`] and its like convert its responses. [`add_voter_request`] and its like
+//! are the requests of a tool. `kafka-protocol` lacks version 1 of `AddRaftVoter` (KIP-1186):
+//! [`decode_add_voter`] and [`encode_add_voter`] have it.
 
 mod begin_quorum_epoch;
 mod describe;

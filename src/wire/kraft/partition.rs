@@ -65,7 +65,8 @@ pub(super) fn leader_id(leader: Option<i32>) -> i32 {
     leader.unwrap_or(NO_LEADER)
 }
 
-/// A response about the metadata partition, read off a message: its error, the leader, the epoch, and the rest.
+/// A response about the metadata partition, read off a message: its error, the leader, the epoch,
+/// and the rest.
 pub(super) fn partition_response<T>(
     code: i16,
     leader_id: i32,

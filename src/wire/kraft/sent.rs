@@ -31,13 +31,13 @@ pub struct RequestSender<'a> {
     pub client_id: &'a str,
 }
 
-/// The bytes of a request of the replica, header and body, without the frame's length prefix, at the latest version that
-/// `peer` understands. The preamble is kept, for [`decode_answer`].
+/// The bytes of a request of the replica, header and body, without the frame's length prefix, at
+/// the latest version that `peer` understands. The preamble is kept, for [`decode_answer`].
 ///
 /// # Errors
 /// [`WireError::UnsupportedVersion`]: the peer has no version that can express this. Hand
-/// [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which has
-/// a response to that: if a peer lacks pre-votes, it stands for election at once. [`WireError::Malformed`]: something is
+/// [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which has a response to that: if
+/// a peer lacks pre-votes, it starts an election at once. [`WireError::Malformed`]: something is
 /// too long to be sent.
 pub fn encode_request(
     request: &Request,
@@ -150,12 +150,14 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// A peer's response to the request that was sent with this preamble, given from the response's header on; `listener` is
-/// the one by which replicas talk. For [`Replica::handle_response`](crate::kraft::Replica::handle_response).
+/// A peer's response to the request that was sent with this preamble, given from the response's
+/// header on; `listener` is the one by which replicas talk. For
+/// [`Replica::handle_response`](crate::kraft::Replica::handle_response).
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
-/// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its response takes. Records and
-/// parts of snapshots share `response`. An error that Kafka does not define counts as `UNKNOWN_SERVER_ERROR`.
+/// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its
+/// response takes. Records and parts of snapshots share `response`. An error that Kafka does not
+/// define counts as `UNKNOWN_SERVER_ERROR`.
 ///
 /// # Errors
 /// - [`WireError::Correlation`]: it is the response to another request.

@@ -62,8 +62,9 @@ impl Received {
     /// [`decode_request`]: see [`served_versions`](super::served_versions) for the APIs and versions.
     ///
     /// # Errors
-    /// Those of [`decode_request`]. Kafka closes the connection, unless the request was `ApiVersions` of a version that it
-    /// does not know: see [`unsupported_api_versions`](super::unsupported_api_versions).
+    /// Those of [`decode_request`]. Kafka closes the connection, unless the request was
+    /// `ApiVersions` of a version that it does not know: see
+    /// [`unsupported_api_versions`](super::unsupported_api_versions).
     pub fn decode(request: Bytes) -> Result<Self, WireError> {
         let preamble = Preamble::read(&request)?;
         versions::check_served(preamble.api_key, preamble.api_version)?;
@@ -128,7 +129,8 @@ impl Received {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplyTo {
     preamble: Preamble,
-    /// The partition that a `FetchSnapshot` names, if it is another one than that of the metadata log.
+    /// The partition that a `FetchSnapshot` names, if it is another one than that of the metadata
+    /// log.
     other_partition: Option<(TopicName, i32)>,
 }
 
@@ -149,12 +151,13 @@ impl ReplyTo {
 
     /// The bytes of a reply of the replica, header and body, without the frame's length prefix.
     ///
-    /// `bytes` are the records that a response to `Fetch` carries, or the part of a snapshot that a response to
-    /// `FetchSnapshot` does, as the host has read them; otherwise they are not looked at. O(bytes).
+    /// `bytes` are the records that a response to `Fetch` carries, or the part of a snapshot that a
+    /// response to `FetchSnapshot` does, as the host has read them; otherwise they are not looked
+    /// at. O(bytes).
     ///
     /// # Errors
-    /// [`WireError::UnsupportedApi`] if the reply is to another API; [`WireError::Malformed`] if something is too long to
-    /// be sent.
+    /// [`WireError::UnsupportedApi`] if the reply is to another API; [`WireError::Malformed`] if
+    /// something is too long to be sent.
     pub fn encode_reply(&self, reply: &Reply, bytes: Bytes) -> Result<Bytes, WireError> {
         let version = self.version();
         match (self.api()?, reply) {
@@ -187,7 +190,8 @@ impl ReplyTo {
         }
     }
 
-    /// The bytes of a response to one of the quorum's requests that has only this error, at its top.
+    /// The bytes of a response to one of the quorum's requests that has only this error, at its
+    /// top.
     ///
     /// # Errors
     /// As [`encode_reply`](Self::encode_reply).
@@ -224,10 +228,12 @@ impl ReplyTo {
         }
     }
 
-    /// The bytes of a response of the request's API, header and body, at the version of the request.
+    /// The bytes of a response of the request's API, header and body, at the version of the
+    /// request.
     ///
     /// # Errors
-    /// [`WireError::UnsupportedApi`]; [`WireError::Malformed`] if the version lacks a field that the body sets.
+    /// [`WireError::UnsupportedApi`]; [`WireError::Malformed`] if the version lacks a field that
+    /// the body sets.
     pub fn encode(&self, body: &impl Encodable) -> Result<Bytes, WireError> {
         let mut out = BytesMut::new();
         encode_response_with(self.preamble, &mut out, |out, version| {

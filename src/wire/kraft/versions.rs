@@ -16,8 +16,8 @@ use kafka_protocol::protocol::StrBytes;
 /// An API with the first and the last version of it.
 type Api = (ApiKey, i16, i16);
 
-/// The APIs that a replica serves, by key. `Fetch` below version 13 has no topic id, and is refused with an unknown
-/// topic.
+/// The APIs that a replica serves, by key. `Fetch` below version 13 has no topic id, and is refused
+/// with an unknown topic.
 const SERVED: [Api; 10] = [
     (ApiKey::Fetch, 4, 18),
     (ApiKey::ApiVersions, 0, 4),
@@ -44,8 +44,8 @@ pub(super) const SENT: [Api; 9] = [
     (ApiKey::UpdateRaftVoter, 0, 0),
 ];
 
-/// The API keys and versions of the requests that [`Received::decode`](super::Received::decode) takes, by ascending
-/// key: the versions that a node reports to its peers.
+/// The API keys and versions of the requests that [`Received::decode`](super::Received::decode)
+/// takes, by ascending key: the versions that a node reports to its peers.
 pub fn served_versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
     SERVED.into_iter().map(|(key, first, last)| (key as i16, first..=last))
 }
@@ -78,7 +78,8 @@ const FEATURES: i16 = 3;
 /// The first version of the response with features of which level 0 is supported (KAFKA-17011).
 const LEVEL_ZERO: i16 = 4;
 
-/// The response to `ApiVersions`: these APIs with their versions, and of the features `kraft.version`.
+/// The response to `ApiVersions`: these APIs with their versions, and of the features
+/// `kraft.version`.
 pub fn api_versions_response(
     apis: impl IntoIterator<Item = (i16, RangeInclusive<i16>)>,
     supported: SupportedVersions,
@@ -96,8 +97,8 @@ pub fn api_versions_response(
         .with_supported_features(feature.into_iter().collect())
 }
 
-/// The bytes of the response to an `ApiVersions` request of an unknown version: the known versions, in the form of
-/// version 0 (KIP-511).
+/// The bytes of the response to an `ApiVersions` request of an unknown version: the known versions,
+/// in the form of version 0 (KIP-511).
 ///
 /// # Errors
 /// As [`ReplyTo::encode`]; none in fact.
@@ -130,8 +131,9 @@ pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersi
     SupportedVersions::new(feature.min_version, feature.max_version).ok()
 }
 
-/// The latest versions that both ends of a connection understand, of the requests that a replica sends: what a peer's
-/// response to `ApiVersions` lists. Before there is one, [`Default`] has `ApiVersions` itself and nothing else.
+/// The latest versions that both ends of a connection understand, of the requests that a replica
+/// sends: what a peer's response to `ApiVersions` lists. Before there is one, [`Default`] has
+/// `ApiVersions` itself and nothing else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerVersions {
     /// One for each of [`SENT`].
@@ -139,10 +141,11 @@ pub struct PeerVersions {
 }
 
 impl PeerVersions {
-    /// Reads the response to an `ApiVersions` request, given from its header on: its error, and the versions.
+    /// Reads the response to an `ApiVersions` request, given from its header on: its error, and the
+    /// versions.
     ///
-    /// `UNSUPPORTED_VERSION` comes with the versions of `ApiVersions` that the peer has: the request is to be sent once
-    /// more. Any other error comes with none.
+    /// `UNSUPPORTED_VERSION` comes with the versions of `ApiVersions` that the peer has: the
+    /// request is to be sent once more. Any other error comes with none.
     ///
     /// # Errors
     /// As [`decode_answer`](super::decode_answer).
@@ -153,7 +156,8 @@ impl PeerVersions {
         Ok((error(response.error_code), Self::of(&response)))
     }
 
-    /// What a replica and a peer with this response to `ApiVersions` have in common. O(APIs in the response).
+    /// What a replica and a peer with this response to `ApiVersions` have in common. O(APIs in the
+    /// response).
     pub fn of(response: &ApiVersionsResponse) -> Self {
         let latest = SENT.map(|(key, first, last)| {
             let mut apis = response.api_keys.iter();

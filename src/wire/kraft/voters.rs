@@ -71,8 +71,8 @@ pub fn update_voter(
     })
 }
 
-/// The `AddRaftVoter` request for this change. When it wants its response is encoded separately: see
-/// [`encode_add_voter`]. Kafka's leaders ignore the timeout.
+/// The `AddRaftVoter` request for this change. When it wants its response is encoded separately:
+/// see [`encode_add_voter`]. Kafka's leaders ignore the timeout.
 pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterRequest {
     AddRaftVoterRequest::default()
         .with_cluster_id(add.cluster_id.map(text))
@@ -120,7 +120,8 @@ fn key(id: i32, directory_id: Uuid) -> ReplicaKey {
     ReplicaKey::from_wire(id, directory_id.as_u128())
 }
 
-/// The response to `AddRaftVoter`: with a message unless it went well, then with none (KAFKA-18061).
+/// The response to `AddRaftVoter`: with a message unless it went well, then with none
+/// (KAFKA-18061).
 pub fn add_voter_response(result: &Result<(), ChangeError>) -> AddRaftVoterResponse {
     let (code, message) = error(result);
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
@@ -151,8 +152,8 @@ pub fn update_voter_response(
         .with_current_leader(leader.unwrap_or_default())
 }
 
-/// The leader's id, epoch and address in a response to `UpdateRaftVoter` that came by `listener`. What is unknown is -1
-/// or empty.
+/// The leader's id, epoch and address in a response to `UpdateRaftVoter` that came by `listener`.
+/// What is unknown is -1 or empty.
 pub fn updated_leader(
     response: &UpdateRaftVoterResponse,
     listener: &ListenerName,
@@ -172,8 +173,9 @@ fn error(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
 /// The first version that specifies when it wants its response.
 pub(super) const ACKNOWLEDGE: i16 = 1;
 
-/// Decodes an `AddRaftVoter` request of version 0 or 1 as [`decode_request`], and returns when it wants its response: at
-/// version 0 when the new voters are committed. Unknown tagged fields of the body are passed over.
+/// Decodes an `AddRaftVoter` request of version 0 or 1 as [`decode_request`], and returns when it
+/// wants its response: at version 0 when the new voters are committed. Unknown tagged fields of the
+/// body are skipped.
 ///
 /// # Errors
 /// Those of [`decode_request`].
@@ -197,12 +199,12 @@ pub(super) fn acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
     if request.ack_when_committed() { Acknowledge::Committed } else { Acknowledge::Appended }
 }
 
-/// Appends to `out` the body of an `AddRaftVoter` request at version 0 or 1; version 0 has no place for
-/// `acknowledge`. Unknown tagged fields of the body itself are left out.
+/// Appends to `out` the body of an `AddRaftVoter` request at version 0 or 1; version 0 has no place
+/// for `acknowledge`. Unknown tagged fields of the body itself are left out.
 ///
 /// # Errors
-/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a string is too long. What is in `out` is
-/// then to be thrown away.
+/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a string is too long. What is in
+/// `out` is then to be thrown away.
 pub fn encode_add_voter(
     request: &AddRaftVoterRequest,
     acknowledge: Acknowledge,

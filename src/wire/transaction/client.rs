@@ -1,4 +1,5 @@
-//! The requests of producers about themselves and the end of their transactions, and the blocks from which producer ids come.
+//! The requests of producers about themselves and the end of their transactions, and the blocks
+//! from which producer ids come.
 
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AllocateProducerIdsRequest,
@@ -16,7 +17,7 @@ use crate::transaction::{
 };
 use crate::transaction_version::TransactionVersion;
 
-/// The first version of `EndTxn` after which the client goes on with a new epoch (KIP-890).
+/// The first version of `EndTxn` after which the client continues with a new epoch (KIP-890).
 const NEW_EPOCH: i16 = 5;
 
 /// The first versions whose clients know `PRODUCER_FENCED`.
@@ -26,8 +27,8 @@ const FENCED_AT_START: i16 = 4;
 /// In place of a producer, where there is none.
 const NO_PRODUCER: ProducerKey = ProducerKey::new(-1, -1);
 
-/// What an `InitProducerId` request asks of the coordinator. `None` if it has no transactional id: answer it with a new producer
-/// id and epoch 0.
+/// What an `InitProducerId` request asks of the coordinator. `None` if it has no transactional id:
+/// respond with a new producer id and epoch 0.
 ///
 /// # Errors
 /// [`TransactionError::HalfProducer`].
@@ -68,8 +69,8 @@ fn parts<T>(result: Result<T, ErrorCode>, nothing: T) -> (ErrorCode, T) {
     }
 }
 
-/// Calls `call` with what an `AddOffsetsToTxn` request asks of the coordinator: to add the partition of `__consumer_offsets` that
-/// belongs to the request's group.
+/// Calls `call` with what an `AddOffsetsToTxn` request asks of the coordinator: to add the
+/// partition of `__consumer_offsets` that belongs to the request's group.
 ///
 /// `topic` is the name of that topic, and `partitions` the number of its partitions.
 pub fn with_add_offsets<T>(
@@ -121,8 +122,8 @@ pub fn end_transaction_response(
         .with_producer_epoch(producer.epoch)
 }
 
-/// The `AllocateProducerIds` request by which a broker asks the controller for the next block of producer ids, when
-/// [`ProducerIds`](crate::producer::ProducerIds) wants one.
+/// The `AllocateProducerIds` request by which a broker asks the controller for the next block of
+/// producer ids, when [`ProducerIds`](crate::producer::ProducerIds) wants one.
 ///
 /// `broker_epoch` is the epoch that the broker got when it was registered.
 pub fn allocate_producer_ids(broker_id: i32, broker_epoch: i64) -> AllocateProducerIdsRequest {
@@ -134,7 +135,8 @@ pub fn allocate_producer_ids(broker_id: i32, broker_epoch: i64) -> AllocateProdu
 /// The block of producer ids in the controller's response.
 ///
 /// # Errors
-/// The controller's error. `UNKNOWN_SERVER_ERROR` if the response has none, and its numbers are no block.
+/// The controller's error. `UNKNOWN_SERVER_ERROR` if the response has none, and its numbers are no
+/// block.
 pub fn allocated_producer_ids(
     response: &AllocateProducerIdsResponse,
 ) -> Result<ProducerIdBlock, ErrorCode> {
@@ -159,7 +161,7 @@ pub fn allocate_producer_ids_response(
     }
 }
 
-/// The text of a transactional id.
+/// The string of a transactional id.
 pub(super) fn id(transactional_id: &str) -> TransactionalId {
     TransactionalId(super::text(transactional_id))
 }

@@ -14,9 +14,11 @@ use crate::error_code::ErrorCode;
 use crate::transaction::{ProducerKey, TransactionEntry, TransactionFilter, TransactionState};
 
 /// The part of a `DescribeTransactions` response about one transactional id, from what
-/// [`describe`](crate::transaction::TransactionCoordinator::describe) returns, or the error of the host. O(partitions).
+/// [`describe`](crate::transaction::TransactionCoordinator::describe) returns, or the error of the
+/// host. O(partitions).
 ///
-/// It names all topics of the transaction. A host with access control takes out those that the client may not see.
+/// It names all topics of the transaction. A host with access control takes out those that the
+/// client may not see.
 pub fn transaction_state(
     transactional_id: &str,
     entry: Result<&TransactionEntry, ErrorCode>,
@@ -93,14 +95,15 @@ impl<'m> ListFilters<'m> {
         }
     }
 
-    /// The regular expression that a whole transactional id has to match. It has RE2's syntax, since Kafka compiles it with RE2J: use an engine that does not backtrack. A host refuses one that does not compile with
-    /// `INVALID_REGULAR_EXPRESSION`.
+    /// The regular expression that a whole transactional id has to match. It has RE2's syntax,
+    /// since Kafka compiles it with RE2J: use an engine that does not backtrack. A host refuses one
+    /// that does not compile with `INVALID_REGULAR_EXPRESSION`.
     pub const fn pattern(&self) -> Option<&'m str> {
         self.pattern
     }
 
-    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` says whether an id matches the
-    /// [pattern](Self::pattern).
+    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` says
+    /// whether an id matches the [pattern](Self::pattern).
     pub fn filter<'a>(&'a self, matches: &'a dyn Fn(&str) -> bool) -> TransactionFilter<'a> {
         TransactionFilter {
             producer_ids: &self.producer_ids,
@@ -110,8 +113,8 @@ impl<'m> ListFilters<'m> {
         }
     }
 
-    /// The response with the ids that pass, from all coordinators of the broker. If one of them is being loaded, answer
-    /// `COORDINATOR_LOAD_IN_PROGRESS` alone.
+    /// The response with the ids that pass, from all coordinators of the broker. If one of them is
+    /// being loaded, respond with `COORDINATOR_LOAD_IN_PROGRESS` alone.
     pub fn response<'t>(
         &self,
         transactions: impl IntoIterator<Item = (&'t str, ProducerKey, TransactionState)>,

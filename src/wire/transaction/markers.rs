@@ -1,4 +1,5 @@
-//! `WriteTxnMarkers`: the ends of transactions, from their coordinators to the leaders of partitions.
+//! `WriteTxnMarkers`: the ends of transactions, from their coordinators to the leaders of
+//! partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,10 +18,11 @@ use crate::transaction::{MarkId, MarkOutcome, ProducerKey, TransactionMarker};
 use crate::transaction_version::TransactionVersion;
 use crate::wire::fields::TransactionVersionField as _;
 
-/// The markers for the partitions that one broker leads, which one `WriteTxnMarkers` request carries.
+/// The markers for the partitions that one broker leads, which one `WriteTxnMarkers` request
+/// carries.
 ///
-/// `C` is how the host names a coordinator, such as its partition of `__transaction_state` with the coordinator epoch. Markers of
-/// many coordinators may share a request.
+/// `C` is how the host names a coordinator, such as its partition of `__transaction_state` with the
+/// coordinator epoch. Markers of many coordinators may share a request.
 ///
 /// ```
 /// use kafka_coordination::transaction::{
@@ -109,12 +111,14 @@ impl<C: PartialEq> MarkerBatch<C> {
         WriteTxnMarkersRequest::default().with_markers(markers.collect())
     }
 
-    /// What happened to each marker, for [`marked`](crate::transaction::TransactionCoordinator::marked) of its coordinator. Without a
+    /// What happened to each marker, for
+    /// [`marked`](crate::transaction::TransactionCoordinator::marked) of its coordinator. Without a
     /// response the markers are lost. O(n log n), with n partitions in the batch and the response.
     ///
-    /// A response names producers, not markers. So each marker is judged by its own partitions. A partition that the response leaves
-    /// out counts as refused with `UNKNOWN_SERVER_ERROR`, and its marker is sent again after a pause. Deviation: Kafka applies the
-    /// results of one marker to another of the same producer, and fails if the response leaves out a producer.
+    /// A response names producers, not markers. So each marker is judged by its own partitions. A
+    /// partition that the response leaves out counts as refused with `UNKNOWN_SERVER_ERROR`, and
+    /// its marker is sent again after a pause. Deviation: Kafka applies the results of one marker
+    /// to another of the same producer, and fails if the response leaves out a producer.
     pub fn outcomes<'b>(
         &'b self,
         response: Option<&'b WriteTxnMarkersResponse>,
@@ -168,8 +172,8 @@ pub fn markers(
     })
 }
 
-/// The response to `WriteTxnMarkers`, from the producer id of each marker, a partition, and what happened there. They may come in
-/// any order. O(n log n).
+/// The response to `WriteTxnMarkers`, from the producer id of each marker, a partition, and what
+/// happened there. They may come in any order. O(n log n).
 pub fn markers_response<'r>(
     results: impl IntoIterator<Item = (i64, &'r str, i32, Result<(), ErrorCode>)>,
 ) -> WriteTxnMarkersResponse {
@@ -181,7 +185,8 @@ pub fn markers_response<'r>(
             .with_error_code(error.code());
         producers.entry(producer_id).or_default().entry(topic).or_default().push(result);
     }
-    // Kafka's coordinator looks at one marker of a producer alone, so that all results of a producer have to be in one.
+    // Kafka's coordinator looks at one marker of a producer alone, so that all results of a
+    // producer have to be in one.
     let markers = producers.into_iter().map(|(producer_id, topics)| {
         let topics = topics.into_iter().map(|(topic, partitions)| {
             WritableTxnMarkerTopicResult::default()

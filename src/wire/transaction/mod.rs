@@ -1,6 +1,7 @@
 //! The messages of the transaction coordinator, for [`crate::transaction`].
 //!
-//! Clients send the first four APIs, tools the next two, and brokers send the others to one another and to the controller.
+//! Clients send the first four APIs, tools the next two, and brokers send the others to one another
+//! and to the controller.
 //!
 //! | API | versions | request | response |
 //! | --- | --- | --- | --- |
@@ -15,8 +16,8 @@
 //! | `WriteTxnMarkers`, at a partition's leader | 1 and 2 | [`markers()`] | [`markers_response`] |
 //! | `AllocateProducerIds` | 0 | [`allocate_producer_ids`] | [`allocated_producer_ids`] |
 //!
-//! Old clients do not know `PRODUCER_FENCED`. The functions that make responses take the version of the request, and put
-//! `INVALID_PRODUCER_EPOCH` in its place where Kafka does.
+//! Old clients do not know `PRODUCER_FENCED`. The functions that make responses take the version of
+//! the request, and put `INVALID_PRODUCER_EPOCH` in its place where Kafka does.
 //!
 //! # A request, from bytes to bytes
 //!
@@ -32,7 +33,7 @@
 //! use kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use std::collections::HashMap;
 //!
-//! // Requests that wait for an answer, under the ids that the coordinator knows them by.
+//! // Requests that wait for a response, under the ids that the coordinator knows them by.
 //! let mut waiting: HashMap<RequestId, Preamble> = HashMap::new();
 //! let mut producer_id = Some(Ok(4_000));
 //! let env = &mut TransactionEnv {
@@ -116,7 +117,8 @@ fn error_of(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// The number of an error for a client whose request has this version, of an API that knows `PRODUCER_FENCED` from `fenced` on.
+/// The number of an error for a client whose request has this version, of an API that knows
+/// `PRODUCER_FENCED` from `fenced` on.
 fn code_for(error: ErrorCode, version: i16, fenced: i16) -> i16 {
     let is_known = version >= fenced || error != ErrorCode::ProducerFenced;
     let error = if is_known { error } else { ErrorCode::InvalidProducerEpoch };

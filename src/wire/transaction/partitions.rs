@@ -1,4 +1,5 @@
-//! `AddPartitionsToTxn`: one transaction of a client, or several that a partition's leader adds or verifies.
+//! `AddPartitionsToTxn`: one transaction of a client, or several that a partition's leader adds or
+//! verifies.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -69,8 +70,9 @@ pub struct AddedPartitions<'m> {
     verify_only: bool,
 }
 
-/// The transactions of an `AddPartitionsToTxn` request of this version: one up to version 3, which clients send. Later versions
-/// come from brokers, and need no right to write to the topics but that to act on the cluster.
+/// The transactions of an `AddPartitionsToTxn` request of this version: one up to version 3, which
+/// clients send. Later versions come from brokers, and need no right to write to the topics but
+/// that to act on the cluster.
 pub fn added_partitions(
     request: &AddPartitionsToTxnRequest,
     version: i16,
@@ -104,21 +106,23 @@ impl<'m> AddedPartitions<'m> {
         self.transactional_id
     }
 
-    /// Whether the request is for [`verify`](crate::transaction::TransactionCoordinator::verify). Otherwise it is for
+    /// Whether the request is for [`verify`](crate::transaction::TransactionCoordinator::verify).
+    /// Otherwise it is for
     /// [`add_partitions`](crate::transaction::TransactionCoordinator::add_partitions).
     pub const fn verify_only(&self) -> bool {
         self.verify_only
     }
 
-    /// Checks every partition by `find`, which returns the topic's name as the host's metadata has it, or an error such as
-    /// `UNKNOWN_TOPIC_OR_PARTITION` or `TOPIC_AUTHORIZATION_FAILED`. Returns a name for each topic. O(partitions).
+    /// Checks every partition by `find`, which returns the topic's name as the host's metadata has
+    /// it, or an error such as `UNKNOWN_TOPIC_OR_PARTITION` or `TOPIC_AUTHORIZATION_FAILED`.
+    /// Returns a name for each topic. O(partitions).
     ///
     /// Up to version 3, which clients send, Kafka's internal topics get
     /// `TOPIC_AUTHORIZATION_FAILED` without a call of `find`, also on a broker without ACLs.
     ///
     /// # Errors
-    /// If `find` refuses a partition, none is added: the errors for all partitions, in their order, with
-    /// `OPERATION_NOT_ATTEMPTED` for those that `find` takes.
+    /// If `find` refuses a partition, none is added: the errors for all partitions, in their order,
+    /// with `OPERATION_NOT_ATTEMPTED` for those that `find` takes.
     pub fn check(
         &self,
         mut find: impl FnMut(&str, i32) -> Result<TopicName, ErrorCode>,
@@ -174,7 +178,8 @@ impl<'m> AddedPartitions<'m> {
     }
 }
 
-/// The response to `AddPartitionsToTxn`, which is sent when every transaction of the request has its results.
+/// The response to `AddPartitionsToTxn`, which is sent when every transaction of the request has
+/// its results.
 #[derive(Clone, Debug)]
 pub struct AddPartitionsReply {
     version: i16,
@@ -204,12 +209,14 @@ impl AddPartitionsReply {
         Self { version, missing: results.len(), results }
     }
 
-    /// Sets the same result for all partitions of a transaction, by its number in the request. The first result counts.
+    /// Sets the same result for all partitions of a transaction, by its number in the request. The
+    /// first result counts.
     pub fn answer(&mut self, number: usize, result: Result<(), ErrorCode>) {
         self.answer_each(number, core::iter::repeat(result));
     }
 
-    /// Sets the results of a transaction, one for each partition in the order of the request. The first ones count.
+    /// Sets the results of a transaction, one for each partition in the order of the request. The
+    /// first ones count.
     pub fn answer_each(
         &mut self,
         number: usize,
@@ -244,8 +251,9 @@ impl AddPartitionsReply {
     }
 }
 
-/// The `AddPartitionsToTxn` request, of version 4 or 5, by which a partition's leader adds partitions to transactions, or only
-/// verifies that they are there. Each transaction comes with its `verifyOnly`.
+/// The `AddPartitionsToTxn` request, of version 4 or 5, by which a partition's leader adds
+/// partitions to transactions, or only verifies that they are there. Each transaction comes with
+/// its `verifyOnly`.
 ///
 /// A request names each transactional id once, so the partitions of equal ids are merged. If their
 /// producers or `verifyOnly` differ, only the higher epoch is sent, or of equal epochs the later
@@ -298,7 +306,8 @@ fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> 
     merged
 }
 
-/// The results in a response to [`add_partitions_request`]: transactional id, topic, partition, and the code for it.
+/// The results in a response to [`add_partitions_request`]: transactional id, topic, partition, and
+/// the code for it.
 ///
 /// These are the coordinator's codes, which the producer must not get as they are: translate them
 /// with [`TransactionSupport`](crate::producer::TransactionSupport).

@@ -28,7 +28,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 const LISTENER: &str = "CONTROLLER";
 
-/// Calls in one moment that are enough foreverything that is due.
+/// Calls in one moment that are enough for everything that is due.
 const CALLS: usize = 20;
 
 /// What a replica waits for.

@@ -1,6 +1,7 @@
 //! The fields of the messages that are read here, at the versions that Apache Kafka 4.4.0 serves.
 //!
-//! An API is added by its table, in the file of its family, and by its line below; the tests then cover it.
+//! An API is added by its table, in the file of its family, and by its line below; the tests then
+//! cover it.
 
 mod cluster;
 mod configs;
@@ -70,7 +71,8 @@ pub(super) const REQUESTS: &[Message] = &[
     voters::UPDATE_RAFT_VOTER,
 ];
 
-/// Responses, by API key: those that are decoded, and those whose type in `kafka-protocol` lacks a version.
+/// Responses, by API key: those that are decoded, and those whose type in `kafka-protocol` lacks a
+/// version.
 pub(super) const RESPONSES: &[Message] = &[
     data::FETCH_RESPONSE,
     data::LIST_OFFSETS_RESPONSE,
