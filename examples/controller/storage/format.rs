@@ -97,7 +97,8 @@ pub(super) fn format(
     Ok(meta)
 }
 
-/// Refuses a directory in which a node has been at work: with a new identity it would take its records for its own.
+/// Refuses a directory in which a node has been at work: with a new identity it would take its
+/// records for its own.
 fn refuse_used(root: &Path) -> io::Result<()> {
     let directory = root.join(METADATA);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {

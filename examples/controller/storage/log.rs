@@ -1,7 +1,8 @@
-//! The log: record batches of format 2 in one file, named as Kafka names the segment that starts there.
+//! The log: record batches of format 2 in one file, named as Kafka names the segment that starts
+//! there.
 //!
-//! Where each batch stands is kept in memory, 40 bytes a batch. When the first records are dropped, those that stay are
-//! copied into a new file, which has its name once it is whole.
+//! Where each batch stands is kept in memory, 40 bytes a batch. When the first records are dropped,
+//! those that stay are copied into a new file, which has its name once it is whole.
 
 use super::files;
 use crate::torn::is_torn;
@@ -55,9 +56,9 @@ impl Log {
         Ok(files::names(directory)?.iter().any(|name| segment_offset(name).is_some()))
     }
 
-    /// Opens the log, which is made if there is none, and cuts off what is no whole batch at its end. Gives how many
-    /// bytes that was, too. `may_start_at` says whether records before an offset may be missing. No batch has a later
-    /// epoch than `max_epoch`.
+    /// Opens the log, which is made if there is none, and cuts off what is no whole batch at its
+    /// end. Gives how many bytes that was, too. `may_start_at` says whether records before an
+    /// offset may be missing. No batch has a later epoch than `max_epoch`.
     ///
     /// # Errors
     /// Records before the first one are missing; the file has other damage than a torn write;
@@ -92,7 +93,8 @@ impl Log {
         }
         log.file.sync_all()?;
         for older in segments {
-            // A crash has kept it from being deleted: all that counts of it is in the other one, or in a snapshot.
+            // A crash has kept it from being deleted: all that counts of it is in the other one, or
+            // in a snapshot.
             files::remove(&segment(directory, older))?;
         }
         Ok((log, cut))

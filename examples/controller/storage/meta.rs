@@ -76,7 +76,8 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
     Ok(properties)
 }
 
-/// Resolves escapes up to the first unescaped character that `ends` the text. Also returns the rest.
+/// Resolves escapes up to the first unescaped character that `ends` the text. Also returns the
+/// rest.
 fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
     let mut text = String::new();
     loop {

@@ -10,12 +10,13 @@
 //!   00000000000000001000-0000000003.checkpoint   a snapshot of what is before offset 1000
 //! ```
 //!
-//! Files that are replaced are written beside the old one, forced to the disk and then renamed, and a log is forced when
-//! the replica says so: the node outlives `kill -9`, and a power failure too. One that cannot write ends.
+//! Files that are replaced are written beside the old one, forced to the disk and then renamed, and
+//! a log is forced when the replica says so: the node outlives `kill -9`, and a power failure too.
+//! One that cannot write ends.
 //!
-//! A node that has lost what it had acknowledged must not vote as if nothing had happened: the records that are gone may
-//! be committed, and a quorum of its own might be all that it still knows of. So where it is plain that more is gone than
-//! a crash can take, the node does not start.
+//! A node that has lost what it had acknowledged must not vote as if nothing had happened: the
+//! records that are gone may be committed, and a quorum of its own might be all that it still knows
+//! of. So where it is plain that more is gone than a crash can take, the node does not start.
 
 mod files;
 mod format;

@@ -1,10 +1,12 @@
 //! What a node finds on its disk when it starts.
 //!
 //! 1. `meta.properties` says whose directory it is; one without is formatted.
-//! 2. The log is read, batch after batch, and a torn write at its end is cut off.
-//!    If it has other damage, or there is no log where promises were made, the disk has lost what no crash takes.
-//! 3. If the latest snapshot is ahead of the log, a crash has come between the two: the log starts there.
-//! 4. [`ControlLog::next_read`] says of which snapshot and which batches the control records are to be read.
+//! 2. The log is read, batch after batch, and a torn write at its end is cut off. If it has other
+//!    damage, or there is no log where promises were made, the disk has lost what no crash takes.
+//! 3. If the latest snapshot is ahead of the log, a crash has come between the two: the log starts
+//!    there.
+//! 4. [`ControlLog::next_read`] says of which snapshot and which batches the control records are to
+//!    be read.
 
 use super::format::{self, First, Identity};
 use super::log::Log;
