@@ -104,7 +104,7 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
 
 #[test]
 fn what_is_read_is_what_was_appended() {
-    for seed in 0..4 {
+    for seed in super::seed::seeds(4) {
         let memory = Arc::new(Budget::new(usize::MAX));
         let mut batches = Batches::new(7, &memory);
         let mut model = Model { random: Pcg32::new(seed, 0), known: Vec::new(), end: 7 };

@@ -107,7 +107,7 @@ pub(super) fn writers(seed: u64) -> Writers {
 
 #[test]
 fn after_every_append_the_log_is_opened_as_it_was() {
-    for seed in 0..4 {
+    for seed in super::seed::seeds(4) {
         let directory = Directory::new(&format!("appends-{seed}")).unwrap();
         let config = config(None);
         let (mut log, _) = open(&directory, &config);

@@ -6,3 +6,5 @@ mod crash;
 mod damage;
 #[cfg(target_os = "linux")]
 mod disk;
+#[path = "../../../../tests/support/seed.rs"]
+mod seed;
