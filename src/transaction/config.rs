@@ -117,7 +117,8 @@ impl TransactionConfig {
     /// Sets the limit on [`bytes`](super::TransactionStats::bytes), by default 256 MiB.
     ///
     /// New partitions are refused with `POLICY_VIOLATION` at the limit, and new ids at three
-    /// quarters of it, so that idle ids leave room for the transactions of known ones.
+    /// quarters of it, so that idle ids leave room for the transactions of known ones. If a
+    /// load brings more ids than that, partitions may take a third of the ids' memory on top.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;

@@ -295,7 +295,9 @@ impl TransactionCoordinator {
             if bytes > max {
                 return Err(TransactionError::RecordTooLarge { bytes, max });
             }
-            self.check_bytes(list_bytes(added), self.config.bytes_max)?;
+            // A load may bring more ids than their three quarters of the limit.
+            let bytes_max = self.config.bytes_max.max(self.usage.id_bytes / 3 * 4);
+            self.check_bytes(list_bytes(added), bytes_max)?;
         }
         self.check_pending_writes()?;
         self.write(id, change, DeferredEvent::Added, Some(request), env);

@@ -46,17 +46,21 @@ pub struct TransactionStats {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     pub(super) bytes: usize,
+    /// The part of `bytes` that is not for partitions.
+    pub(super) id_bytes: usize,
     ongoing: usize,
 }
 
 impl Usage {
     pub(super) fn add(&mut self, id: &str, entry: &TransactionEntry) {
         self.bytes += id_bytes(id) + list_bytes(&entry.partitions);
+        self.id_bytes += id_bytes(id);
         self.ongoing += usize::from(entry.values.state == TransactionState::Ongoing);
     }
 
     pub(super) fn remove(&mut self, id: &str, entry: &TransactionEntry) {
         self.bytes -= id_bytes(id) + list_bytes(&entry.partitions);
+        self.id_bytes -= id_bytes(id);
         self.ongoing -= usize::from(entry.values.state == TransactionState::Ongoing);
     }
 }

@@ -25,7 +25,8 @@ fn limits_refuse_new_ids_but_not_known_or_loaded_ones() {
         host.reload();
         assert_eq!((host.coordinator.stats().ids, host.coordinator.stats().ongoing), (ids, 1));
         assert_eq!(host.coordinator.stats().bytes, before.bytes);
-        assert_eq!(host.add("0", producer, &[3]), REFUSED);
+        assert_eq!(host.add("0", producer, &[3]), Some(Ok(None)), "known ids have a reserve");
+        assert_eq!(host.add("0", producer, &(4..100).collect::<Vec<_>>()), REFUSED);
         assert_eq!(host.add("0", producer, &[2]), Some(Ok(None)));
         assert!(matches!(host.commit("0", producer), Some(Ok(_))));
         assert_eq!(host.coordinator.stats().completing, 1);
