@@ -154,12 +154,20 @@
 //! kinds can share a group, which changes its type while they go on. [`MigrationPolicy`] decides
 //! whether it may; the host has nothing to do for it.
 //!
-//! # A limit of classic groups
+//! # Limits that Kafka shares
 //!
 //! As in Kafka, only the leader of a classic group watches its topics for new partitions. A static
 //! leader that restarts misses those that were added while it was away. Below version 9 of
 //! `JoinGroup` it misses later ones too, since it cannot be told that it leads (KAFKA-13435). Such
 //! partitions have no consumer until the next rebalance. Consumer groups do not have this limit.
+//!
+//! A static classic member that restarts during a rebalance receives its new member id before any
+//! record has it. If the coordinator moves before the leader's `SyncGroup` is written, the member
+//! gets `FENCED_INSTANCE_ID`, and has to be restarted.
+//!
+//! A consumer that was removed from its group, as after a session timeout, gets the fatal
+//! `GROUP_ID_NOT_FOUND` if the group has become a classic group since. It is asked to join again
+//! only if its own removal caused that, and the coordinator has not moved.
 //!
 //! # Without a coordinator
 //!

@@ -181,3 +181,28 @@ fn a_classic_group_is_described_with_assignments_only_while_it_is_stable() {
     follower.join(&mut host);
     assert_eq!(described(&host), (ClassicGroupState::CompletingRebalance, 0));
 }
+
+/// A limit that Kafka shares.
+#[test]
+fn a_member_id_from_a_rebalance_is_lost_if_the_coordinator_moves_before_the_assignment() {
+    let (mut host, mut leader, _) = classic_group();
+    leader.join(&mut host);
+    let mut restarted = Client::new("j", &["a"]);
+    restarted.join(&mut host);
+    assert_eq!(restarted.heartbeat(&mut host), Ok(()));
+    host.reload();
+    assert_eq!(restarted.heartbeat(&mut host), Err(ClassicGroupError::FencedInstance));
+}
+
+/// A limit that Kafka shares.
+#[test]
+fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_caused() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("expired", &["a"]));
+    host.pass(45_001);
+    host.beat(&joining("m", &["a"]));
+    host.join("i", &["a"], &[]);
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    let responses = host.beat(&ConsumerHeartbeat { member_epoch: 2, ..joining("expired", &["a"]) });
+    assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::NoGroup))]);
+}
