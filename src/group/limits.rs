@@ -41,6 +41,13 @@ pub enum GroupLimit {
         /// The limit.
         max: usize,
     },
+    /// [`with_batch_max_bytes`](super::GroupConfig::with_batch_max_bytes), for a classic group
+    /// whose record the log has refused. A member whose `SyncGroup` gets this has been removed.
+    #[error("the record of the group would exceed a batch of {max} bytes")]
+    RecordBytes {
+        /// The limit.
+        max: usize,
+    },
 }
 
 impl GroupLimit {

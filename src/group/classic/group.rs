@@ -91,6 +91,9 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
     /// The memory of `topics` and of the assignments, when they last [changed](Self::recount).
     pub(super) generation_bytes: usize,
+    /// The mean size of a member's assignment, from when the group has outgrown a batch until it is
+    /// empty. No record holds this.
+    pub(super) oversized_assignment_bytes: Option<u32>,
 }
 
 /// A classic group that still has the generation which it took over from a consumer group.
@@ -121,6 +124,7 @@ impl ClassicGroup {
             downgrade: None,
             fenced_consumers: Box::default(),
             generation_bytes: 0,
+            oversized_assignment_bytes: None,
         }
     }
 
@@ -300,6 +304,7 @@ impl ClassicGroupMut<'_> {
         self.group.state = state;
         self.group.changed = Some(self.time);
         if state == ClassicGroupState::Empty {
+            self.group.oversized_assignment_bytes = None;
             self.emptied.push(self.key.number);
         }
     }

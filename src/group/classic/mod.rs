@@ -50,6 +50,7 @@ mod error;
 mod group;
 mod join;
 mod members;
+mod oversized;
 mod protocols;
 mod rebalance;
 mod record;

@@ -171,6 +171,7 @@ fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
         downgrade: None,
         fenced_consumers: Box::default(),
         generation_bytes: 0,
+        oversized_assignment_bytes: None,
     };
     group.read_topics();
     group

@@ -7,8 +7,8 @@ use super::group::{Addressed, ClassicGroupMut, ClassicGroupState};
 use super::members::Awaiting;
 use super::request::{SyncAnswer, SyncGroup};
 use super::then::ClassicEvent;
-use crate::error_code::ErrorCode;
 use crate::group::coordinator::{GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv};
+use crate::group::journal::WriteFailure;
 use crate::request_id::RequestId;
 
 impl GroupCoordinator {
@@ -156,14 +156,19 @@ impl ClassicGroupMut<'_> {
 
     /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
     /// requests that waited for them. Returns whether the members go to work.
-    pub(super) fn assigned(&mut self, generation: i32, result: Result<(), ErrorCode>) -> bool {
+    pub(super) fn assigned(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;
         if !is_current {
             return false;
         }
-        if let Err(code) = result {
-            self.drop_assignments(ClassicGroupError::Coordinator { code });
+        if let Err(failure) = result {
+            let error = if failure.is_too_large() && self.shrink_to_batch() {
+                ClassicGroupError::Rebalancing
+            } else {
+                ClassicGroupError::Coordinator { code: failure.code() }
+            };
+            self.drop_assignments(error);
             self.rebalance("the assignment was not written");
             return false;
         }

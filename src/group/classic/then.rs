@@ -41,16 +41,15 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &mut GroupEnv<'_>,
     ) {
-        let result = result.map_err(WriteFailure::code);
         let Some(mut handle) = self.classic_at(then.group(), env) else { return };
-        match (then, result) {
+        match (then, result.map_err(WriteFailure::code)) {
             (ClassicEvent::Awaiting { .. }, Ok(())) if handle.group.downgrade.is_none() => {}
             (ClassicEvent::Awaiting { .. }, Ok(())) => handle.try_complete(),
             (ClassicEvent::Awaiting { seat, request, .. }, Err(code)) => {
                 handle.fail_parked(seat, request, code);
             }
             (ClassicEvent::Returned(_, it), result) => handle.returned(*it, result),
-            (ClassicEvent::Assigned { generation, .. }, result) => {
+            (ClassicEvent::Assigned { generation, .. }, _) => {
                 let is_stable = handle.assigned(generation, result);
                 self.stats.generations += u64::from(is_stable);
             }

@@ -55,14 +55,18 @@ impl ClassicGroup {
         self.generation_bytes = topics + fenced.sum::<usize>() + assignments.sum::<usize>();
     }
 
-    /// What a member with `bytes` adds to the group by this request.
-    fn join_growth(&self, join: &JoinGroup<'_>, bytes: usize) -> Usage {
-        let seat = if join.member_id.is_empty() {
+    /// The seat that the sender of this request has, as a member or with a pending id.
+    pub(super) fn joining_seat(&self, join: &JoinGroup<'_>) -> Option<u32> {
+        if join.member_id.is_empty() {
             join.instance_id.and_then(|id| self.members.find_instance(id))
         } else {
             self.members.find(join.member_id)
-        };
-        match seat.map(|seat| self.members.member(seat)) {
+        }
+    }
+
+    /// What a member with `bytes` adds to the group by this request.
+    fn join_growth(&self, join: &JoinGroup<'_>, bytes: usize) -> Usage {
+        match self.joining_seat(join).map(|seat| self.members.member(seat)) {
             Some(Some(member)) => Usage::bytes(bytes.saturating_sub(member.metadata_bytes())),
             // The pending member id has its place among the members already.
             Some(None) => Usage::bytes(bytes),
@@ -89,7 +93,9 @@ impl GroupCoordinator {
         let bytes = member_bytes(strings.map(str::len), protocols);
         let added = match group {
             Addressed::Classic(key) => {
-                self.classic_group(key).map_or(Usage::NONE, |it| it.join_growth(join, bytes))
+                let Some(group) = self.classic_group(key) else { return Ok(()) };
+                group.check_record_size(join, self.config.offsets.batch_max_bytes)?;
+                group.join_growth(join, bytes)
             }
             Addressed::Other(existing) if join.member_id.is_empty() => {
                 let mut added = new_member(join, bytes);

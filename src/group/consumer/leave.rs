@@ -12,7 +12,7 @@ use super::timers::TimeoutKind;
 use crate::group::coordinator::{GroupCoordinator, GroupEnv};
 use crate::group::limits::Usage;
 use crate::group::shared_list::SharedList;
-use crate::group::write::Records;
+use crate::group::write::{Records, RecordsSize};
 use crate::sort::sort;
 use crate::time::Timestamp;
 
@@ -103,6 +103,9 @@ impl GroupCoordinator {
     /// Removes members, whose keys are sorted and distinct. If only classic members remain, the
     /// group is downgraded.
     ///
+    /// Deviation: a removal that exceeds a batch is split into removals with a group epoch each, so
+    /// the log may end after any of them, and does not downgrade. Kafka writes one batch.
+    ///
     /// # Errors
     /// `Failed`, if the group has reached its last epoch. Nothing changed.
     pub(in crate::group) fn remove_members(
@@ -119,6 +122,16 @@ impl GroupCoordinator {
                 Removal::Timeout(_) => info!(group, member, reason, "member fenced"),
                 Removal::Left | Removal::LeaveGroup => info!(group, member, reason, "member left"),
             }
+        }
+        let parts = handle.split_removal(members);
+        if parts.len() > 1 {
+            let more = i32::try_from(parts.len() - 1).unwrap_or(i32::MAX);
+            handle.group.next_epoch()?.checked_add(more).ok_or(ConsumerGroupError::Failed)?;
+            for part in parts {
+                handle.remove_members(part, removal)?;
+                handle.journal.split_point();
+            }
+            return Ok(());
         }
         let Some(classic) = handle.downgrade_without(members, removal) else {
             return handle.remove_members(members, removal);
@@ -146,6 +159,28 @@ impl ConsumerGroupMut<'_> {
         };
         let id = Box::<str>::from(member.id());
         self.write(Change::Assignment(&id, Some(assignment)));
+    }
+
+    /// Divides members into parts whose removal fits into a batch.
+    fn split_removal<'m>(&self, members: &'m [MemberKey]) -> Vec<&'m [MemberKey]> {
+        let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
+        let epochs = record(0).plus(record(0));
+        let (mut parts, mut rest, mut taken, mut size) = (Vec::new(), members, 0, epochs);
+        for &key in members {
+            let tombstones = self.group.member(key).map_or_else(RecordsSize::default, |member| {
+                let own = record(member.id().len());
+                let regex = member.metadata().expression().map(|regex| record(regex.len()));
+                own.plus(own).plus(own).plus(regex.unwrap_or_default())
+            });
+            if taken > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
+                let (part, later) = rest.split_at(taken);
+                parts.push(part);
+                (rest, taken, size) = (later, 0, epochs);
+            }
+            (taken, size) = (taken + 1, size.plus(tombstones));
+        }
+        parts.push(rest);
+        parts
     }
 
     /// Frees the members' partitions, and bumps the group epoch even if they subscribed to nothing.

@@ -9,6 +9,7 @@ use super::index::Resolution;
 use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
 use crate::group::coordinator::{GroupCoordinator, GroupEffect, GroupEnv};
+use crate::group::limits::Usage;
 use crate::group::regex::GroupRegexes;
 use crate::group::write::RecordsSize;
 use crate::request_id::RequestId;
@@ -138,6 +139,7 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
+        self.quota().check(Usage::NONE)?;
         let mut found = resolved.topics.to_vec();
         crate::sort::sort_by_key(&mut found, |&(regex, _)| regex);
         let (fitting, oversized): (Vec<_>, Vec<_>) =
@@ -163,26 +165,45 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
-        let (mut has_other_topics, mut resolutions) = (false, Vec::new());
+        let mut resolutions = Vec::new();
         for &(regex, topics) in resolved.topics {
             let Some(known) = self.group.expression(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
             let topics = sorted_topics(topics.iter().copied().map(TopicName::from).collect());
             let before = known.resolution.as_ref().map(|resolution| &resolution.topics);
-            has_other_topics |= before.map_or(!topics.is_empty(), |before| *before != topics);
+            let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);
-            resolutions.push((regex, Resolution { topics, version, time }));
+            let resolution = Resolution { topics, version, time };
+            if self.admit_resolution(regex, &resolution) {
+                resolutions.push((regex, resolution, is_changed));
+            }
         }
-        if has_other_topics && !self.journal.fits_batch(self.records_size(resolved.topics)) {
+        let is_any_changed = resolutions.iter().any(|&(_, _, is_changed)| is_changed);
+        if is_any_changed && !self.journal.fits_batch(self.records_size(resolved.topics)) {
             // The write will be split, and a log that ends within it needs the new epoch too.
             self.refresh_after_resolution(true)?;
         }
-        for (regex, resolution) in resolutions {
-            self.quota().check(self.group.resolution_growth(regex, &resolution))?;
-            self.write(Change::Expression(regex, Some(resolution)));
-            self.journal.split_point();
+        let mut has_other_topics = false;
+        for (regex, resolution, is_changed) in resolutions {
+            // Those before it may have taken its room.
+            if self.admit_resolution(regex, &resolution) {
+                has_other_topics |= is_changed;
+                self.write(Change::Expression(regex, Some(resolution)));
+                self.journal.split_point();
+            }
         }
         self.refresh_after_resolution(has_other_topics)
+    }
+
+    /// Whether the limit of bytes has room for a resolution. If not, the regex keeps the topics
+    /// that it has, and the group backs off.
+    fn admit_resolution(&mut self, regex: &str, resolution: &Resolution) -> bool {
+        let checked = self.quota().check(self.group.resolution_growth(regex, resolution));
+        if let Err(limit) = checked {
+            warn!(group = self.id, regex, %limit, "a regular expression was not resolved");
+            self.backoff.resolution_failed(self.now);
+        }
+        checked.is_ok()
     }
 }

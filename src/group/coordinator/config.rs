@@ -35,17 +35,22 @@ use crate::group::offsets::OffsetsConfig;
 ///
 /// # The size of a group
 ///
-/// A target assignment, the topics of regular expressions and a deletion are split into several
-/// [batches](Self::with_batch_max_bytes). What must be atomic is one batch whatever its size, and
-/// the log may refuse it. With the default of 1 MiB:
+/// A target assignment, the topics of regular expressions, a `LeaveGroup` and a deletion are split
+/// into several [batches](Self::with_batch_max_bytes). What must be atomic is one batch whatever
+/// its size, and the log may refuse it. With the default of 1 MiB:
 ///
 /// | one batch holds | about | beyond that |
 /// | --- | --- | --- |
 /// | the assignment of one member | 130,000 partitions | its heartbeat fails |
 /// | the topics of one regular expression | 1 MiB of names | it stays unresolved |
-/// | a classic group | 5,000 members | the leader's `SyncGroup` fails |
+/// | a classic group | 5,000 members | members are removed until it fits |
 /// | an upgrade to a consumer group | 2,500 members | the new consumer's heartbeat fails, and the group stays classic |
-/// | a downgrade to a classic group | 2,500 members | the group stays a consumer group |
+/// | a downgrade to a classic group | 2,500 members | the group stays a consumer group; the request that caused it fails, and a retry within 5 s succeeds |
+///
+/// When the log refuses the assignments of a classic group for their size, the group goes on
+/// without its outsized members, and then without its newest. They get `GROUP_MAX_SIZE_REACHED`, as
+/// does any new member that does not fit. The group shrinks to the configured batch size, so set
+/// that to what the log takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// What groups and offsets have in common: how they are written, and how long they are kept.

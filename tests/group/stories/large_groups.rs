@@ -1,9 +1,11 @@
 //! Groups whose changes exceed one batch of the log, and work that is not repeated at once.
 
-use super::host::{GROUP, Host, SESSION_MS, joining};
+use super::classic_client::Client;
+use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_MS, joining};
 use super::requests::{borrowed, code, names};
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig,
+    ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupAnswer,
+    GroupConfig, LeaveGroup, LeavingMember,
 };
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::BTreeSet;
@@ -173,6 +175,152 @@ fn a_regex_that_no_batch_holds_neither_blocks_nor_rebalances_the_others() {
         join_all(&mut host);
         assert_eq!(targets(&mut host), 4);
         epochs.push(host.group().epoch);
+    }
+    assert_eq!(epochs, [epochs[0]; 3]);
+}
+
+/// So many classic members, which have joined the first generation. The first one leads.
+fn classic_group(host: &mut Host, members: usize) -> Vec<Client> {
+    let names = names("i", members).into_iter();
+    let mut clients: Vec<_> = names.map(|name| Client::new(name.leak(), &["a"])).collect();
+    rejoin(host, &mut clients);
+    for _ in 0..members.min(2) {
+        let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
+        for client in &mut clients {
+            client.take(&responses);
+        }
+    }
+    clients
+}
+
+fn rejoin(host: &mut Host, clients: &mut [Client]) {
+    for index in 0..clients.len() {
+        let responses = clients[index].join(host);
+        for client in &mut *clients {
+            client.take(&responses);
+        }
+    }
+}
+
+/// The leader assigns the same to all.
+fn assign(host: &mut Host, clients: &[Client], each: Partitions<'_>) -> Result<(), ErrorCode> {
+    let assignments: Vec<_> = clients.iter().map(|client| (client, each)).collect();
+    clients[0].sync(host, &assignments).map(drop).map_err(|error| error.code())
+}
+
+const ONE: Partitions<'_> = &[("a", &[0])];
+
+#[test]
+fn a_classic_group_that_exceeds_a_batch_goes_on_without_its_newest_members() {
+    let mut host = host();
+    let mut clients = classic_group(&mut host, 24);
+    assert_eq!(assign(&mut host, &clients, ONE), Err(ErrorCode::RebalanceInProgress));
+    let kept = host.groups.stats().members as usize;
+    assert!((14..24).contains(&kept), "{kept}");
+    for mut removed in clients.split_off(kept) {
+        assert_eq!(removed.heartbeat(&mut host), Err(ClassicGroupError::UnknownMember));
+        removed.member_id.clear();
+        assert_eq!(code(&removed.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+    }
+    rejoin(&mut host, &mut clients);
+    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+
+    let mut restarted = Client::new("i-1", &["a"]);
+    assert_eq!(code(&restarted.join(&mut host)), ErrorCode::None);
+    let mut new = Client::new("i-99", &["a"]);
+    assert_eq!(code(&new.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(clients[0].heartbeat(&mut host), Ok(()));
+    leave(&mut host, &names("i", 2));
+    assert_eq!(code(&new.join(&mut host)), ErrorCode::None);
+}
+
+#[test]
+fn a_classic_member_whose_metadata_outgrows_a_batch_is_removed_alone() {
+    let mut host = host();
+    let mut clients = classic_group(&mut host, 4);
+    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+    clients[0].metadata = vec![0; MAX_BYTES].into();
+    rejoin(&mut host, &mut clients);
+    assert_eq!(assign(&mut host, &clients, ONE), Err(ErrorCode::GroupMaxSizeReached));
+    let mut large = clients.remove(0);
+    large.member_id.clear();
+    assert_eq!(code(&large.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+    clients.insert(1, Client::new("new", &["a"]));
+    rejoin(&mut host, &mut clients);
+    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+    assert_eq!(host.groups.stats().members, 4);
+}
+
+#[test]
+fn a_classic_assignment_that_no_batch_holds_is_refused_and_the_group_can_start_again() {
+    let mut host = host();
+    let clients = classic_group(&mut host, 1);
+    let wide = [("a", &[0; MAX_BYTES][..])];
+    assert_eq!(assign(&mut host, &clients, &wide), Err(ErrorCode::GroupMaxSizeReached));
+    let clients = classic_group(&mut host, 1);
+    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+}
+
+#[test]
+fn a_classic_group_may_exceed_a_batch_if_the_log_takes_it() {
+    let mut host = host();
+    host.max_bytes = usize::MAX;
+    let clients = classic_group(&mut host, 24);
+    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+    assert_eq!(code(&Client::new("new", &["a"]).join(&mut host)), ErrorCode::None);
+}
+
+/// An administrator removes static members. Returns whether all have left.
+fn leave(host: &mut Host, instance_ids: &[String]) -> bool {
+    let members =
+        instance_ids.iter().map(|id| LeavingMember { member_id: "", instance_id: Some(id) });
+    let leave = LeaveGroup { group_id: GROUP, members: &members.collect::<Vec<_>>() };
+    let response = host.call(|groups, env| groups.leave(REQUEST, &leave, env)).pop();
+    matches!(response, Some(GroupAnswer::Leave(Ok(all))) if all.iter().all(|it| it.result.is_ok()))
+}
+
+#[test]
+fn a_leave_that_exceeds_a_batch_is_split_and_may_end_after_any_of_its_batches() {
+    let ids = names("i", 100);
+    for taken in 0.. {
+        assert!(taken < 20, "the members never leave");
+        let mut host = host();
+        for id in &ids {
+            host.beat(&ConsumerHeartbeat { instance_id: Some(id), ..joining(id, &["a"]) });
+        }
+        host.join("classic", &["a"], &[]);
+        host.writes_left = taken;
+        let has_left = leave(&mut host, &ids);
+        host.writes_left = usize::MAX;
+        let live = host.group();
+        host.reload();
+        assert_eq!(host.group(), live, "after {taken} batches");
+        host.join("classic", &["a"], &[]);
+        assert_eq!(targets(&mut host), 2);
+        if has_left {
+            assert!(taken > 2 && live.members.len() == 1, "{taken} batches");
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_regex_beyond_the_limit_of_bytes_neither_blocks_nor_rebalances_the_others() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
+    let topics = names("t", 2_000);
+    let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
+    let mut epochs = Vec::new();
+    for round in 0..4 {
+        for (regex, _) in resolved {
+            assert_eq!(host.join_with_regex(GROUP, regex, regex), ErrorCode::None);
+        }
+        if round > 0 {
+            assert_eq!(targets(&mut host), 4);
+            epochs.push(host.group().epoch);
+        }
+        host.resolve(GROUP, &resolved);
+        assert!(host.groups.stats().bytes < 100_000);
+        host.pass(10_001);
     }
     assert_eq!(epochs, [epochs[0]; 3]);
 }
