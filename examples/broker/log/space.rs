@@ -14,6 +14,8 @@ use std::sync::Arc;
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER: usize = 78;
+/// What deleting records takes before it frees anything: the file `start`, and a snapshot.
+const DELETION: usize = 2 * BLOCK;
 
 static FULL: Trouble = Trouble::new();
 static FAILED: Trouble = Trouble::new();
@@ -77,7 +79,9 @@ impl Log {
         };
         let open = self.producers.first_undecided_offset();
         let for_markers = open.map_or(0, |_| BLOCK + self.producers.producer_count() * MARKER);
-        self.usage.reserve.set(if self.files.is_some() { for_compaction + for_markers } else { 0 });
+        let for_deletion = if self.rules.may_delete && self.size() > 0 { DELETION } else { 0 };
+        let claim = for_compaction + for_markers + for_deletion;
+        self.usage.reserve.set(if self.files.is_some() { claim } else { 0 });
     }
 
     /// The size at which a segment is rolled. Compaction holds a copy of one in memory.

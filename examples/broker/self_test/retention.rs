@@ -63,7 +63,7 @@ async fn keys(client: &mut Client, topic: &Named) -> Result<Vec<(i64, Vec<u8>)>,
 }
 
 /// A batch of one record, as its producer sends it.
-fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
+pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
     let header = BatchHeader::new(Timestamp::from_millis(timestamp));
     let batch = Batch::of_coordinator(header, [(key, Some(&b"value"[..]))].into_iter())?;
     Ok(batch.place(0, -1))

@@ -2,15 +2,17 @@
 
 use super::Subject;
 use super::client::{Client, Named, batch, encode};
+use super::configs::create_with;
 use super::crash::Directory;
+use super::retention::keyed;
 use super::transactional::Transactional;
 use super::transactions::{committed, seen};
 use crate::args::Args;
 use crate::broker::{Broker, lock};
 use crate::internal::GROUPS;
 use crate::log::{Isolation, Wish};
-use crate::storage::disk::injection;
-use crate::{fields, records};
+use crate::storage::disk::{BLOCK, injection};
+use crate::{fields, records, upkeep};
 use kafka_coordination::producer::{Compression, Record, RecordBatch};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -114,6 +116,98 @@ async fn write_while_failing(successes: usize, failures: usize) {
         let (_, _, aborted) = seen(&committed(&subject, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
+}
+
+/// Leaves no disk space but the reserve. Returns the topic whose records were refused.
+async fn fill_disk(client: &mut Client, directory: &Directory) -> Named {
+    let topic = client.create("filler", 1).await.unwrap();
+    assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
+    injection::fill_disk(directory.path());
+    // Records first take what the file has beyond all claims, which may be as much again.
+    for _ in 0..1_000 {
+        match client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0 {
+            0 => {}
+            56 => return topic,
+            code => panic!("error {code}"),
+        }
+    }
+    panic!("the disk does not fill");
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
+    let directory = Directory::new("reserve-groups").unwrap();
+    let (_subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", 200).await.unwrap();
+    // The tombstones repeat the id, and take more than the base of the reserve.
+    let id = "g".repeat(500);
+    assert!(commit(&mut client, &id, &topic, 200, 1).await);
+    let filler = fill_disk(&mut client, &directory).await;
+    assert!(!commit(&mut client, "new", &topic, 10, 1).await);
+
+    assert!(delete(&mut client, &id).await);
+    assert!(commit(&mut client, "new", &topic, 10, 2).await);
+    super::topics::delete(&mut client, &filler).await.unwrap();
+    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 0));
+    injection::clear();
+
+    let image = directory.crash("reserve-groups-image").unwrap();
+    let (subject, mut client) = start(stored(&image)).await;
+    assert!(offsets(&mut client, &id).await.is_empty());
+    assert_eq!(offsets(&mut client, "new").await, [2; 10]);
+    assert!(subject.broker.topics().by_name("filler").is_none());
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transaction() {
+    const PARTITIONS: i32 = 40;
+    let directory = Directory::new("reserve-records").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", PARTITIONS).await.unwrap();
+    for partition in 0..PARTITIONS {
+        let records = batch(&[1, 2], BLOCK).unwrap();
+        assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
+    }
+    let open = client.create("open", 1).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
+    fill_disk(&mut client, &directory).await;
+
+    let topics = subject.broker.topics();
+    let delete_before = |offset| {
+        for log in &topics.by_name("t").unwrap().logs {
+            let deleted = lock(log).delete_records(offset, subject.broker.timestamp());
+            assert_eq!(deleted.map_err(|refusal| refusal.code), Ok(offset));
+        }
+    };
+    // This frees no segment.
+    delete_before(1);
+    assert_eq!(producer.end(false).await.unwrap(), 0);
+    let found = seen(&committed(&subject, &open).await.unwrap());
+    assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
+    delete_before(2);
+    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 2));
+    injection::clear();
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_compaction() {
+    const KEY: usize = 5 * BLOCK;
+    let directory = Directory::new("reserve-compaction").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
+    let topic = create_with(&mut client, "t", &configs).await.unwrap();
+    // Ten keys twice in one segment, and one more in the next.
+    for (key, timestamp) in (0..20).map(|it| (it % 10, 1)).chain([(10, 10)]) {
+        let records = keyed(&vec![key; KEY], timestamp).unwrap();
+        assert_eq!(client.produce(&topic, 0, records).await.unwrap().0, 0);
+    }
+    let filler = fill_disk(&mut client, &directory).await;
+
+    upkeep::compact_logs(&subject.broker);
+    assert_eq!(lock(&subject.broker.topics().by_name("t").unwrap().logs[0]).size() / KEY, 11);
+    assert_eq!(client.produce(&filler, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0, 0);
+    injection::clear();
 }
 
 #[tokio::test]

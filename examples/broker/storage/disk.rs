@@ -37,6 +37,8 @@ pub(crate) fn write_all(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     #[cfg(test)]
     injection::check()
         .or_else(|error| file.write_all(&bytes[..bytes.len() / 2]).and(Err(error)))?;
+    #[cfg(test)]
+    injection::check_space(file, bytes.len())?;
     file.write_all(bytes)
 }
 
@@ -124,12 +126,45 @@ pub(crate) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
 /// Failures of the changes that the current thread makes.
 #[cfg(test)]
 pub(crate) mod injection {
-    use std::cell::Cell;
+    use super::BLOCK;
+    use std::cell::{Cell, RefCell};
+    use std::fs::{self, File};
     use std::io;
+    use std::path::{Path, PathBuf};
 
     thread_local! {
         /// How many changes still succeed, and how many fail after them.
         static PLAN: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+        /// A directory, and how many blocks its files may take.
+        static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
+    }
+
+    /// Fails if the blocks for so many more bytes in the file exceed the capacity.
+    pub(super) fn check_space(file: &File, bytes: usize) -> io::Result<()> {
+        let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
+        let len = file.metadata()?.len();
+        let more = blocks(len + bytes as u64) - blocks(len);
+        if blocks_in(&directory)? + more > capacity {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    fn blocks(bytes: u64) -> u64 {
+        bytes.div_ceil(BLOCK as u64)
+    }
+
+    fn blocks_in(path: &Path) -> io::Result<u64> {
+        if path.is_dir() {
+            fs::read_dir(path)?.map(|entry| blocks_in(&entry?.path())).sum()
+        } else {
+            Ok(blocks(fs::metadata(path)?.len()))
+        }
+    }
+
+    /// From now on the files in this directory get only blocks that others in it have freed.
+    pub(crate) fn fill_disk(directory: &Path) {
+        CAPACITY.set(Some((directory.to_owned(), blocks_in(directory).unwrap())));
     }
 
     pub(super) fn check() -> io::Result<()> {
@@ -156,6 +191,7 @@ pub(crate) mod injection {
 
     pub(crate) fn clear() {
         fail_after(0, 0);
+        CAPACITY.set(None);
     }
 
     /// Whether the next change fails.
