@@ -26,8 +26,8 @@ def wait(what, condition, seconds=WAIT_SECONDS):
 # More than a follower of Kafka's fetches of a snapshot at once (controller.quorum.fetch.snapshot.max.bytes).
 SNAPSHOT_BYTES = 1 << 20
 
-# What a leader of Kafka's says, and what one of the example, before each voter has told it what it supports.
-UNKNOWN_SUPPORT = "not all of the voters support it|or did not tell"
+# The errors of Kafka's leader and of the example's, until each voter has reported what it supports.
+UNKNOWN_SUPPORT = "not all of the voters support it|or has not reported it"
 
 FEATURES = "org.apache.kafka.tools.FeatureCommand"
 
