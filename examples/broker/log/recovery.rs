@@ -187,8 +187,10 @@ impl Verified {
         log.files = Some(files);
         log.compacted_until = log.start();
         log.delete_segments()?;
-        log.drop_stray_snapshots()?;
         log.rebuild_producers(now, &mut recovered)?;
+        // Not earlier: after a crash in a roll, a stray snapshot may be the only trace of a
+        // producer whose records were deleted.
+        log.drop_stray_snapshots()?;
         // There is one replica, and it has everything.
         log.producers.on_high_watermark(log.end());
         log.account();

@@ -112,6 +112,23 @@ fn a_process_may_end_before_any_change_of_a_file() {
     }
 }
 
+/// Only a snapshot has the sequence of this producer, and it belongs to no segment.
+#[test]
+fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
+    let write = |producer| Step::Write { producer, records: vec![(0, None)] };
+    for changes in 0..20 {
+        let mut world = World::new(config(true), true, "producer");
+        world.step(write(0));
+        world.step(Step::EndTransaction { producer: 0, commits: true });
+        world.step(Step::DeleteRecords(50));
+        world.step(Step::EndAfter(changes));
+        (0..12).for_each(|_| world.step(write(NOBODY)));
+        injection::clear();
+        world.step(write(0));
+        world.check();
+    }
+}
+
 /// The process goes on, so an append that is acknowledged counts, and one that is refused does not.
 #[test]
 fn any_change_of_a_file_may_fail() {

@@ -9,10 +9,10 @@ use crate::records::Records;
 use crate::self_test::crash::Directory;
 use crate::settings::{Defaults, Given, Settings};
 use crate::storage::disk::injection;
-use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerConfig, TransactionVersion, Verify,
 };
+use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -281,6 +281,7 @@ impl World {
         match appended {
             Ok(appended) => assert_eq!(appended.base_offset, self.end),
             Err(_) if !self.crashes => return,
+            Err(refusal) if self.may_have_lost_sequence(&sent, refusal.code) => return,
             Err(refusal) => {
                 assert!(injection::is_failing(), "{refusal:?}");
                 // Nobody was told whether it is stored, and both are right.
@@ -292,6 +293,14 @@ impl World {
             }
         }
         self.note(sent, batch);
+    }
+
+    /// A snapshot that cannot be written fails nothing, so that a full disk can be emptied. After a
+    /// restart the sequence of a producer whose records were all deleted is then unknown.
+    fn may_have_lost_sequence(&self, sent: &Sent, code: ErrorCode) -> bool {
+        let Sent::Records(producer, _) = sent else { return false };
+        let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.gone_until);
+        self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
     /// Takes note of what was stored.
