@@ -60,7 +60,7 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         host.catch_up(end);
         assert_eq!(host.leader_changes(), [(Some(1), 6)]);
         host.tick();
-        assert_eq!(host.leader_changes(), [(Some(1), 6)], "it hears it once");
+        assert_eq!(host.leader_changes(), [(Some(1), 6)], "one leader change is reported");
     }
 }
 

@@ -13,8 +13,8 @@ use kafka_coordination::producer::Origin;
 use proptest::prelude::*;
 use std::sync::Arc;
 use world::{
-    DELETE_RETENTION_MS, KEYS, NOBODY, PRODUCERS, RETENTION_MS, Sent, Step, TRANSACTIONAL, Value,
-    World, config, read,
+    DELETE_RETENTION_MS, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Sent, Step, TRANSACTIONAL,
+    Value, World, config, read,
 };
 
 /// What clients do, and what goes because of its age.
@@ -24,7 +24,7 @@ fn use_of_log() -> impl Strategy<Value = Step> {
         12 => (0..PRODUCERS, records).prop_map(|(producer, records)| Step::Write { producer, records }),
         5 => (0..TRANSACTIONAL, any::<bool>())
             .prop_map(|(producer, commits)| Step::EndTransaction { producer, commits }),
-        2 => (0..NOBODY).prop_map(|producer| Step::Retry { producer }),
+        2 => (0..NON_IDEMPOTENT).prop_map(|producer| Step::Retry { producer }),
         1 => Just(Step::DeleteOld),
         1 => (0_i64..=100).prop_map(Step::DeleteRecords),
     ]
@@ -75,7 +75,7 @@ fn rounds() -> impl Iterator<Item = Step> {
         [
             write(0, 0, Some(round)),
             write(1, 1, Some(round)),
-            write(NOBODY, 2, Some(round).filter(|round| round % 2 == 0)),
+            write(NON_IDEMPOTENT, 2, Some(round).filter(|round| round % 2 == 0)),
             end(0, false),
             write(0, 3, Some(round)),
             write(2, 4, Some(round)),
@@ -103,7 +103,7 @@ fn a_process_may_end_before_any_change_of_a_file() {
             world.check();
             world.step(Step::Restart);
             world.check();
-            (0..NOBODY).for_each(|producer| world.step(Step::Retry { producer }));
+            (0..NON_IDEMPOTENT).for_each(|producer| world.step(Step::Retry { producer }));
             if !has_ended {
                 assert!(changes > 60, "{changes}");
                 break;
@@ -115,16 +115,15 @@ fn a_process_may_end_before_any_change_of_a_file() {
 /// Only a snapshot has the sequence of this producer, and it belongs to no segment.
 #[test]
 fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
-    let write = |producer| Step::Write { producer, records: vec![(0, None)] };
     for changes in 0..20 {
         let mut world = World::new(config(true), true, "producer");
-        world.step(write(0));
+        write(&mut world, 0, &[(0, None)]);
         world.step(Step::EndTransaction { producer: 0, commits: true });
         world.step(Step::DeleteRecords(50));
         world.step(Step::EndAfter(changes));
-        (0..12).for_each(|_| world.step(write(NOBODY)));
+        (0..12).for_each(|_| write(&mut world, NON_IDEMPOTENT, &[(0, None)]));
         injection::clear();
-        world.step(write(0));
+        write(&mut world, 0, &[(0, None)]);
         world.check();
     }
 }
@@ -174,7 +173,7 @@ fn offsets(world: &World) -> Vec<i64> {
 fn earlier_values_go_but_for_those_in_the_last_segment() {
     let mut world = world(|_, _| {});
     for value in 0..4 {
-        write(&mut world, NOBODY, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
+        write(&mut world, NON_IDEMPOTENT, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
     }
     world.step(Step::Compact);
     assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
@@ -187,17 +186,17 @@ fn earlier_values_go_but_for_those_in_the_last_segment() {
 #[test]
 fn a_key_without_a_value_stays_for_its_time() {
     let mut world = world(|_, _| {});
-    write(&mut world, NOBODY, &[(0, Some(0))]);
-    write(&mut world, NOBODY, &[(0, None)]);
-    write(&mut world, NOBODY, &[(1, Some(0))]);
+    write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
+    write(&mut world, NON_IDEMPOTENT, &[(0, None)]);
+    write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
     world.step(Step::Compact);
     assert_eq!(offsets(&world), [1, 2]);
     world.now += DELETE_RETENTION_MS - 1;
-    write(&mut world, NOBODY, &[(2, Some(0))]);
+    write(&mut world, NON_IDEMPOTENT, &[(2, Some(0))]);
     world.step(Step::Compact);
     assert_eq!(offsets(&world), [1, 2, 3]);
     world.now += 1;
-    write(&mut world, NOBODY, &[(3, Some(0))]);
+    write(&mut world, NON_IDEMPOTENT, &[(3, Some(0))]);
     world.step(Step::Compact);
     assert_eq!(offsets(&world), [2, 3, 4]);
 }
@@ -210,11 +209,11 @@ fn enough_must_be_new_or_old() {
     });
     let is_compacted = |world: &World| compact(&world.log, world.time()).unwrap();
     for key in 0..5 {
-        write(&mut world, NOBODY, &[(key, Some(0))]);
+        write(&mut world, NON_IDEMPOTENT, &[(key, Some(0))]);
     }
     assert!(is_compacted(&world), "all is new");
-    write(&mut world, NOBODY, &[(0, Some(1))]);
-    write(&mut world, NOBODY, &[(0, Some(2))]);
+    write(&mut world, NON_IDEMPOTENT, &[(0, Some(1))]);
+    write(&mut world, NON_IDEMPOTENT, &[(0, Some(2))]);
     assert!(!is_compacted(&world), "two of six batches are new");
     world.now += 101;
     assert!(is_compacted(&world), "and have waited for too long");
@@ -224,7 +223,7 @@ fn enough_must_be_new_or_old() {
 fn young_records_and_open_transactions_are_left_alone() {
     let mut world = world(|_, compaction| compaction.min_lag_ms = 100);
     let is_compacted = |world: &World| compact(&world.log, world.time()).unwrap();
-    for producer in [NOBODY, NOBODY, 0, NOBODY, NOBODY] {
+    for producer in [NON_IDEMPOTENT, NON_IDEMPOTENT, 0, NON_IDEMPOTENT, NON_IDEMPOTENT] {
         write(&mut world, producer, &[(0, Some(0))]);
     }
     assert!(!is_compacted(&world), "the records are young");
@@ -237,7 +236,7 @@ fn young_records_and_open_transactions_are_left_alone() {
 /// Writes two batches, compacts the log, and lets keys without a value reach their age.
 fn go_on(world: &mut World, producer: i64, key: u8) {
     write(world, producer, &[(key, Some(0))]);
-    write(world, NOBODY, &[(key + 1, Some(0))]);
+    write(world, NON_IDEMPOTENT, &[(key + 1, Some(0))]);
     world.step(Step::Compact);
     world.now += DELETE_RETENTION_MS;
 }
@@ -246,7 +245,7 @@ fn go_on(world: &mut World, producer: i64, key: u8) {
 fn a_transaction_is_not_open_again_whose_marker_has_gone() {
     let mut world = world(|rules, _| rules.segment_bytes = 160);
     write(&mut world, 0, &[(0, Some(0))]);
-    write(&mut world, NOBODY, &[(1, Some(0))]);
+    write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
     // Here a snapshot is taken.
     write(&mut world, 2, &[(2, Some(0))]);
     world.send(Sent::Marker(0, false));
@@ -271,7 +270,7 @@ fn aborted_records_are_not_seen_while_their_segments_go() {
             world.send(Sent::Marker(0, false));
         }
         world.now += RETENTION_MS + 1;
-        write(&mut world, NOBODY, &[(0, Some(1))]);
+        write(&mut world, NON_IDEMPOTENT, &[(0, Some(1))]);
         injection::crash_after(changes);
         world.step(Step::DeleteOld);
         world.check();
@@ -290,7 +289,7 @@ fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
     config.space = Arc::new(Space { compaction_bytes: 200, ..Space::default() });
     let mut world = World::new(config, true, "producer");
     for value in [Some(1), None] {
-        write(&mut world, NOBODY, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
+        write(&mut world, NON_IDEMPOTENT, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
     }
     world.step(Step::Reclaim);
     assert!(offsets(&world).is_empty());

@@ -22,7 +22,7 @@ pub(super) const TRANSACTIONAL: i64 = 2;
 pub(super) const PRODUCERS: i64 = 4;
 /// This one has another epoch in each transaction, as in version 2 of them.
 pub(super) const EPOCH_EACH: i64 = 1;
-pub(super) const NOBODY: i64 = PRODUCERS - 1;
+pub(super) const NON_IDEMPOTENT: i64 = PRODUCERS - 1;
 
 /// Keys are below.
 pub(super) const KEYS: u8 = 12;
@@ -239,7 +239,7 @@ impl World {
         match sent {
             Sent::Records(producer, records) => {
                 let mut header = BatchHeader::new(self.time());
-                if *producer != NOBODY {
+                if *producer != NON_IDEMPOTENT {
                     header.producer_id = *producer;
                     (header.producer_epoch, header.base_sequence) = self.sequence(*producer);
                     header.is_transactional = *producer < TRANSACTIONAL;
