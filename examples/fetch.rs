@@ -21,7 +21,7 @@ const RECORD_BYTES: u32 = 100;
 
 /// A broker with one topic.
 struct Broker {
-    /// Where the log of each partition ends.
+    /// The log end offset of each partition.
     logs: BTreeMap<i32, i64>,
     image: ClusterImage,
     cache: FetchCache,
@@ -56,7 +56,7 @@ fn main() -> Result<(), ImageError> {
     consumer.fetch(&mut broker, "it has read partition 2");
     broker.cache.close(session_id);
     consumer.fetch(&mut broker, "the broker forgets the session");
-    consumer.fetch(&mut broker, "the consumer starts anew");
+    consumer.fetch(&mut broker, "the consumer restarts");
     Ok(())
 }
 
@@ -97,12 +97,12 @@ impl Broker {
             reads.push(read.with_records(records * RECORD_BYTES));
             found.push((wanted.partition, end));
         }
-        let answer = self.cache.finish(context, &mut reads, &mut self.random, now);
+        let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         let head = ResponseHead {
             version: request.version,
-            error: answer.error,
-            session_id: answer.session_id,
-            throttle_time_ms: answer.throttle_time_ms,
+            error: response.error,
+            session_id: response.session_id,
+            throttle_time_ms: response.throttle_time_ms,
         };
         let carried = reads.iter().zip(&found).filter(|(read, _)| read.is_included());
         let partitions = carried.map(|(_, &partition)| partition).collect();
@@ -114,12 +114,12 @@ impl Consumer {
     /// Sends a request, takes the response and prints a line. Returns the id of the session.
     fn fetch(&mut self, broker: &mut Broker, happens: &str) -> i32 {
         broker.clock.advance(500);
-        let mut wish = self.session.wish();
+        let mut builder = self.session.wish();
         for (&partition, &fetch_offset) in &self.offsets {
             let params = FetchParams::new(fetch_offset, 1 << 20);
-            wish.add(ORDERS, "orders", &PartitionRequest { partition, params });
+            builder.add(ORDERS, "orders", &PartitionRequest { partition, params });
         }
-        let plan = wish.build();
+        let plan = builder.build();
         let topics = plan.topics(VERSION);
         let wanted: Vec<_> = topics
             .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)))

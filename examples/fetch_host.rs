@@ -99,13 +99,13 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
         found.push((id, name, data));
     }
     let (cache, random) = &mut *broker.sessions();
-    let answer = cache.finish(context, &mut reads, random, broker.clock.monotonic());
+    let response = cache.finish(context, &mut reads, random, broker.clock.monotonic());
     let topics = response_topics(request.version, &reads, found).into_iter().map(|topic| {
         let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         wire::Topic { id: *topic.id.as_bytes(), name, partitions: topic.partitions }
     });
     let topics = topics.collect();
-    wire::FetchResponse { error: answer.error, session_id: answer.session_id, topics }
+    wire::FetchResponse { error: response.error, session_id: response.session_id, topics }
 }
 
 /// The partitions of a message, each with its topic.

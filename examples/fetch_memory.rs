@@ -46,9 +46,9 @@ fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
                 let context = cache.begin(&request, &|_| Some(name.clone()), Monotonic::default());
                 let mut reads: Vec<_> =
                     cache.visit(&context).map(|it| PartitionRead::new(it.slot, 1, 0)).collect();
-                let answer = cache.finish(context, &mut reads, &mut random, Monotonic::default());
+                let response = cache.finish(context, &mut reads, &mut random, Monotonic::default());
                 next = match next {
-                    FetchMetadata::INITIAL => FetchMetadata::new_incremental(answer.session_id),
+                    FetchMetadata::INITIAL => FetchMetadata::new_incremental(response.session_id),
                     next => next.next_incremental(),
                 };
                 request.topics = &[];

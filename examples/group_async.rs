@@ -1,6 +1,6 @@
-//! Groups in an asynchronous broker: a task for each partition of `__consumer_offsets`, and an
-//! inbox in front of it. While the log writes, requests continue, and what they write gathers into
-//! the next append. `docs/embedding.md` lists what a broker adds.
+//! Groups in an asynchronous broker: a task and a channel for each partition of
+//! `__consumer_offsets`. While a write is in flight, requests continue, and their records are
+//! buffered for the next append. `docs/embedding.md` lists what a broker adds.
 //!
 //! `cargo run --example group_async`
 
@@ -55,7 +55,7 @@ struct Task {
     random: SeededRandom,
     waiting: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
     requests: u64,
-    /// The append that is out, with the offsets that it gets. There is one at most.
+    /// The append in flight, with its offsets. There is at most one.
     append: JoinSet<(GroupWriteId, Result<Range<i64>, ErrorCode>)>,
     log: Log,
 }
@@ -99,10 +99,10 @@ impl Task {
                     if count == 0 {
                         break;
                     }
-                    for Request { call, answer } in requests.drain(..) {
+                    for Request { call, answer: response } in requests.drain(..) {
                         self.requests += 1;
                         let id = RequestId(self.requests);
-                        self.waiting.insert(id, answer);
+                        self.waiting.insert(id, response);
                         self.call(|groups, env| call(groups, id, env));
                     }
                 }
@@ -128,9 +128,9 @@ impl Task {
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => self.append(&write),
-                GroupEffect::Answer { request, answer } => {
+                GroupEffect::Answer { request, answer: response } => {
                     // A client that is gone does not want its response.
-                    let _ = self.waiting.remove(&request).map(|client| client.send(answer));
+                    let _ = self.waiting.remove(&request).map(|client| client.send(response));
                 }
                 // A host that does not look topics up refuses regular expressions:
                 // `TopicExpression::compiles`.
@@ -162,7 +162,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// Asks the coordinator of a group. The lock is held to find it, not while it works.
+    /// Sends a request to the coordinator of a group. The lock is held only for the lookup.
     async fn ask(
         &self,
         group_id: &str,
@@ -172,15 +172,15 @@ impl Broker {
             let mut coordinators = self.coordinators.lock().unwrap_or_else(PoisonError::into_inner);
             coordinators.find(group_id).map_err(|error| error.code())?.clone()
         };
-        let (answer, answered) = oneshot::channel();
-        let request = Request { call: Box::new(call), answer };
+        let (response, answered) = oneshot::channel();
+        let request = Request { call: Box::new(call), answer: response };
         coordinator.send(request).await.map_err(|_| ErrorCode::NotCoordinator)?;
         answered.await.map_err(|_| ErrorCode::NotCoordinator)
     }
 
     async fn commit(&self, group_id: Arc<str>, offset: i64) -> ErrorCode {
         let group = Arc::clone(&group_id);
-        let answer = self.ask(&group_id, move |groups, id, env| {
+        let response = self.ask(&group_id, move |groups, id, env| {
             let orders = OffsetToCommit {
                 topic: "orders",
                 topic_id: ORDERS,
@@ -194,7 +194,7 @@ impl Broker {
                 CommitOffsets { group_id: &group, caller, retention_ms: None, offsets: &[orders] };
             groups.commit_offsets(id, &commit, env);
         });
-        match answer.await {
+        match response.await {
             // A commit that succeeds may still refuse some of its partitions.
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
@@ -205,7 +205,7 @@ impl Broker {
 
     async fn committed(&self, group_id: Arc<str>) -> Result<Option<i64>, ErrorCode> {
         let group = Arc::clone(&group_id);
-        let answer = self.ask(&group_id, move |groups, id, env| {
+        let response = self.ask(&group_id, move |groups, id, env| {
             let orders = OffsetToFetch { topic: "orders", topic_id: ORDERS, partition: 0 };
             let fetch = FetchOffsets {
                 group_id: &group,
@@ -216,7 +216,7 @@ impl Broker {
             };
             groups.fetch_offsets(id, &fetch, env);
         });
-        match answer.await? {
+        match response.await? {
             GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets)))) => {
                 Ok(offsets.into_iter().find_map(|it| match it {
                     FetchedOffset::Committed { offset, .. } => Some(offset),

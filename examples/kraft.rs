@@ -36,12 +36,12 @@ struct Node {
     replica: Replica,
     random: SeededRandom,
     log: Vec<LogBatch>,
-    /// What its state machine has taken in.
+    /// The records that its state machine has applied.
     applied: Vec<String>,
     is_cut_off: bool,
 }
 
-/// What travels between two nodes: a request, or the response that has its correlation.
+/// A message between two nodes: a request, or the response with its correlation id.
 struct Message {
     from: i32,
     to: i32,
@@ -71,14 +71,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("{:<30} {:<25} {:<25} node 3", "what happens", "node 1", "node 2");
     println!("{}", "-".repeat(107));
     quorum.run(3_000, "an election");
-    let first = quorum.leader().ok_or("nobody leads")?;
+    let first = quorum.leader().ok_or("there is no leader")?;
     quorum.append(first, "a")?;
     quorum.run(1_000, "a record: a");
 
     quorum.cut_off(first, true);
     quorum.append(first, "b")?;
     quorum.run(5_000, "the leader is cut off, takes b");
-    let second = quorum.leader().ok_or("nobody leads")?;
+    let second = quorum.leader().ok_or("there is no leader")?;
     quorum.append(second, "c")?;
     quorum.run(1_000, "the next one takes c");
     quorum.cut_off(first, false);
@@ -113,7 +113,7 @@ impl Node {
         Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_cut_off: false })
     }
 
-    /// Executes what concerns the log and the state machine. Sending is the network's.
+    /// Executes the effects on the log and the state machine. The network executes `Send`.
     fn carry_out(&mut self, effect: ReplicaEffect, now: Monotonic) {
         let Self { replica, random, log, applied, .. } = self;
         match effect {
@@ -128,8 +128,8 @@ impl Node {
             ReplicaEffect::Deliver { from, to } => {
                 for batch in log.iter().filter(|it| it.base_offset >= from && it.last_offset < to) {
                     if let BatchContent::Records(records) = &batch.content {
-                        let text = |record| String::from_utf8_lossy(record).into_owned();
-                        applied.extend(records.iter().map(|record| text(record)));
+                        let string = |record| String::from_utf8_lossy(record).into_owned();
+                        applied.extend(records.iter().map(|record| string(record)));
                     }
                 }
                 replica.applied(to, random, now);
@@ -178,7 +178,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// Lets time go by, and prints where the nodes are then.
+    /// Advances the clock, and prints the state of each node.
     fn run(&mut self, ms: i64, happens: &str) {
         let end = self.now.saturating_add(ms);
         while self.now < end {
@@ -199,7 +199,7 @@ impl Quorum {
         println!();
     }
 
-    /// Executes what a replica wants, until it wants nothing before its next deadline.
+    /// Executes a replica's effects until there are none before its next deadline.
     fn settle(&mut self, id: i32) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         loop {
@@ -286,12 +286,12 @@ impl Quorum {
     }
 }
 
-/// The reply of a replica as the other one receives it: with the records that a fetch asks for.
+/// The reply of a replica as its peer receives it, with the records of a fetch.
 fn response(node: &Node, reply: Reply) -> Response {
     match reply {
-        Reply::Vote(answer) => Response::Vote(answer),
-        Reply::BeginQuorumEpoch(answer) => Response::BeginQuorumEpoch(answer),
-        Reply::EndQuorumEpoch(answer) => Response::EndQuorumEpoch(answer),
+        Reply::Vote(response) => Response::Vote(response),
+        Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
+        Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(Answer { error, partition, nodes }) => {
             let partition = partition.map(|PartitionAnswer { error, leader_id, epoch, body }| {
                 let body = FetchedRecords {

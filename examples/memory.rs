@@ -1,8 +1,8 @@
 //! A broker that keeps everything in memory behind one lock, a thread a connection, with the
 //! messages of `kafka-protocol`.
 //!
-//! It was written without the crate. What brings in fetch sessions and idempotent producers stands
-//! between `// [` and `// ]`.
+//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
+//! not use the crate.
 //!
 //! `cargo run --example memory --features wire -- PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -37,7 +37,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How many each topic has.
+/// The number of partitions of each topic.
 const PARTITIONS: i32 = 3;
 /// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
 /// and `InitProducerId`.
@@ -46,7 +46,7 @@ const APIS: [[i16; 3]; 6] = [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18,
 #[derive(Default)]
 struct Log {
     end: i64,
-    /// Batches by the first offset behind them.
+    /// Batches by their end offset, exclusive.
     batches: BTreeMap<i64, Bytes>,
     // [
     producers: ProducerStates,
@@ -205,8 +205,8 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
         // [
         let Broker { sessions, random, .. } = &mut *broker;
         let random = random.get_or_insert_with(|| SeededRandom::new(1));
-        let answer = sessions.finish(context, &mut reads, random, clock.monotonic());
-        let mut response = ResponseBuilder::of(version, &answer);
+        let result = sessions.finish(context, &mut reads, random, clock.monotonic());
+        let mut response = ResponseBuilder::of(version, &result);
         for (read, (id, topic, data)) in reads.iter().zip(found) {
             if read.is_included() {
                 response.push(id, &topic, data);

@@ -1,5 +1,6 @@
-//! A partition's log that crashes: which of a producer's batches are written, which are known, and
-//! how the log builds again what it knew, from a snapshot and from the batches behind it.
+//! A partition's log that crashes: which of a producer's batches are appended, which are
+//! duplicates, and how the log rebuilds its producer state from a snapshot and the batches after
+//! it.
 //!
 //! `cargo run --example producer`
 
@@ -39,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut log = Log::open(Disk::default())?;
     log.produce("a batch of producer 1", 1, 0);
     log.produce("its next batch", 1, 10);
-    log.produce("the same again: the answer was lost", 1, 10);
+    log.produce("a retry: the response was lost", 1, 10);
     log.produce("one that skips a batch", 1, 30);
     log.roll();
     log.produce("a batch of producer 2", 2, 0);
@@ -53,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 impl Log {
-    /// Builds again what the log knew of its producers.
+    /// Rebuilds the producer state.
     fn open(disk: Disk) -> Result<Self, Box<dyn Error>> {
         let batches = disk.segments.values().flatten();
         let end = batches.map(|batch| batch.last_offset + 1).max().unwrap_or(0);

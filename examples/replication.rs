@@ -1,203 +1,230 @@
-//! Two brokers replicate a topic over a fetch session: a write, idle fetches, and a failover after
+//! Two brokers replicate a topic on the `broker` layer: a write, idle fetches, and a failover after
 //! which the old leader truncates a record that was never committed.
 //!
-//! `cargo run --features cluster --example replication`
+//! `cargo run --features cluster,wire --example replication`
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]
 
 use core::error::Error;
-use kafka_coordination::fetch::{
-    AnsweredTopic, CacheConfig, Change, ChangeTracking, FetchCache, FetchParams, FetchPartition,
-    FetchRequest, FetcherKind, FetcherSession, PartitionRead, ResponseHead, SessionPartition,
+use kafka_coordination::broker::{
+    Checkpoint, FetchResult, LogStorage, LogValidator, MetadataStep, PartitionLog, ReadRecords,
+    Replication, ReplicationEffect,
 };
-use kafka_coordination::partition::{
-    Acks, Effect, FetchData, FetchedBatch, FetchedPartition, FollowerFetch, LogOperation, LogState,
-    PartitionKey, Registration, ReplicaManager, ReplicationConfig,
+use kafka_coordination::fetch::{CacheConfig, ChangeTracking, FetchCache};
+use kafka_coordination::kraft::log::encode_data_batch;
+use kafka_coordination::metadata::record::{
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+};
+use kafka_coordination::metadata::{ClusterImage, ImageUpdate, MetadataLoader};
+use kafka_coordination::partition::{Acks, ReplicationConfig};
+use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
+use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
+use kafka_coordination::wire::partition::{
+    fetch_origin, fetched_partitions, partition_data, replica_fetch_request, replica_fetch_response,
 };
 use kafka_coordination::{
-    ErrorCode, Monotonic, RequestId, SeededRandom, TopicId, TopicIdPartition, TopicName,
+    ErrorCode, LeaderEpochs, Monotonic, RequestId, SeededRandom, Timestamp, TopicId,
+    TopicIdPartition, TopicPartition,
 };
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use std::collections::BTreeMap;
 
-type Result<T = ()> = core::result::Result<T, Box<dyn Error>>;
+type Result<T = (), E = Box<dyn Error>> = core::result::Result<T, E>;
 
 const ORDERS: TopicId = TopicId::from_u128(7);
+const FIRST: TopicIdPartition = TopicIdPartition::new(ORDERS, 0);
 const PARTITIONS: i32 = 1_000;
 const VERSION: i16 = 18;
 const BROKER_EPOCH: i64 = 1;
-const BATCH_BYTES: u32 = 100;
 /// Nothing in this example takes long enough to reach a deadline.
 const NOW: Monotonic = Monotonic::from_millis(0);
-
-struct Broker {
-    id: i32,
-    manager: ReplicaManager,
-    logs: BTreeMap<i32, Log>,
-    /// The sessions of its followers.
-    cache: FetchCache,
-    /// Its own session with the other broker.
-    session: FetcherSession,
-    random: SeededRandom,
-}
-
-/// A real log also has the records.
-struct Log {
-    key: PartitionKey,
-    batches: Vec<FetchedBatch>,
-}
-
-struct Response {
-    head: ResponseHead,
-    partitions: Vec<(i32, FetchedPartition, Vec<FetchedBatch>)>,
-}
+const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 fn main() -> Result {
     let (mut one, mut two) = (Broker::new(1)?, Broker::new(2)?);
+    let mut loader = MetadataLoader::new();
+
     println!("Broker 1 leads {PARTITIONS} partitions, and gets a write.");
-    one.register(1, 0)?;
-    two.register(1, 0)?;
-    one.produce(RequestId(1), 0)?;
+    let brokers = [1, 2].map(|broker_id| {
+        RegisterBrokerRecord { broker_id, broker_epoch: BROKER_EPOCH, ..Default::default() }.into()
+    });
+    let topic = TopicRecord { name: "orders".into(), topic_id: ORDERS }.into();
+    let partitions = (0..PARTITIONS).map(|partition_id| {
+        let (topic_id, replicas, isr) = (ORDERS, (&[1, 2]).into(), (&[1, 2]).into());
+        PartitionRecord { partition_id, topic_id, replicas, isr, leader: 1, ..Default::default() }
+            .into()
+    });
+    let update = publish(&mut loader, brokers.into_iter().chain([topic]).chain(partitions))?;
+    one.apply(&update)?;
+    two.apply(&update)?;
+    one.produce(RequestId(1), "first")?;
     for _ in 0..4 {
         two.fetch_from(&mut one)?;
     }
 
     println!("It gets another write. Before that is replicated, broker 2 is elected.");
-    one.produce(RequestId(2), 0)?;
-    one.register(2, 1)?;
-    two.register(2, 1)?;
-    two.produce(RequestId(3), 0)?;
-    for _ in 0..5 {
+    one.produce(RequestId(2), "lost")?;
+    let election = PartitionChangeRecord { topic_id: ORDERS, leader: 2, ..Default::default() };
+    let update = publish(&mut loader, [election.into()])?;
+    one.apply(&update)?;
+    two.apply(&update)?;
+    two.produce(RequestId(3), "second")?;
+    for _ in 0..3 {
         one.fetch_from(&mut two)?;
     }
 
-    let [first, second] = [&one, &two].map(|it| it.logs.get(&0).map(|log| &log.batches));
+    let [first, second] = [&one, &two].map(|it| it.logs.get(&FIRST).map(|(_, storage)| storage));
     assert_eq!(first, second);
     println!("The logs are equal.");
     Ok(())
 }
 
+/// Stands in for the controller, and for the `kraft::Replica` that fetches its log.
+fn publish<'a>(
+    loader: &mut MetadataLoader,
+    records: impl IntoIterator<Item = MetadataRecord<'a>>,
+) -> Result<ImageUpdate> {
+    let values = records.into_iter().map(|record| record.to_bytes(0));
+    let (values, mut batch) = (values.collect::<Result<Vec<_>, _>>()?, Vec::new());
+    encode_data_batch(loader.next_offset(), 1, TIME, values, &mut batch)?;
+    loader.load_batches(&batch)?;
+    Ok(loader.publish().ok_or("nothing new")?)
+}
+
+/// With threads, each log, the replication and the cache get a lock, and are locked in that order.
+struct Broker {
+    id: i32,
+    image: ClusterImage,
+    logs: BTreeMap<TopicIdPartition, (PartitionLog, Storage)>,
+    replication: Replication,
+    /// The sessions of its followers and consumers.
+    cache: FetchCache,
+    random: SeededRandom,
+}
+
 impl Broker {
     fn new(id: i32) -> Result<Self> {
-        let mut manager = ReplicaManager::new(ReplicationConfig::default(), id, NOW)?;
-        manager.set_broker_epoch(BROKER_EPOCH);
-        let (mut logs, topic) = (BTreeMap::new(), TopicName::from("orders"));
-        for index in 0..PARTITIONS {
-            let partition = TopicIdPartition::new(ORDERS, index);
-            let key = manager.open(partition, topic.clone(), LogState::default(), 2)?;
-            logs.insert(index, Log { key, batches: Vec::new() });
-        }
+        let mut replication = Replication::new(ReplicationConfig::default(), id, 0, NOW)?;
+        replication.set_broker_epoch(BROKER_EPOCH);
         let cache =
             FetchCache::new(CacheConfig::default().with_change_tracking(ChangeTracking::On));
-        let (session, random) = (FetcherSession::new(1), SeededRandom::new(1));
-        Ok(Self { id, manager, logs, cache, session, random })
+        let (image, logs, random) = (ClusterImage::new(), BTreeMap::new(), SeededRandom::new(1));
+        Ok(Self { id, image, logs, replication, cache, random })
     }
 
-    /// Applies the controller's choice of a leader to all partitions.
-    fn register(&mut self, leader_id: i32, epoch: i32) -> Result {
-        let registration = Registration {
-            leader_id: Some(leader_id),
-            leader_epoch: epoch,
-            partition_epoch: epoch,
-            replicas: &[1, 2],
-            isr: &[1, 2],
-        };
-        for log in self.logs.values() {
-            // The transition matters for coordinators, and for a replica that is removed.
-            let _ = self.manager.apply_registration(log.key, &registration, NOW)?;
+    fn apply(&mut self, update: &ImageUpdate) -> Result {
+        self.image = update.image().clone();
+        for step in self.replication.apply(update, NOW) {
+            match step {
+                MetadataStep::DeleteStrayLogs => {
+                    self.logs.retain(|id, _| !self.replication.is_stray(&self.image, *id));
+                }
+                MetadataStep::Remove { id, reason, .. } => {
+                    let (mut log, _) = self.logs.remove(&id).ok_or("no log")?;
+                    self.replication.remove(&mut log, reason);
+                }
+                MetadataStep::Open(change) => {
+                    // A log that is stored already is recovered here: `PartitionLog::recover`.
+                    let (id, topic) = (change.id, change.topic.clone());
+                    let partition = TopicPartition::new(topic, id.partition);
+                    let mut log = PartitionLog::new(partition, ProducerConfig::default());
+                    self.replication.open(change, &mut log, LeaderEpochs::new(), NOW)?;
+                    self.logs.insert(id, (log, Storage::default()));
+                }
+                MetadataStep::Update(change) => {
+                    let (log, _) = self.logs.get_mut(&change.id).ok_or("no log")?;
+                    self.replication.update(change, log, NOW)?;
+                }
+                // This broker has no coordinators.
+                MetadataStep::Resign { .. }
+                | MetadataStep::Elect { .. }
+                | MetadataStep::TopicsChanged(_) => {}
+            }
         }
         self.execute_effects()
     }
 
     /// Appends one record with `acks=all`.
-    fn produce(&mut self, request: RequestId, partition: i32) -> Result {
-        let log = self.logs.get_mut(&partition).ok_or("unknown partition")?;
-        let acks = Acks::All { request, timeout_ms: 30_000 };
-        let append = self.manager.begin_append(log.key, acks, None)?;
-        let (base_offset, leader_epoch) = (append.base_offset(), append.leader_epoch());
-        let last_offset = base_offset;
-        log.batches.push(FetchedBatch { base_offset, last_offset, leader_epoch, is_valid: true });
-        self.manager.appended(append, last_offset, NOW)?;
+    fn produce(&mut self, request: RequestId, value: &str) -> Result {
+        let records = encode_records(BatchHeader::new(TIME), [(&b""[..], Some(value.as_bytes()))])?;
+        let batch = LogValidator::default().validate(&records, 12, TIME, &mut |_, _| None)?;
+        let (log, storage) = self.logs.get_mut(&FIRST).ok_or("no log")?;
+        let append =
+            self.replication.begin_append(log, Acks::All { request, timeout_ms: 30_000 })?;
+        let appended = log.append(&batch, None, TIME, |batch| {
+            storage.0.insert(batch.offsets().end - 1, batch.parts().concat());
+            Ok(())
+        })?;
+        self.replication.appended(append, log, &appended, NOW)?;
         self.execute_effects()
     }
 
     /// The follower's side of one fetch.
     fn fetch_from(&mut self, leader: &mut Self) -> Result {
-        let (fetch, partitions) = self.manager.begin_fetch(leader.id, NOW).ok_or("none ready")?;
-        let changed = partitions.changed().map(|it| SessionPartition {
-            id: it.id.topic_id,
-            topic: it.topic,
-            partition: it.id.partition,
-            params: FetchParams {
-                fetch_offset: it.fetch_offset,
-                log_start_offset: it.log_start_offset,
-                max_bytes: 1 << 20,
-                leader_epoch: Some(it.current_leader_epoch),
-                last_fetched_epoch: it.last_fetched_epoch,
-            },
-        });
-        let plan = self.session.update(partitions.removed(), changed);
-        print!("  broker {} lists {} partitions, ", self.id, plan.to_send().len());
-
-        let mut request = FetchRequest::new(VERSION, plan.metadata());
-        request.fetcher = FetcherKind::Follower;
-        let listed = plan.topics(VERSION).flat_map(|t| t.partitions.map(move |it| (t.id, "", it)));
-        let forgotten = plan.to_forget().map(|it| (it.id, "", it.partition));
-        let response = request.with_lists(listed, forgotten, |it| leader.serve(self.id, it))?;
-
-        let partitions = response.partitions.iter().map(|(index, ..)| *index);
-        let topic = AnsweredTopic { id: ORDERS, name: "", partitions };
-        if self.session.handle_response(response.head, [topic]).is_processable() {
-            for (index, fetched, batches) in &response.partitions {
-                let Some(log) = self.logs.get_mut(index) else { continue };
-                let headers = batches.iter().copied();
-                if let Some(update) =
-                    self.manager.handle_fetch_response(&fetch, log.key, fetched, headers, NOW)
-                {
-                    log.execute(update.operation(), batches);
-                    self.manager.log_updated(update)?;
+        let replication = &mut self.replication;
+        let (mut fetch, request) =
+            replica_fetch_request(replication, leader.id, VERSION, NOW).ok_or("none ready")?;
+        let listed: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+        print!("  broker {} lists {listed} partitions, ", self.id);
+        let response = leader.serve(&request)?;
+        if replica_fetch_response(replication, &mut fetch, &response, VERSION) {
+            for (id, records) in fetched_partitions(&response) {
+                let Some((log, storage)) = self.logs.get_mut(&id) else { continue };
+                if let Some(update) = replication.handle_fetched(&fetch, log, &records, NOW) {
+                    println!("  the follower executes {:?}", update.operation());
+                    let updated = log.update(update, storage, TIME);
+                    replication.log_updated(updated, log, NOW).map_err(ErrorCode::name)?;
                 }
             }
         }
-        self.manager.finish_fetch(fetch, response.head.error, NOW);
+        replication.finish_fetch(fetch, NOW);
         self.execute_effects()
     }
 
-    /// The leader's side of one fetch. It does not wait for records.
-    fn serve(&mut self, replica_id: i32, request: &FetchRequest<'_>) -> Result<Response> {
-        let names = BTreeMap::from([(ORDERS, TopicName::from("orders"))]);
-        let context = self.cache.begin(request, &names, NOW);
+    /// The leader's side of one fetch. It neither waits for records nor limits their size.
+    fn serve(&mut self, request: &FetchRequest) -> Result<FetchResponse> {
+        let mut origin = fetch_origin(request, VERSION);
+        let sender = FetchSender { profile: origin.profile(), principal: 0 };
+        let context = with_request(request, VERSION, sender, |request| {
+            self.cache.begin(request, &self.image, NOW)
+        });
         let (mut reads, mut partitions) = (Vec::new(), Vec::new());
         for wanted in self.cache.visit(&context) {
-            let log = self.logs.get(&wanted.partition).ok_or("unknown partition")?;
-            let (read, fetched, batches) = log.read(&mut self.manager, replica_id, &wanted);
-            reads.push(read);
-            partitions.push((wanted.partition, fetched, batches));
+            let id = TopicIdPartition::new(wanted.topic_id, wanted.partition);
+            let result = match self.logs.get_mut(&id) {
+                Some((log, storage)) => {
+                    let read = self.replication.read(log, &origin, &wanted.params, NOW);
+                    log.read(read, |offsets| storage.read(offsets))
+                }
+                None => FetchResult::failed(ErrorCode::NotLeaderOrFollower),
+            };
+            reads.push(result.session_read(wanted.slot));
+            let data = partition_data(id.partition, &result);
+            partitions.push((id.topic_id, data.with_records(result.records.map(Into::into))));
         }
-        // Keeps the follower in sync in the partitions that were not visited.
-        self.manager.record_fetch_request(replica_id, BROKER_EPOCH, NOW);
+        self.replication.finish_read(&mut origin, NOW);
         println!("broker {} reads {}", self.id, reads.len());
 
-        let answer = self.cache.finish(context, &mut reads, &mut self.random, NOW);
-        let (error, session_id) = (answer.error, answer.session_id);
-        let head = ResponseHead { version: VERSION, error, session_id, throttle_time_ms: 0 };
-        let mut included = reads.iter().map(PartitionRead::is_included);
-        partitions.retain(|_| included.next() == Some(true));
+        let head = self.cache.finish(context, &mut reads, &mut self.random, NOW);
+        let mut response = ResponseBuilder::of(VERSION, &head);
+        for (read, (topic_id, data)) in reads.iter().zip(partitions) {
+            if read.is_included() {
+                response.push(topic_id, "", data);
+            }
+        }
         self.execute_effects()?;
-        Ok(Response { head, partitions })
+        Ok(response.finish())
     }
 
     fn execute_effects(&mut self) -> Result {
-        while let Some(effect) = self.manager.poll_effect() {
+        while let Some(effect) = self.replication.poll_effect() {
             match effect {
-                Effect::Changed { key, .. } => {
-                    // A host that also serves consumers marks each kind of change, and wakes less.
-                    let index = self.manager.partition(key).ok_or("not open")?.id().partition;
-                    self.cache.mark(ORDERS, "orders", index, Change::Unspecified, |_| {});
-                }
-                Effect::ProduceResponse { request, error, .. } => {
+                // A broker also wakes the fetches that wait, and stores the leader epochs.
+                ReplicationEffect::Changed(change) => change.mark(&mut self.cache, |_| {}),
+                ReplicationEffect::ProduceResponse { request, error, .. } => {
                     println!("  write {} completes: {}", request.0, error.name());
                 }
                 // `main` decides when to fetch. A broker would start the request here.
-                Effect::Fetch { .. } => {}
+                ReplicationEffect::Fetch { .. } => {}
                 other => return Err(format!("this scenario causes no {other:?}").into()),
             }
         }
@@ -205,58 +232,51 @@ impl Broker {
     }
 }
 
-impl Log {
-    /// Reads this partition for a follower: for the session cache, and for the response.
-    fn read(
-        &self,
-        manager: &mut ReplicaManager,
-        replica_id: i32,
-        wanted: &FetchPartition<'_>,
-    ) -> (PartitionRead, FetchedPartition, Vec<FetchedBatch>) {
-        let fetch = FollowerFetch {
-            replica_id,
-            broker_epoch: BROKER_EPOCH,
-            fetch_offset: wanted.params.fetch_offset,
-            log_start_offset: wanted.params.log_start_offset,
-            current_leader_epoch: wanted.params.leader_epoch,
-            last_fetched_epoch: wanted.params.last_fetched_epoch,
-        };
-        let result = manager.follower_fetch(self.key, &fetch, NOW);
-        let error = result.as_ref().map_or_else(|error| error.code(), |_| ErrorCode::None);
-        let (high_watermark, log_start_offset) =
-            result.as_ref().map_or((-1, -1), |it| (it.high_watermark, it.log_start_offset));
-        let mut read = PartitionRead::new(wanted.slot, high_watermark, log_start_offset);
-        if result.as_ref().is_ok_and(|it| it.revisit) {
-            read = read.with_revisit();
+/// The batches of a partition, by their last offset.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Storage(BTreeMap<i64, Vec<u8>>);
+
+impl Storage {
+    fn read(&self, offsets: core::ops::Range<i64>) -> ReadRecords<Vec<u8>> {
+        let (mut records, mut end_offset) = (Vec::new(), offsets.start);
+        for (last_offset, batch) in self.0.range(offsets) {
+            records.extend(batch);
+            end_offset = last_offset + 1;
         }
-        let (mut diverging_epoch, mut batches) = (None, Vec::new());
-        match result.map(|it| it.data) {
-            Ok(FetchData::Records(offsets)) => {
-                batches.extend(self.batches.iter().filter(|it| offsets.contains(&it.last_offset)));
-                read = read.with_records(batches.iter().map(|_| BATCH_BYTES).sum());
-            }
-            Ok(FetchData::DivergingEpoch(end)) => {
-                (read, diverging_epoch) = (read.with_diverging_epoch(), Some(end));
-            }
-            Ok(FetchData::PreferredReadReplica(_)) | Err(_) => read = read.with_error(error),
-        }
-        (
-            read,
-            FetchedPartition { error, high_watermark, log_start_offset, diverging_epoch },
-            batches,
-        )
+        let size_bytes = records.len().try_into().unwrap_or(u32::MAX);
+        ReadRecords { records, size_bytes, end_offset }
+    }
+}
+
+impl LogStorage for Storage {
+    fn append(&mut self, batch: &RecordBatch<'_>, _: &PartitionLog) -> Result<(), ErrorCode> {
+        self.0.insert(batch.header().last_offset(), batch.bytes().to_vec());
+        Ok(())
     }
 
-    fn execute(&mut self, operation: LogOperation, fetched: &[FetchedBatch]) {
-        println!("  the follower executes {operation:?}");
-        match operation {
-            LogOperation::Append { batches } => self.batches.extend(fetched.iter().take(batches)),
-            LogOperation::Truncate { end_offset } => {
-                self.batches.retain(|batch| batch.last_offset < end_offset);
-            }
-            LogOperation::TruncateFully { batches, .. } => {
-                self.batches = fetched.iter().take(batches).copied().collect();
-            }
+    fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
+        self.0.split_off(&end_offset);
+        Ok(())
+    }
+
+    fn truncate_fully(&mut self, _: i64) -> Result<(), ErrorCode> {
+        self.0.clear();
+        Ok(())
+    }
+
+    /// It deletes no batch, so a truncation can replay them all.
+    fn checkpoint(&mut self, _: i64) -> Option<Checkpoint> {
+        None
+    }
+
+    fn read_from(
+        &mut self,
+        offset: i64,
+        each: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> Result<(), ErrorCode> {
+        for (_, bytes) in self.0.range(offset..) {
+            each(&RecordBatch::read(bytes).map_err(|error| error.code())?);
         }
+        Ok(())
     }
 }

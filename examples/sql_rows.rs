@@ -1,5 +1,5 @@
 //! Producers as rows of an SQL database, with the decision on one entry ([`judge`] and
-//! [`ProducerEntry::apply`]) used alone, without the machine around it.
+//! [`ProducerEntry::apply`]) used alone, without the state machine around it.
 //!
 //! A host that keeps its log in tables needs no snapshots and no replay: the batch and what is
 //! known of its producer are written in one transaction, so that after a crash either both are
@@ -17,8 +17,8 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use std::path::{Path, PathBuf};
 
-/// The log, and what is known of its producers. Two numbers of an entry stand in columns of their
-/// own, for [`expire`].
+/// The log and its producer state. Two fields of an entry have columns of their own, for
+/// [`expire`].
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS batch (
         log INTEGER, base_offset INTEGER, last_offset INTEGER, records BLOB,
@@ -52,12 +52,12 @@ enum Answer {
 /// Appends a batch in a transaction of its own.
 fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Result<Answer> {
     let transaction = database.transaction()?;
-    let answer = append_within(&transaction, log, batch)?;
+    let response = append_within(&transaction, log, batch)?;
     transaction.commit()?;
-    Ok(answer)
+    Ok(response)
 }
 
-/// Reads the producer's row, judges, writes the batch and the row.
+/// Reads the producer's row, validates the batch, and writes the batch and the row.
 fn append_within(
     transaction: &Transaction<'_>,
     log: i64,
@@ -134,7 +134,7 @@ fn write_producer(
     Ok(())
 }
 
-/// Forgets producers that have not written since, and whose transactions have ended.
+/// Removes producers without an open transaction that have not written since this time.
 fn expire(database: &Connection, last: Timestamp) -> rusqlite::Result<usize> {
     database.execute(
         "DELETE FROM producer WHERE last_timestamp <= ? AND transaction_offset IS NULL",
@@ -156,7 +156,7 @@ fn open(path: &Path) -> rusqlite::Result<Connection> {
     Ok(database)
 }
 
-/// A database file that is not there before and after.
+/// A temporary database file.
 struct File(PathBuf);
 
 impl File {

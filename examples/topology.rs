@@ -1,5 +1,5 @@
-//! A push, a crash, a heal and a delete, step by step: what the broker believes, what the plugin
-//! holds, and what the broker does next.
+//! A push, a crash, a recovery and a delete, step by step: the stored topology epoch, the plugin's
+//! content, and the broker's next action.
 //!
 //! `cargo run --example topology`
 
@@ -71,15 +71,15 @@ fn main() {
     broker.row("the plugin takes it", "");
 
     broker.crash("the broker dies before it knows");
-    broker.describe("somebody describes the group");
+    broker.describe("a client describes the group");
 
     broker.heartbeat("the member's next heartbeat");
     broker.push("it pushes again");
     let (set, groups) = broker.write_barrier("it was uncertain already");
     broker.plugin.set(&set, DESCRIPTION);
     broker.manager.set_ended(&set, Ending::Done, &groups, &mut broker.random, broker.now);
-    broker.drain("the plugin takes it, and answers");
-    broker.describe("somebody describes the group");
+    broker.drain("the plugin stores it");
+    broker.describe("a client describes the group");
 
     if let Some(group) = &mut broker.log.0 {
         group.life = Life::Empty;
@@ -141,7 +141,7 @@ impl Broker {
             belief: group.map(|it| it.belief).unwrap_or_default(),
         };
         let is_asked = self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
-        self.row(happens, if is_asked { "asks for the description" } else { "does not ask" });
+        self.row(happens, if is_asked { "requests the description" } else { "requests nothing" });
     }
 
     fn push(&mut self, happens: &str) {
@@ -173,7 +173,7 @@ impl Broker {
         }
     }
 
-    /// Executes all there is.
+    /// Executes all effects.
     fn drain(&mut self, happens: &str) {
         let mut happens = happens;
         while let Some(effect) = self.manager.poll_effect() {
@@ -189,7 +189,7 @@ impl Broker {
                     group.belief = write.belief;
                 }
                 self.observe();
-                self.row(happens, "commits a record with this belief");
+                self.row(happens, "commits a record with this epoch");
                 self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
             }
             TopologyEffect::AwaitCommit { operation } => {
@@ -210,14 +210,14 @@ impl Broker {
             TopologyEffect::AnswerPush { result, .. } => {
                 self.row(
                     happens,
-                    if result.is_ok() { "answers the push" } else { "refuses the push" },
+                    if result.is_ok() { "acknowledges the push" } else { "refuses the push" },
                 );
             }
             TopologyEffect::DeleteGroups { .. } => {
                 if self.manager.may_remove(GROUP, self.log.0.as_ref()) {
                     self.log = Log(None);
                     self.observe();
-                    self.row(happens, "writes the tombstones, and answers");
+                    self.row(happens, "writes the tombstones, and responds");
                 }
             }
             other => panic!("nothing here leads to {other:?}"),
@@ -231,13 +231,13 @@ impl Broker {
             current: self.log.0.and_then(|group| group.current),
             stored: self.log.0.map(|group| group.belief.stored),
         };
-        let answer = match self.manager.describe(&described) {
+        let response = match self.manager.describe(&described) {
             Describe::Answer(status) => status.name().to_owned(),
             Describe::Ask(epoch) => {
                 let description = self.plugin.get(GROUP, epoch);
                 format!("serves \"{}\"", description.copied().unwrap_or_default())
             }
         };
-        self.row(happens, &answer);
+        self.row(happens, &response);
     }
 }

@@ -1,9 +1,11 @@
-//! A producer writes a record to each of two partitions and an offset of its consumer group, and
-//! commits all three in one transaction, although the coordinator crashes.
+//! A producer writes a record to each of three partitions, and commits them in one transaction,
+//! although the transaction coordinator crashes.
 //!
-//! The program loses the coordinator before each thing that it asks for, one in each run. The next
-//! coordinator reads the log, the producer asks again, and a reader of committed data finds all
-//! three: `cargo run --example transaction`.
+//! Each run crashes the coordinator before another of its effects. The next coordinator loads the
+//! log, the producer retries, and a `read_committed` consumer finds all three records:
+//! `cargo run --example transaction`.
+//!
+//! No group coordinator takes part. `examples/exactly_once.rs` commits offsets in transactions.
 
 #![allow(clippy::panic, clippy::std_instead_of_alloc, reason = "a program that fails by panicking")]
 
@@ -13,7 +15,7 @@ use kafka_coordination::transaction::{
 };
 use kafka_coordination::{
     Clock, ErrorCode, ManualClock, RequestId, Timestamp, TopicName, TopicPartition,
-    TransactionVersion, partition_of,
+    TransactionVersion,
 };
 use std::collections::BTreeMap;
 
@@ -145,17 +147,15 @@ fn produce(broker: &mut Broker) {
     let started = broker.ask(|it, env| it.init_producer_id(RequestId(1), &init, env));
     let TransactionAnswer::InitProducerId(Ok(producer)) = started else { return };
 
-    // The offset of a group is a record in the group's partition of `__consumer_offsets`.
-    let (orders, offsets) = (TopicName::from("orders"), TopicName::from("__consumer_offsets"));
-    let group = partition_of("billing", 50).cast_signed();
+    let (orders, payments) = (TopicName::from("orders"), TopicName::from("payments"));
     let partitions = &[
         TopicPartitions { topic: &orders, partitions: &[0, 1] },
-        TopicPartitions { topic: &offsets, partitions: &[group] },
+        TopicPartitions { topic: &payments, partitions: &[0] },
     ];
     let add = AddPartitions { transactional_id: ID, producer, partitions, client_version: VERSION };
     broker.ask(|it, env| it.add_partitions(RequestId(2), &add, env));
     for (topic, partition, data) in
-        [(&orders, 0, "order 1"), (&orders, 1, "order 2"), (&offsets, group, "offset 17")]
+        [(&orders, 0, "order 1"), (&orders, 1, "order 2"), (&payments, 0, "payment 1")]
     {
         let partition = TopicPartition::new(topic.clone(), partition);
         broker.partitions.entry(partition).or_default().push(Entry::Data(data));
@@ -191,7 +191,7 @@ fn main() {
         let mut broker = Broker::new(step);
         produce(&mut broker);
         let read = committed(&broker);
-        assert_eq!(read, ["offset 17", "order 1", "order 2"]);
+        assert_eq!(read, ["order 1", "order 2", "payment 1"]);
         println!("crash before step {} of {steps}: committed {}", step + 1, read.join(", "));
     }
 }

@@ -107,6 +107,7 @@ struct Elected<M> {
 /// coordinators.elected(22, 5, "machine");
 /// let loading = CoordinatorError::Loading { partition: 22 };
 /// assert_eq!(coordinators.find("payments-0"), Err(loading));
+/// assert_eq!(coordinators.all().count(), 1);
 /// assert!(coordinators.loaded(22, 5));
 /// assert_eq!(coordinators.find("payments-0"), Ok(&mut "machine"));
 /// ```
@@ -178,7 +179,14 @@ impl<M> Coordinators<M> {
     /// # Errors
     /// [`CoordinatorError`] if it is on another broker, or not loaded yet.
     pub fn find(&mut self, id: &str) -> Result<&mut M, CoordinatorError> {
-        let partition = partition_of(id, self.partitions);
+        self.get(partition_of(id, self.partitions))
+    }
+
+    /// The coordinator of a partition, for a request that is already routed.
+    ///
+    /// # Errors
+    /// [`CoordinatorError`] if it is on another broker, or not loaded yet.
+    pub fn get(&mut self, partition: u32) -> Result<&mut M, CoordinatorError> {
         match self.elected.get_mut(&partition) {
             None => Err(CoordinatorError::Elsewhere { partition }),
             Some(Elected { is_loading: true, .. }) => Err(CoordinatorError::Loading { partition }),
@@ -197,6 +205,11 @@ impl<M> Coordinators<M> {
     pub fn ready(&mut self) -> impl Iterator<Item = (u32, i32, &mut M)> {
         let ready = self.elected.iter_mut().filter(|(_, elected)| !elected.is_loading);
         ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.machine))
+    }
+
+    /// All machines, loaded or not, by partition: each has to get the updates of the metadata.
+    pub fn all(&mut self) -> impl Iterator<Item = &mut M> {
+        self.elected.values_mut().map(|elected| &mut elected.machine)
     }
 
     /// Whether any partition is being loaded: lists of all ids are not complete then.

@@ -16,15 +16,28 @@
 //! | 16 | the topics that a regular expression matches | [`ConsumerGroupRegularExpressionValue`] |
 //!
 //! Values borrow: [`Text`] and [`List`] point into the bytes that were read, or into the state that
-//! is to be written. Text that is not UTF-8 stays as it is, so that a tombstone meets the record
+//! is to be written. A string that is not UTF-8 stays as it is, so that a tombstone meets the record
 //! that it is for. Deviation: Kafka reads it as `U+FFFD`, and two keys may become one.
+//!
+//! # Streams groups
+//!
+//! [`StreamsGroupRecord`] reads and writes their records. Its values are owned.
+//!
+//! | type | record | value |
+//! | --- | --- | --- |
+//! | 17 | a streams group's epoch | [`StreamsGroupMetadataValue`] |
+//! | 19 | a member | [`StreamsGroupMemberMetadataValue`] |
+//! | 20 | the epoch of an assignment | [`StreamsGroupTargetAssignmentMetadataValue`] |
+//! | 21 | a member's part of it | [`StreamsGroupTargetAssignmentMemberValue`] |
+//! | 22 | what a member has | [`StreamsGroupCurrentMemberAssignmentValue`] |
+//! | 23 | the topology | [`StreamsTopology`] |
 //!
 //! # Epochs alone
 //!
 //! A host that only watches the epochs of groups reads [`GroupRecordKey`], and then
 //! [`ConsumerGroupMetadataValue`], [`ShareGroupMetadataValue`] or [`StreamsGroupMetadataValue`].
 //! These refuse bytes that Kafka would not have written (behind the end, tags out of order or
-//! twice, sizes that do not fit, text that is not UTF-8). Deviation: Kafka's reader takes those
+//! twice, sizes that do not fit, strings that are not UTF-8). Deviation: Kafka's reader takes those
 //! that it can make sense of.
 
 mod classic;
@@ -50,7 +63,13 @@ pub use key::{GroupRecordKey, GroupRecordType};
 pub(crate) use offset::OffsetNumbers;
 pub use offset::{OffsetCommitKey, OffsetCommitValue};
 pub use record::GroupRecord;
-pub use streams::{AssignmentConfig, StreamsGroupMetadataValue};
+pub use streams::{
+    AssignmentConfig, CopartitionGroup, Endpoint, InternalTopic,
+    StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue,
+    StreamsGroupMetadataValue, StreamsGroupRecord, StreamsGroupTargetAssignmentMemberValue,
+    StreamsGroupTargetAssignmentMetadataValue, StreamsRecordValue, StreamsTopology, Subtopology,
+    TaskIds,
+};
 pub use value::{ConsumerGroupMetadataValue, ShareGroupMetadataValue};
 
 use crate::codec::Reader;

@@ -29,7 +29,7 @@
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
 //!
-//! For exactly-once, start at the module `broker` (feature `std`). It wires `producer`,
+//! For exactly-once, start at the module `broker`. It wires `producer`,
 //! `transaction` and `group` together.
 //!
 //! The other modules decide nothing:
@@ -77,9 +77,8 @@
 //!
 //! # Features
 //!
-//! - `std`, on by default: `SystemClock`, the bytes of producer snapshots and of the quorum's
-//!   batches, quorum-state files, and the topic hash of KIP-1101's first draft. Without it the
-//!   crate needs only `alloc`.
+//! - `std`, on by default: `SystemClock`, quorum-state files, the topic hash of KIP-1101's first
+//!   draft, and checksums by the processor's instructions. Without it the crate needs only `alloc`.
 //! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
 //! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the
@@ -95,8 +94,6 @@ extern crate alloc;
 #[cfg(any(feature = "std", test))]
 extern crate std;
 
-#[cfg(feature = "std")]
-#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 pub mod broker;
 pub mod fetch;
 pub mod group;

@@ -114,12 +114,12 @@ pub enum ParseTopicIdError {
         /// Its index in the string.
         position: usize,
     },
-    /// The last character carries more bits than an id has, so it is not the only text of an id.
+    /// The last character carries more bits than an id has, so it is not the canonical form of an id.
     #[error("the last character carries bits beyond the 128 of a topic id")]
     TrailingBits,
 }
 
-/// Reads Kafka's form, and nothing else: an id has one text.
+/// Reads Kafka's form, and nothing else: an id has one string form.
 impl FromStr for TopicId {
     type Err = ParseTopicIdError;
 
@@ -219,6 +219,17 @@ impl From<Arc<str>> for TopicName {
     }
 }
 
+/// Whether a topic is the log of one of Kafka's coordinators.
+pub(crate) fn is_internal(name: &str) -> bool {
+    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
+/// Whether Kafka would create a topic with this name.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=249).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_legal)
+}
+
 /// A partition of a topic that is known by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -288,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_ids_are_refused() {
+    fn strings_that_are_no_ids_are_refused() {
         let parse = str::parse::<TopicId>;
         assert_eq!(parse(""), Err(ParseTopicIdError::Length { length: 0 }));
         assert_eq!(
@@ -340,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn cloning_a_name_shares_its_text() {
+    fn cloning_a_name_shares_its_string() {
         let text: Arc<str> = Arc::from("orders");
         let name = TopicName::from(Arc::clone(&text));
         let copy = name.clone();
@@ -349,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_keyed_by_names_is_asked_by_text() {
+    fn a_map_keyed_by_names_is_queried_by_str() {
         let map: HashMap<TopicName, i32, FixedState> =
             [(TopicName::from("orders"), 1), (TopicName::from(String::from("users")), 2)]
                 .into_iter()
@@ -366,13 +377,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_id_is_read_back_from_its_text(bits: u128) {
+        fn every_id_round_trips_through_its_string(bits: u128) {
             let id = TopicId::from_u128(bits);
             prop_assert_eq!(id.to_string().parse(), Ok(id));
         }
 
         #[test]
-        fn a_text_that_is_read_is_the_text_that_is_written(text in "[A-Za-z0-9_-]{22}") {
+        fn a_parsed_string_is_formatted_unchanged(text in "[A-Za-z0-9_-]{22}") {
             if let Ok(id) = text.parse::<TopicId>() {
                 prop_assert_eq!(id.to_string(), text);
             }

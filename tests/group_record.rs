@@ -75,7 +75,7 @@ fn a_group_id_that_no_key_can_hold_is_refused_and_nothing_written() {
 }
 
 #[test]
-fn keys_of_other_records_are_told_apart() {
+fn keys_of_other_records_are_distinguished() {
     let other = |key_type| Err(GroupRecordError::KeyType { key_type });
     for key_type in [-1, 0, 1, 2, 5, 10, 12, 16, 18, i16::MAX] {
         let mut bytes = key_type.to_be_bytes().to_vec();
@@ -137,7 +137,7 @@ fn a_streams_group_writes_what_is_not_the_default() {
 }
 
 #[test]
-fn fields_that_are_added_later_are_read_over() {
+fn unknown_fields_are_skipped() {
     let consumer = bytes("0000 0000000b 02 00 08 0000000000000001 05 02 abcd");
     let value = ConsumerGroupMetadataValue { epoch: 11, metadata_hash: 1 };
     assert_eq!(ConsumerGroupMetadataValue::decode(&consumer), Ok(value));
@@ -153,7 +153,7 @@ fn fields_that_are_added_later_are_read_over() {
 }
 
 #[test]
-fn damage_is_told() {
+fn damage_is_reported() {
     use GroupRecordError as E;
     let consumer = |hex: &str| ConsumerGroupMetadataValue::decode(&bytes(hex)).unwrap_err();
     assert_eq!(consumer("0001 0000000b 00"), E::Version { version: 1 });
@@ -178,8 +178,8 @@ fn damage_is_told() {
         StreamsGroupMetadataValue::decode(&value).unwrap_err()
     };
     assert_eq!(streams("02 02 04 00000001 00 04 00000001"), E::TagOrder { tag: 0 });
-    // A list of more entries than there are bytes, one that does not fill its field, a key that is missing, and one that
-    // is not text.
+    // A list of more entries than there are bytes, one that does not fill its field, a key that is
+    // missing, and one that is not a string.
     assert_eq!(streams("01 01 05 ffffffff0f"), E::TagSize { tag: 1, size: 5 });
     assert_eq!(streams("01 01 02 01 00"), E::TagSize { tag: 1, size: 2 });
     assert_eq!(streams("01 01 04 02 00 01 00"), E::Length);
@@ -236,7 +236,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn values_survive_their_bytes(value in any_streams()) {
+    fn values_round_trip(value in any_streams()) {
         let (epoch, metadata_hash) = (value.epoch, value.metadata_hash);
         let whole = encoded(|out| value.encode(out));
         prop_assert_eq!(StreamsGroupMetadataValue::decode(&whole), Ok(value));
@@ -248,9 +248,9 @@ proptest! {
         prop_assert_eq!(ShareGroupMetadataValue::decode(&whole), Ok(share));
     }
 
-    /// Damaged bytes are refused, or say something else that is again written in no more bytes.
+    /// Damaged bytes are rejected, or decode to a value whose encoding is no longer than they are.
     #[test]
-    fn any_bytes_are_refused_or_understood(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
+    fn any_bytes_are_refused_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
         let mut damaged = encoded(|out| value.encode(out));
         let at = at.index(damaged.len());
         damaged[at] = byte;
@@ -275,7 +275,7 @@ fn a_key_that_is_not_utf_8_is_written_again_as_it_was() {
 }
 
 #[test]
-fn a_text_that_a_record_cannot_hold_is_refused_and_nothing_written() {
+fn a_string_that_a_record_cannot_hold_is_refused_and_nothing_written() {
     let long = "x".repeat(32_768);
     let key = OffsetCommitKey { group_id: "g".into(), topic: long.as_str().into(), partition: 0 };
     let mut out = vec![7];
@@ -299,7 +299,7 @@ fn a_text_that_a_record_cannot_hold_is_refused_and_nothing_written() {
 }
 
 #[test]
-fn lists_are_believed_only_as_far_as_their_bytes_go() {
+fn array_lengths_are_checked_against_the_remaining_bytes() {
     // A classic group that claims 2^31 - 1 members, a member that claims as many topics.
     let group = bytes("0003 0000 00000000 ffff ffff 0000000000000000 7fffffff 0000");
     let member = bytes("0000 00 00 01 01 ffffffff07 00");
@@ -312,7 +312,7 @@ fn lists_are_believed_only_as_far_as_their_bytes_go() {
     assert_eq!(memory.count_total, 0);
 }
 
-fn arbitrary_text() -> impl Strategy<Value = Vec<u8>> {
+fn arbitrary_string() -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..6)
 }
 
@@ -331,7 +331,7 @@ fn is_read_as_written(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn groups_with_members_are_read_as_they_were_written(
-        texts in vec((arbitrary_text(), arbitrary_text(), any::<bool>()), 0..4),
+        strings in vec((arbitrary_string(), arbitrary_string(), any::<bool>()), 0..4),
         numbers: (i32, i32, i64),
     ) {
         let member = |(id, other, is_static): &(Vec<u8>, Vec<u8>, bool)| {
@@ -347,7 +347,7 @@ proptest! {
                 assignment: id,
             }
         };
-        let members: Vec<_> = texts.iter().map(member).collect();
+        let members: Vec<_> = strings.iter().map(member).collect();
         let value = GroupMetadataValue {
             protocol_type: "consumer".into(),
             generation: numbers.0,
@@ -361,13 +361,13 @@ proptest! {
 
     #[test]
     fn members_of_consumer_groups_are_read_as_they_were_written(
-        texts in vec(arbitrary_text(), 1..4),
+        strings in vec(arbitrary_string(), 1..4),
         partitions in vec((any::<u128>(), vec(any::<i32>(), 0..4)), 0..4),
         session_timeout_ms in proptest::option::of(1..100_i32),
     ) {
-        let names: Vec<_> = texts.iter().map(|text| Text::from(text.as_slice())).collect();
+        let names: Vec<_> = strings.iter().map(|string| Text::from(string.as_slice())).collect();
         let protocol = |name: &Text<'static>| ClassicProtocol { name: *name, metadata: name.as_bytes() };
-        let leaked: Vec<_> = texts.iter().map(|text| Text::from(&*text.clone().leak())).collect();
+        let leaked: Vec<_> = strings.iter().map(|string| Text::from(&*string.clone().leak())).collect();
         let protocols: Vec<_> = leaked.iter().map(protocol).collect();
         let classic = session_timeout_ms.map(|session_timeout_ms| ClassicMemberMetadata {
             session_timeout_ms,

@@ -1,4 +1,4 @@
-//! The rules of the house: the source reaches for nothing outside, its arrows run one way, and the examples of its docs
+//! The project's rules: the source does no I/O, imports run one way, and the examples in the docs
 //! compile as a reader sees them.
 #![allow(
     clippy::cast_precision_loss,
@@ -14,6 +14,8 @@
 mod deviations;
 #[path = "house/diagram.rs"]
 mod diagram;
+#[path = "house/group_imports.rs"]
+mod group_imports;
 #[path = "house/pictures.rs"]
 mod pictures;
 #[path = "house/walks.rs"]
@@ -53,7 +55,7 @@ use kafka_coordination::{
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules that each make one kind of decision, and know nothing of one another.
+/// The state machines. None imports another.
 const MACHINES: [&str; 8] =
     ["fetch", "lifecycle", "partition", "producer", "kraft", "group", "topology", "transaction"];
 
@@ -82,8 +84,8 @@ fn source() -> Vec<(PathBuf, String)> {
     files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
 }
 
-/// The lines that are compiled into the library, numbered from 1: no comments, and nothing from `#[cfg(test)]` before a
-/// module on, which stands at the end of a file.
+/// The lines that are compiled into the library, numbered from 1: no comments, and nothing from
+/// `#[cfg(test)]` before a module on, which stands at the end of a file.
 fn library_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let tests = text.find("#[cfg(test)]\nmod ").unwrap_or(text.len());
     let library = text.get(..tests).unwrap_or_default();
@@ -98,7 +100,8 @@ fn has_word(line: &str, word: &str) -> bool {
         .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
 }
 
-/// The lines that name the standard library without an attribute above them that asks for the feature `std`.
+/// The lines that name the standard library without an attribute above them that asks for the
+/// feature `std`.
 fn ungated_std(text: &str) -> Vec<usize> {
     let mut gated = false;
     let mut found = Vec::new();
@@ -119,7 +122,7 @@ fn ungated_std(text: &str) -> Vec<usize> {
     found
 }
 
-/// The lines of a file in `src` that name a module which stands above or beside it.
+/// The lines of a file in `src` that import a module of the same or a higher level.
 fn wrong_arrows(path: &Path, text: &str) -> Vec<usize> {
     let top =
         path.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
@@ -152,9 +155,9 @@ const HIDDEN: [&str; 7] = [
     "# #[cfg(not(feature = \"std\"))]",
 ];
 
-/// The lines that code blocks should not have: too wide ones, hidden ones without which an example does not compile, and
-/// fences that keep it from the compiler. `markdown` is the text with the numbers of its lines, `hidden` what its examples
-/// may hide.
+/// The lines that code blocks should not have: too wide ones, hidden ones without which an example
+/// does not compile, and fences that keep it from the compiler. `markdown` is the text with the
+/// numbers of its lines, `hidden` what its examples may hide.
 fn faulty_code<'a>(
     markdown: impl Iterator<Item = (usize, &'a str)>,
     hidden: &[&str],
@@ -211,7 +214,7 @@ fn the_standard_library_is_named_only_behind_its_feature() {
 }
 
 #[test]
-fn no_machine_knows_another_or_the_wire() {
+fn no_state_machine_imports_another_or_the_wire() {
     for (path, text) in source() {
         assert_eq!(
             wrong_arrows(&path, &text),
@@ -219,36 +222,6 @@ fn no_machine_knows_another_or_the_wire() {
             "lines of src/{}",
             path.display()
         );
-    }
-}
-
-/// The parts of `group` that serve several group types import none of them, and classic groups
-/// do not import what is built on them.
-#[test]
-fn the_lower_parts_of_group_import_no_higher_one() {
-    const GROUP_TYPES: &[&str] = &["classic", "consumer", "migration", "coordinator"];
-    let rules = [
-        ("group/journal", GROUP_TYPES),
-        ("group/timers", GROUP_TYPES),
-        ("group/write", GROUP_TYPES),
-        ("group/offsets", GROUP_TYPES),
-        ("group/assignor", GROUP_TYPES),
-        ("group/classic", &["consumer", "migration"]),
-    ];
-    let source = source();
-    for (part, forbidden) in rules {
-        let files = source.iter().filter(|(path, _)| path.with_extension("").starts_with(part));
-        assert!(files.clone().next().is_some(), "there is no src/{part}");
-        for (path, text) in files {
-            for (number, line) in library_lines(text) {
-                // `crate::coordinator` is a module that all state machines share.
-                let line = &line.replace("crate::coordinator::", "");
-                let import = forbidden
-                    .iter()
-                    .find(|it| has_word(line, it) && line.contains(&format!("{it}::")));
-                assert_eq!(import, None, "src/{}:{number}", path.display());
-            }
-        }
     }
 }
 
@@ -286,7 +259,7 @@ fn the_search_for_the_standard_library_finds_it() {
 }
 
 #[test]
-fn the_search_for_wrong_arrows_finds_them() {
+fn the_search_for_wrong_imports_finds_them() {
     let found = |path: &str, text| wrong_arrows(Path::new(path), text);
     assert_eq!(found("fetch/cache.rs", "use crate::topic::X;\nuse crate::producer::Y;\n"), [2]);
     assert_eq!(found("fetch/cache.rs", "use crate::wire::X;\n"), [1]);

@@ -133,7 +133,7 @@ impl Model {
 
 /// Runs the changes on the model, one by one, and writes them down as a delta.
 ///
-/// Gives the model after them, and what they did, if they are all legal.
+/// Returns the model after them, and what they did, if they are all legal.
 fn run(
     model: &Model,
     offset: i64,
@@ -167,7 +167,7 @@ fn run(
     (delta, legal.then_some((next, touched)))
 }
 
-/// The image answers every question as the model does.
+/// The image and the model agree on every query.
 fn assert_same(image: &ClusterImage, model: &Model) {
     assert_eq!(image.offset(), model.offset);
     assert_eq!(image.topic_count(), model.topics.len());
@@ -197,7 +197,7 @@ fn assert_same(image: &ClusterImage, model: &Model) {
     }
 }
 
-/// The changes tell exactly the difference between the two models.
+/// The changes are exactly the difference between the two models.
 fn assert_difference(
     changes: &ImageChanges,
     before: &Model,
@@ -277,7 +277,8 @@ fn cloning_an_image_allocates_nothing() {
     assert_eq!(cost.count_total, 0);
 }
 
-/// Memory that one delta takes on an image of so many topics, while a reader holds the image before.
+/// Memory that one delta takes on an image of this many topics, while a reader holds the image
+/// before.
 fn bytes_for_a_delta(topics: u128) -> u64 {
     let mut image = cluster(topics);
     let (before, middle) = (image.clone(), TopicId::from_u128(topics / 2));
@@ -301,7 +302,8 @@ fn bytes_for_a_delta(topics: u128) -> u64 {
 fn a_delta_on_100_000_topics_does_not_copy_them() {
     let small = bytes_for_a_delta(1_000);
     let large = bytes_for_a_delta(100_000);
-    // Bytes grow with the depth of the tree, 10 levels against 17; a copy would take 100 times as many.
+    // Bytes grow with the depth of the tree, 10 levels against 17; a copy would take 100 times as
+    // many.
     assert!(large < 2 * small + 1_024, "{small} bytes on 1,000 topics, {large} on 100,000");
     assert!(large < 64 * 1_024, "{large} bytes");
 }

@@ -2,7 +2,7 @@
 //!
 //! The host is an array of what its logs hold, so that what is measured is the crate's part.
 
-use crate::floor::{Changed, Floor, Lru, Sessions};
+use crate::baseline::{Baseline, Changed, Lru, Sessions};
 use crate::ratio::paired;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -21,7 +21,7 @@ const VERSION: i16 = 18;
 /// How many other sessions the cache holds.
 const OTHERS: usize = 100;
 
-/// What the host's log of a partition holds for a fetch.
+/// The state of a partition's log that a fetch reads.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Log {
     pub(crate) high_watermark: i64,
@@ -38,9 +38,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             }
         }
         for percent in [0, 1, 100] {
-            // One in a hundred of ten is none.
+            // One percent of ten partitions rounds to zero.
             if percent == 0 || partitions * percent >= 100 {
-                visited(criterion, partitions, percent, ComesBack::ByPlace);
+                visited(criterion, partitions, percent, ComesBack::BySlot);
             }
         }
         for percent in [0, 100] {
@@ -58,10 +58,10 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 /// Nothing changed, and change tracking is on.
 fn idle_by_changes(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
-    let mut floor = Changed::new(partitions);
+    let mut baseline = Changed::new(partitions);
     let name = format!("cache/idle by changes/{partitions}");
     let logs = vec![Log::default(); partitions];
-    paired(criterion, &name, || floor.run(&[], &logs), || host.fetch());
+    paired(criterion, &name, || baseline.run(&[], &logs), || host.fetch());
 }
 
 /// A share of the partitions returns records each time, and only these are visited.
@@ -72,21 +72,21 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
         host.logs[slot as usize].records = 1_000;
         host.mark(slot as usize);
     }
-    let mut floor = Changed::new(partitions);
-    let mut floor_logs = host.logs.clone();
+    let mut baseline = Changed::new(partitions);
+    let mut baseline_logs = host.logs.clone();
     let name = format!("cache/changed {percent}%/{partitions}");
-    let mut floor_watermark = 0;
+    let mut baseline_watermark = 0;
     let mut watermark = 0;
-    let floor_slots = slots.clone();
+    let baseline_slots = slots.clone();
     paired(
         criterion,
         &name,
         || {
-            floor_watermark += 1;
-            for &slot in &floor_slots {
-                floor_logs[slot as usize].high_watermark = floor_watermark;
+            baseline_watermark += 1;
+            for &slot in &baseline_slots {
+                baseline_logs[slot as usize].high_watermark = baseline_watermark;
             }
-            floor.run(&floor_slots, &floor_logs);
+            baseline.run(&baseline_slots, &baseline_logs);
         },
         || {
             watermark += 1;
@@ -98,22 +98,22 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
     );
 }
 
-/// How the host names what it has read.
+/// How the host identifies the partitions that it has read.
 #[derive(Clone, Copy)]
 enum ComesBack {
-    ByPlace,
+    BySlot,
     ByKey,
 }
 
 /// The host visits every partition, and a share of them returns records each time.
 fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_back: ComesBack) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
-    let mut floor = Floor::new(partitions);
-    let mut floor_logs = host.logs.clone();
+    let mut baseline = Baseline::new(partitions);
+    let mut baseline_logs = host.logs.clone();
     let step = 100_usize.checked_div(percent).unwrap_or(usize::MAX);
-    let (mut floor_watermark, mut watermark) = (0, 0);
+    let (mut baseline_watermark, mut watermark) = (0, 0);
     let by_key = match comes_back {
-        ComesBack::ByPlace => "",
+        ComesBack::BySlot => "",
         ComesBack::ByKey => " by key",
     };
     let name = format!("cache/visited{by_key} {percent}%/{partitions}");
@@ -121,18 +121,18 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_b
         criterion,
         &name,
         || {
-            floor_watermark += 1;
-            advance(&mut floor_logs, step, floor_watermark);
+            baseline_watermark += 1;
+            advance(&mut baseline_logs, step, baseline_watermark);
             match comes_back {
-                ComesBack::ByPlace => floor.run(&floor_logs),
-                ComesBack::ByKey => floor.run_by_key(&floor_logs),
+                ComesBack::BySlot => baseline.run(&baseline_logs),
+                ComesBack::ByKey => baseline.run_by_key(&baseline_logs),
             }
         },
         || {
             watermark += 1;
             advance(&mut host.logs, step, watermark);
             match comes_back {
-                ComesBack::ByPlace => host.fetch(),
+                ComesBack::BySlot => host.fetch(),
                 ComesBack::ByKey => host.fetch_by_key(),
             }
         },
@@ -151,48 +151,48 @@ fn advance(logs: &mut [Log], step: usize, watermark: i64) {
 /// A full fetch closes the session and creates the next.
 fn created(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
-    let mut floor = Floor::new(partitions);
+    let mut baseline = Baseline::new(partitions);
     let name = format!("cache/created/{partitions}");
-    paired(criterion, &name, || floor.rebuild(), || host.recreate());
+    paired(criterion, &name, || baseline.rebuild(), || host.recreate());
 }
 
 /// One partition is marked.
 fn marked(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut random = Pcg64Mcg::new(1);
-    let mut floor = Floor::new(partitions);
-    let mut floor_random = Pcg64Mcg::new(1);
+    let mut baseline = Baseline::new(partitions);
+    let mut baseline_random = Pcg64Mcg::new(1);
     let name = format!("cache/marked/{partitions}");
     paired(
         criterion,
         &name,
-        || floor.find(floor_random.next_u32() as usize % partitions),
+        || baseline.find(baseline_random.next_u32() as usize % partitions),
         || host.mark(random.next_u32() as usize % partitions),
     );
 }
 
-/// The cache is full: the stalest session goes. Ten partitions each.
+/// The cache is full, so the stalest session is evicted. Ten partitions each.
 fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
     let mut crowd = Crowd::new(sessions);
-    let mut floor = Sessions::new(sessions);
+    let mut baseline = Sessions::new(sessions);
     // The first eviction of a cache that has filled up orders all of its sessions, once.
     crowd.replace_stalest();
     let name = format!("cache/created with eviction/{sessions}");
-    paired(criterion, &name, || floor.replace_stalest(), || crowd.replace_stalest());
+    paired(criterion, &name, || baseline.replace_stalest(), || crowd.replace_stalest());
 }
 
 /// A request of one of many sessions is accepted.
 fn accepted(criterion: &mut Criterion, sessions: usize) {
     let mut crowd = Crowd::new(sessions);
-    let mut floor = Lru::new(sessions);
-    let (mut floor_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
+    let mut baseline = Lru::new(sessions);
+    let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
     let name = format!("cache/accepted/{sessions}");
     paired(
         criterion,
         &name,
         || {
-            let id = floor.id(floor_random.next_u32() as usize % sessions);
-            floor.touch(id);
+            let id = baseline.id(baseline_random.next_u32() as usize % sessions);
+            baseline.touch(id);
         },
         || crowd.accept(random.next_u32() as usize % sessions),
     );
@@ -306,12 +306,12 @@ impl Host {
     fn finish(&mut self, context: FetchContext) {
         black_box(self.cache.response_size(&context, &self.reads));
         let now = Monotonic::from_millis(self.now);
-        let answer = self.cache.finish(context, &mut self.reads, &mut self.random, now);
-        assert_ne!(answer.session_id, 0);
-        self.next = if answer.session_id == self.next.session_id {
+        let response = self.cache.finish(context, &mut self.reads, &mut self.random, now);
+        assert_ne!(response.session_id, 0);
+        self.next = if response.session_id == self.next.session_id {
             self.next.next_incremental()
         } else {
-            FetchMetadata::new_incremental(answer.session_id)
+            FetchMetadata::new_incremental(response.session_id)
         };
         black_box(&self.reads);
     }
@@ -324,7 +324,7 @@ impl Host {
     }
 }
 
-/// A wish list, as the host decoded it. It lives as long as the program.
+/// The partitions of a request, as the host decoded them. They live as long as the program.
 fn topics(partitions: usize) -> Vec<RequestTopic<'static>> {
     let wanted: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
     let topics = wanted.chunks(PARTITIONS_A_TOPIC).enumerate();
@@ -347,7 +347,7 @@ struct Crowd {
     random: Pcg64Mcg,
     now: i64,
     sessions: Vec<FetchMetadata>,
-    /// The session that was used last the longest ago.
+    /// The least recently used session.
     stalest: usize,
     wanted: Vec<RequestTopic<'static>>,
     reads: Vec<PartitionRead>,
@@ -387,9 +387,9 @@ impl Crowd {
         let visit = self.cache.visit(&context);
         self.reads.extend(visit.map(|it| PartitionRead::new(it.slot, 0, 0)));
         black_box(self.cache.response_size(&context, &self.reads));
-        let answer = self.cache.finish(context, &mut self.reads, &mut self.random, now);
-        assert_ne!(answer.session_id, 0);
-        FetchMetadata::new_incremental(answer.session_id)
+        let response = self.cache.finish(context, &mut self.reads, &mut self.random, now);
+        assert_ne!(response.session_id, 0);
+        FetchMetadata::new_incremental(response.session_id)
     }
 
     fn replace_stalest(&mut self) {

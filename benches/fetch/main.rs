@@ -1,7 +1,7 @@
-//! Fetch sessions, beside the least that the same work can cost.
+//! Fetch sessions, beside a baseline on plain tables.
 //!
-//! `cargo bench --bench fetch` prints, before Criterion's own figures, a line a case with the ratio
-//! of the two.
+//! `cargo bench --bench fetch` prints, before Criterion's own figures, one line per case with the
+//! ratio of the two.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -13,9 +13,9 @@
     reason = "a program that measures, with small numbers"
 )]
 
+mod baseline;
 mod cache;
 mod fetcher;
-mod floor;
 #[path = "../support/ratio.rs"]
 mod ratio;
 

@@ -1,7 +1,8 @@
-//! The uniform assignor, when a member comes to a group whose others share all partitions.
+//! The uniform assignor, when a member joins a group whose other members own all partitions.
 //!
-//! Floor: each keeps its share of what it has, in a plain list, and the last one gets the rest. For mixed topics the floor also looks
-//! at what each subscriber of a topic has.
+//! Baseline: each member keeps its quota of its partitions, in a plain list, and the new member
+//! gets the rest. For heterogeneous subscriptions the baseline also reads the assignment of each
+//! subscriber of a topic.
 
 use criterion::Criterion;
 use kafka_coordination::TopicId;
@@ -36,10 +37,10 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     // Every other member does not subscribe to the first topic.
     let most = if subscriptions == Subscriptions::Mixed { &all[1..] } else { &all };
     let ids: Vec<String> = (0..members).map(|member| format!("member-{member:05}")).collect();
-    let new = |(place, id): (usize, _)| MemberSpec {
+    let new = |(index, id): (usize, _)| MemberSpec {
         id,
         instance_id: None,
-        topics: if place % 2 == 0 { &all } else { most },
+        topics: if index % 2 == 0 { &all } else { most },
         owned: &[],
     };
     let new: Vec<MemberSpec<'_>> = ids.iter().map(String::as_str).enumerate().map(new).collect();
@@ -50,11 +51,11 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
 
     let before = assign(&new[..members - 1]);
     let numbers: Vec<i32> = (0..members)
-        .flat_map(|place| before.of_member(place).iter().map(|&(_, partition)| partition))
+        .flat_map(|index| before.of_member(index).iter().map(|&(_, partition)| partition))
         .collect();
     let mut rest = &*numbers;
-    let owned = (0..members).map(|place| {
-        let topics = before.of_member(place).chunk_by(|(one, _), (next, _)| one == next);
+    let owned = (0..members).map(|index| {
+        let topics = before.of_member(index).chunk_by(|(one, _), (next, _)| one == next);
         let owned = topics.map(|topic| {
             let (partitions, behind) = rest.split_at(topic.len());
             rest = behind;
@@ -65,12 +66,12 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     let owned: Vec<Vec<(u32, &[i32])>> = owned.collect();
     let now: Vec<_> =
         new.iter().zip(&owned).map(|(member, owned)| MemberSpec { owned, ..*member }).collect();
-    let floor = || _ = black_box(share_out(&specs, black_box(&now), subscriptions));
+    let baseline = || _ = black_box(share_out(&specs, black_box(&now), subscriptions));
     let case = || _ = black_box(assign(black_box(&now)));
-    paired(criterion, name, floor, case);
+    paired(criterion, name, baseline, case);
 }
 
-/// Parts of all members one behind the other, and where each ends.
+/// The concatenated assignments of all members, and the end index of each.
 fn share_out(
     topics: &[TopicSpec],
     members: &[MemberSpec<'_>],

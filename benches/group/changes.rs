@@ -1,6 +1,7 @@
-//! A delta that changes ten topics, among few and among 100,000, each with one group of 10,000; and a rack that changes.
+//! A delta that changes ten topics, among few topics and among 100,000, each with one of 10,000
+//! groups; and a change of a broker's rack.
 //!
-//! Floor: ten look-ups of names in a table, and a mark on each topic and on each of its groups.
+//! Baseline: ten lookups of names in a table, and a mark on each topic and on each of its groups.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -15,7 +16,7 @@ use crate::ratio::paired;
 const BROKERS: i32 = 300;
 const CHANGED: u32 = 10;
 
-/// Benches three numbers of topics.
+/// Benchmarks three topic counts.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for topics in [1_000, 10_000, 100_000] {
         changed_topics(criterion, topics);
@@ -45,35 +46,35 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
     let changes = next.apply(&delta).expect("a legal delta");
     assert_eq!(changes.changed().len(), 10);
 
-    let mut floor = Floor::new(topics);
+    let mut baseline = Baseline::new(topics);
     let names: Vec<String> = (0..CHANGED).map(name).collect();
-    let floor = || _ = black_box(floor.change(&names));
+    let baseline = || _ = black_box(baseline.change(&names));
     let case = || {
-        let woken = subscriptions.on_image_changes(black_box(&changes), &next);
-        black_box(woken.map(str::len).sum::<usize>());
+        let refreshed = subscriptions.on_image_changes(black_box(&changes), &next);
+        black_box(refreshed.map(str::len).sum::<usize>());
     };
-    paired(criterion, &format!("change/10 topics/{topics}"), floor, case);
+    paired(criterion, &format!("change/10 topics/{topics}"), baseline, case);
 
     // Each broker holds three in 300 topics.
     hashes(&mut subscriptions);
     let words = vec![1_u64 << 7; topics as usize];
-    let floor =
+    let baseline =
         || _ = black_box(words.iter().filter(|&&word| word & black_box(1 << 8) != 0).count());
     let case = || {
-        let woken = subscriptions.on_metadata_update([], black_box(&[1_000]), &image);
-        assert_eq!(black_box(woken.len()), 0);
+        let refreshed = subscriptions.on_metadata_update([], black_box(&[1_000]), &image);
+        assert_eq!(black_box(refreshed.len()), 0);
     };
-    paired(criterion, &format!("change/a rack of no topic/{topics}"), floor, case);
+    paired(criterion, &format!("change/a rack of no topic/{topics}"), baseline, case);
 }
 
-struct Floor {
+struct Baseline {
     index: HashMap<String, u32, FixedState>,
     marks: Vec<(u64, u32)>,
     groups: Vec<u64>,
     round: u64,
 }
 
-impl Floor {
+impl Baseline {
     fn new(topics: u32) -> Self {
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
         index.extend((0..topics).map(|topic| (name(topic), topic)));

@@ -1,6 +1,6 @@
 //! Heartbeats of classic members, and rebalances of a group of 100, among few groups and many.
 //!
-//! Floor: the same look-ups, stores, lists and records on plain tables.
+//! Baseline: the same lookups, stores, lists and records on plain tables.
 
 use bytes::Bytes;
 use criterion::Criterion;
@@ -15,10 +15,10 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 use std::hint::black_box;
 
-use crate::classic_floor::Floor;
+use crate::classic_baseline::Baseline;
 use crate::ratio::{is_measuring, paired};
 
-/// How many members a group has that rebalances, and how many such groups there are.
+/// The size of a rebalancing group, and the number of such groups.
 const MEMBERS: usize = 100;
 const LARGE: usize = 20;
 
@@ -36,7 +36,7 @@ pub(crate) fn member_id(group: usize, member: usize) -> String {
     format!("consumer-{member:04}-0a1b2c3d-4e5f-4a6b-8c7d-{group:012}")
 }
 
-/// A coordinator whose log takes all at once.
+/// A coordinator whose log commits every write immediately.
 pub(crate) struct Host {
     groups: GroupCoordinator,
     image: ClusterImage,
@@ -45,7 +45,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// `small` groups of one member, and behind them the large ones.
+    /// `small` groups of one member, followed by the large groups.
     fn new(small: usize) -> Self {
         let mut groups = GroupCoordinator::new(GroupConfig::default());
         let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -108,7 +108,7 @@ impl Host {
     pub(crate) fn call(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-        mut answered: impl FnMut(GroupAnswer),
+        mut responded: impl FnMut(GroupAnswer),
     ) {
         let (groups, env) = &mut self.parts();
         call(groups, env);
@@ -119,13 +119,13 @@ impl Host {
                     groups.committed(i64::MAX, env);
                     black_box(write);
                 }
-                GroupEffect::Answer { answer, .. } => answered(answer),
+                GroupEffect::Answer { answer: response, .. } => responded(response),
                 GroupEffect::Resolve { .. } => {}
             }
         }
     }
 
-    /// Lets time pass and does what is due. What is kept does not get older.
+    /// Advances the clock and runs the timers that are due.
     pub(crate) fn pass(&mut self, ms: i64) {
         self.now += ms;
         let (groups, env) = &mut self.parts();
@@ -142,7 +142,7 @@ impl Host {
         let heartbeat = Heartbeat { group_id, member_id, instance_id: None, generation: 1 };
         self.call(
             |groups, env| groups.heartbeat(RequestId(1), &heartbeat, env),
-            |answer| _ = black_box(answer),
+            |response| _ = black_box(response),
         );
     }
 
@@ -165,9 +165,9 @@ impl Host {
             };
             self.call(
                 |groups, env| groups.join(RequestId(at as u64), &join, env),
-                |answer| {
-                    let GroupAnswer::Join(answer) = black_box(answer) else { return };
-                    let JoinAnswer { generation: joined, members, .. } = answer;
+                |response| {
+                    let GroupAnswer::Join(response) = black_box(response) else { return };
+                    let JoinAnswer { generation: joined, members, .. } = response;
                     generation = joined;
                     if !members.is_empty() {
                         led = Some(members);
@@ -191,7 +191,7 @@ impl Host {
             };
             self.call(
                 |groups, env| groups.sync(RequestId(at as u64), &sync, env),
-                |answer| _ = black_box(answer),
+                |response| _ = black_box(response),
             );
         }
     }
@@ -205,8 +205,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             continue;
         }
         let small = count - LARGE;
-        let (mut floor, mut host) =
-            (Floor::new(small, LARGE, MEMBERS, PROTOCOLS), Host::new(small));
+        let (mut baseline, mut host) =
+            (Baseline::new(small, LARGE, MEMBERS, PROTOCOLS), Host::new(small));
         let ids: Vec<_> = (0..small).map(|group| (group_id(group), member_id(group, 0))).collect();
         // Groups are visited in an order without pattern.
         let step = |at: &mut usize| {
@@ -219,7 +219,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             &heartbeat,
             || {
                 let (group, member) = &ids[step(&mut one)];
-                floor.heartbeat(group, member);
+                baseline.heartbeat(group, member);
             },
             || {
                 let (group, member) = &ids[step(&mut other)];
@@ -239,7 +239,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             &rebalance,
             || {
                 let (group, members) = one.next().expect("there are some");
-                floor.rebalance(group, members, &protocols, &ASSIGNMENT);
+                baseline.rebalance(group, members, &protocols, &ASSIGNMENT);
             },
             || {
                 let (group, members) = other.next().expect("there are some");

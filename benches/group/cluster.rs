@@ -14,15 +14,15 @@ pub(crate) fn id(topic: u32) -> TopicId {
     TopicId::from_u128(0x0102_0304_0506_0708_0000_0000_0000_0000 + u128::from(topic) + 1)
 }
 
-/// The brokers of a partition, each in another rack, spread as Kafka spreads them: leaders in turn, and the others
-/// further on with each turn.
+/// The replicas of a partition, each in another rack, placed as Kafka places them: leaders
+/// round-robin, and followers with a shift that grows with each round.
 pub(crate) fn replicas(partition: i32, brokers: i32) -> [i32; 3] {
     let racks = brokers / 3;
     let (leader, shift) = (partition % brokers, partition / brokers % racks);
     [leader, (leader + 1 + 3 * shift) % brokers, (leader + 2 + 3 * shift) % brokers]
 }
 
-/// A cluster of so many brokers without topics.
+/// A cluster of brokers without topics.
 pub(crate) fn cluster(brokers: i32) -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for (broker, rack) in (0..brokers).zip(RACKS.into_iter().cycle()) {
@@ -33,7 +33,7 @@ pub(crate) fn cluster(brokers: i32) -> ClusterImage {
     image
 }
 
-/// Adds topics with so many partitions each.
+/// Adds topics that all have the same number of partitions.
 pub(crate) fn add_topics(image: &mut ClusterImage, topics: u32, partitions: i32, brokers: i32) {
     let mut delta = ImageDelta::new(image.offset() + 1);
     for topic in 0..topics {

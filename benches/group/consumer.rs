@@ -1,7 +1,9 @@
-//! Heartbeats of the consumer protocol that change nothing, and commits of members, among few groups and many.
+//! Heartbeats of the consumer protocol that change nothing, and commits of members, among few
+//! groups and many.
 //!
-//! Floor of a heartbeat: a group and a member are looked up, what the request says of the client is compared with what is known, and
-//! the end of the session is stored. Of a commit: the same look-ups, a comparison of epochs, and the floor of [offsets](crate::offsets).
+//! Baseline of a heartbeat: lookups of the group and the member, a comparison of the client id and
+//! host, and a store of the session deadline. Baseline of a commit: the same lookups, a comparison
+//! of epochs, and the baseline of [offsets](crate::offsets).
 
 use criterion::Criterion;
 use kafka_coordination::RequestId;
@@ -18,7 +20,7 @@ use crate::offsets::{Commits, Topics, WIDE, parts};
 use crate::ratio::{is_measuring, paired};
 use crate::table::Table;
 
-/// What all clients call themselves, and where they are.
+/// The client id and host of all clients.
 const CLIENT: (&str, &str) = ("consumer", "/10.0.0.1");
 
 struct Member {
@@ -28,31 +30,40 @@ struct Member {
     client_host: Box<str>,
 }
 
-/// Members by group, and answers.
-struct Floor {
+/// Members by group, and responses.
+pub(crate) struct Baseline {
     groups: Table<Table<Member>>,
     answers: VecDeque<(u64, i32, i32)>,
     now: i64,
 }
 
-impl Floor {
-    /// Groups of one member each, in the epoch that comes with them.
-    fn new(epochs: &[i32]) -> Self {
-        let groups = epochs.iter().enumerate().map(|(group, &epoch)| {
-            let (client_id, client_host) = (CLIENT.0.into(), CLIENT.1.into());
-            let member = Member { epoch, deadline: 0, client_id, client_host };
-            let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), member)));
-            (Arc::from(group_id(group)), members)
+impl Baseline {
+    /// Groups by id, each with the ids and epochs of its members.
+    pub(crate) fn new(
+        groups: impl Iterator<Item = (String, Vec<(String, i32)>)>,
+        client: (&str, &str),
+    ) -> Self {
+        let groups = groups.map(|(group_id, members)| {
+            let members = members.into_iter().map(|(id, epoch)| {
+                let (client_id, client_host) = (client.0.into(), client.1.into());
+                (Arc::from(id), Member { epoch, deadline: 0, client_id, client_host })
+            });
+            (Arc::from(group_id), Table::new(members))
         });
         Self { groups: Table::new(groups), answers: VecDeque::new(), now: 0 }
     }
 
-    fn heartbeat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) {
-        let member = self.groups.get(heartbeat.group_id).get(heartbeat.member_id);
-        let says_nothing_new = member.epoch == heartbeat.member_epoch
-            && *member.client_id == *heartbeat.client_id
-            && *member.client_host == *heartbeat.client_host;
-        assert!(says_nothing_new, "all heartbeats are alike");
+    pub(crate) fn heartbeat(
+        &mut self,
+        group_id: &str,
+        member_id: &str,
+        epoch: i32,
+        client: (&str, &str),
+    ) {
+        let member = self.groups.get(group_id).get(member_id);
+        let is_unchanged =
+            member.epoch == epoch && (&*member.client_id, &*member.client_host) == client;
+        assert!(is_unchanged, "all heartbeats are alike");
         member.deadline = self.now + 45_000;
         self.answers.push_back((1, member.epoch, 5_000));
         black_box(self.answers.pop_front());
@@ -60,12 +71,12 @@ impl Floor {
 }
 
 /// The epochs of members, and offsets, by group.
-struct CommitFloor {
+struct CommitBaseline {
     groups: Table<(Table<i32>, Topics)>,
     commits: Commits,
 }
 
-impl CommitFloor {
+impl CommitBaseline {
     fn new(epochs: &[i32]) -> Self {
         let groups = epochs.iter().enumerate().map(|(group, &epoch)| {
             let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), epoch)));
@@ -85,9 +96,9 @@ fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
     let mut epoch = 0;
     host.call(
         |groups, env| groups.consumer_heartbeat(RequestId(1), heartbeat, env),
-        |answer| {
-            if let GroupAnswer::ConsumerHeartbeat(Ok(answer)) = black_box(answer) {
-                epoch = answer.member_epoch;
+        |response| {
+            if let GroupAnswer::ConsumerHeartbeat(Ok(response)) = black_box(response) {
+                epoch = response.member_epoch;
             }
         },
     );
@@ -97,12 +108,12 @@ fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
 fn commit(host: &mut Host, commit: &CommitOffsets<'_>) {
     host.call(
         |groups, env| groups.commit_offsets(RequestId(1), commit, env),
-        |answer| assert!(matches!(answer, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))))),
+        |response| assert!(matches!(response, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))))),
     );
 }
 
 /// Visits groups in an order without pattern.
-fn step(at: &mut usize, groups: usize) -> usize {
+pub(crate) fn step(at: &mut usize, groups: usize) -> usize {
     *at = (*at + 611_953) % groups;
     *at
 }
@@ -147,21 +158,23 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             beat(&mut host, &joins)
         });
         let epochs: Vec<i32> = epochs.collect();
-        let mut floor = Floor::new(&epochs);
+        let groups = ids.iter().cloned().zip(&epochs);
+        let groups = groups.map(|((group, member), &epoch)| (group, vec![(member, epoch)]));
+        let mut baseline = Baseline::new(groups, CLIENT);
         let (mut one, mut other) = (0, 0);
         paired(
             criterion,
             &name,
             || {
                 let group = step(&mut one, count);
-                floor.heartbeat(&heartbeat(group, epochs[group]));
+                baseline.heartbeat(&ids[group].0, &ids[group].1, epochs[group], black_box(CLIENT));
             },
             || {
                 let group = step(&mut other, count);
                 _ = beat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
-        let mut floor = CommitFloor::new(&epochs);
+        let mut baseline = CommitBaseline::new(&epochs);
         for (size, name) in commits {
             let (offsets, used) = (&*parts(size), if size == 1 { count } else { WIDE });
             let request = |group: usize| {
@@ -169,12 +182,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 let caller = Caller { version: 9, member_id, instance_id: None, epoch };
                 CommitOffsets { group_id, caller, retention_ms: None, offsets: black_box(offsets) }
             };
-            (0..used).for_each(|group| floor.commit(&request(group)));
+            (0..used).for_each(|group| baseline.commit(&request(group)));
             (0..used).for_each(|group| commit(&mut host, &request(group)));
             paired(
                 criterion,
                 &name,
-                || floor.commit(&request(step(&mut one, used))),
+                || baseline.commit(&request(step(&mut one, used))),
                 || commit(&mut host, &request(step(&mut other, used))),
             );
         }

@@ -1,6 +1,8 @@
-//! Topic hashes, group hashes, changes of the cluster and committed offsets, beside the least that the same work can cost.
+//! Groups, topic hashes, metadata changes and committed offsets, each beside a baseline on plain
+//! tables.
 //!
-//! `cargo bench --bench group` prints, before Criterion's own figures, a line a case with the ratio of the two.
+//! `cargo bench --bench group` prints the ratio of the two for each case, before Criterion's own
+//! figures.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -16,15 +18,20 @@
 mod assignors;
 mod changes;
 mod classic;
-mod classic_floor;
+mod classic_baseline;
 mod cluster;
 mod consumer;
+mod expiration;
 mod group_hash;
 mod offsets;
 #[path = "../support/ratio.rs"]
 mod ratio;
-mod sweep;
+mod streams;
+#[path = "../../tests/support/streams_group.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
+mod streams_host;
 mod table;
+mod task_assignor;
 mod topic_hash;
 
 fn main() {
@@ -33,9 +40,11 @@ fn main() {
     group_hash::bench(&mut criterion);
     changes::bench(&mut criterion);
     offsets::bench(&mut criterion);
-    sweep::bench(&mut criterion);
+    expiration::bench(&mut criterion);
     classic::bench(&mut criterion);
     consumer::bench(&mut criterion);
+    streams::bench(&mut criterion);
     assignors::bench(&mut criterion);
+    task_assignor::bench(&mut criterion);
     criterion.final_summary();
 }

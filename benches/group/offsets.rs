@@ -1,7 +1,9 @@
-//! Commits and fetches, among few groups and among a million. Each group has the offset of one partition, and some have 100.
+//! Commits and fetches, among few groups and among a million. Each group has the offset of one
+//! partition, and some have 100.
 //!
-//! Floor: the look-ups by names of group and topic, a value stored for each partition in a plain list, and the bytes of its record.
-//! The first record of a topic is encoded, and the others are copies with their own numbers.
+//! Baseline: the lookups by names of group and topic, a value stored for each partition in a plain
+//! list, and the bytes of its record. The first record of a topic is encoded, and the others are
+//! copies with their own numbers.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -23,7 +25,7 @@ const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 /// How many groups commit 10 and 100 partitions.
 pub(crate) const WIDE: usize = 1_000;
 
-/// Benches three numbers of groups.
+/// Benchmarks three group counts.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for groups in [1_000, 100_000, 1_000_000] {
         let rows = ["commit of 1", "commit of 10", "commit of 100", "fetch of 10"];
@@ -36,16 +38,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
 fn offsets(criterion: &mut Criterion, groups: usize) {
     let names: Vec<String> = (0..groups).map(|group| format!("group-{group:07}")).collect();
-    let mut floor = Floor::default();
+    let mut baseline = Baseline::default();
     let mut crate_ = Log::new();
     let parts = parts(100);
     for name in &names {
-        floor.commit(name, &parts[..1]);
+        baseline.commit(name, &parts[..1]);
         crate_.commit(name, &parts[..1]);
     }
     for count in [1, 10, 100] {
         let used = if count == 1 { groups } else { WIDE };
-        // Far apart, so that no group is found by the one before.
+        // Far apart, so that a lookup does not bring the next group into the CPU cache.
         let (mut one, mut other) = (0, 0);
         let next = |at: &mut usize| {
             *at = (*at + 7_919) % used;
@@ -53,15 +55,15 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         };
         let parts = &parts[..count];
         for name in &names[..WIDE] {
-            floor.commit(name, parts);
+            baseline.commit(name, parts);
             crate_.commit(name, parts);
         }
-        let floor = || floor.commit(next(&mut one), black_box(parts));
+        let baseline = || baseline.commit(next(&mut one), black_box(parts));
         let case = || crate_.commit(next(&mut other), black_box(parts));
-        paired(criterion, &format!("offsets/commit of {count}/{groups}"), floor, case);
+        paired(criterion, &format!("offsets/commit of {count}/{groups}"), baseline, case);
     }
 
-    let asked: Vec<_> = (0..10)
+    let requested: Vec<_> = (0..10)
         .map(|partition| OffsetToFetch { topic: TOPIC, topic_id: TopicId::ZERO, partition })
         .collect();
     let fetch = FetchOffsets {
@@ -69,14 +71,14 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         member_id: None,
         epoch: -1,
         require_stable: false,
-        partitions: Some(&asked),
+        partitions: Some(&requested),
     };
-    let floor = || _ = black_box(floor.fetch(black_box(fetch.group_id), &asked));
+    let baseline = || _ = black_box(baseline.fetch(black_box(fetch.group_id), &requested));
     let case = || {
         crate_.offsets.fetch(RequestId(1), black_box(&fetch), None, NOW, TIME);
         black_box(crate_.offsets.poll_effect());
     };
-    paired(criterion, &format!("offsets/fetch of 10/{groups}"), floor, case);
+    paired(criterion, &format!("offsets/fetch of 10/{groups}"), baseline, case);
 }
 
 pub(crate) fn parts(count: i32) -> Vec<OffsetToCommit<'static>> {
@@ -91,7 +93,7 @@ pub(crate) fn parts(count: i32) -> Vec<OffsetToCommit<'static>> {
     (0..count).map(part).collect()
 }
 
-/// The machine with a log that takes everything at once.
+/// The state machine with a log that commits every write immediately.
 struct Log {
     offsets: Offsets,
     end: i64,
@@ -128,12 +130,12 @@ pub(crate) struct Value {
 
 pub(crate) type Topics = HashMap<String, Vec<Value>, FixedState>;
 
-/// Plain lists of what is on its way to the log.
+/// Plain lists of the pending writes.
 #[derive(Default)]
 pub(crate) struct Commits {
-    /// What values were before, as long as the log may refuse the new ones.
+    /// The previous values, kept for a rollback.
     before: Vec<(i32, Value)>,
-    /// Records, and the request that is answered when they are written.
+    /// Records, and the request that completes when they are committed.
     writes: VecDeque<(u64, Vec<u8>)>,
     answers: VecDeque<(u64, i16)>,
 }
@@ -150,16 +152,16 @@ impl Commits {
             let offsets = topics.entry_ref(run[0].topic).or_default();
             let mut first = records.len()..records.len();
             for part in run {
-                let place = part.partition as usize;
-                if place >= offsets.len() {
-                    offsets.resize(place + 1, Value::default());
+                let index = part.partition as usize;
+                if index >= offsets.len() {
+                    offsets.resize(index + 1, Value::default());
                 }
                 let value = Value {
                     offset: part.offset,
                     leader_epoch: part.leader_epoch.unwrap_or(-1),
                     time: TIME.as_millis(),
                 };
-                self.before.push((part.partition, std::mem::replace(&mut offsets[place], value)));
+                self.before.push((part.partition, std::mem::replace(&mut offsets[index], value)));
                 if first.is_empty() {
                     put_record(&mut records, group_id, part, &value);
                     first.end = records.len();
@@ -177,7 +179,7 @@ impl Commits {
         self.written();
     }
 
-    /// The log has the first write, and its request is answered.
+    /// Commits the first write and completes its request.
     fn written(&mut self) {
         let (request, records) = self.writes.pop_front().expect("it was written");
         black_box(records);
@@ -188,22 +190,22 @@ impl Commits {
 }
 
 #[derive(Default)]
-struct Floor {
+struct Baseline {
     groups: HashMap<String, Topics, FixedState>,
     commits: Commits,
 }
 
-impl Floor {
+impl Baseline {
     fn commit(&mut self, group_id: &str, parts: &[OffsetToCommit<'_>]) {
         self.commits.commit(self.groups.entry_ref(group_id).or_default(), group_id, parts);
     }
 
-    fn fetch(&self, group_id: &str, asked: &[OffsetToFetch<'_>]) -> Vec<(i64, i32, String)> {
+    fn fetch(&self, group_id: &str, requested: &[OffsetToFetch<'_>]) -> Vec<(i64, i32, String)> {
         let topics = self.groups.get(group_id);
-        let fetched = asked.iter().map(|asked| {
+        let fetched = requested.iter().map(|requested| {
             let value = topics
-                .and_then(|topics| topics.get(asked.topic))
-                .and_then(|offsets| offsets.get(asked.partition as usize));
+                .and_then(|topics| topics.get(requested.topic))
+                .and_then(|offsets| offsets.get(requested.partition as usize));
             let value = value.copied().unwrap_or_default();
             (value.offset, value.leader_epoch, String::new())
         });

@@ -1,4 +1,4 @@
-//! What has a name, on a plain table, for the floors.
+//! A plain table keyed by name, for the baselines.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -16,16 +16,16 @@ impl<T> Table<T> {
     pub(crate) fn new(entries: impl Iterator<Item = (Arc<str>, T)>) -> Self {
         let entries: Vec<_> = entries.collect();
         let mut index = HashTable::with_capacity(entries.len());
-        for (place, (name, _)) in (0..).zip(&entries) {
-            let rehash = |&place: &u32| HASHER.hash_one(&*entries[place as usize].0);
-            index.insert_unique(HASHER.hash_one(&**name), place, rehash);
+        for (position, (name, _)) in (0..).zip(&entries) {
+            let rehash = |&position: &u32| HASHER.hash_one(&*entries[position as usize].0);
+            index.insert_unique(HASHER.hash_one(&**name), position, rehash);
         }
         Self { entries, index }
     }
 
     pub(crate) fn get(&mut self, name: &str) -> &mut T {
-        let is_it = |&place: &u32| *self.entries[place as usize].0 == *name;
-        let place = self.index.find(HASHER.hash_one(name), is_it).expect("it was made");
-        &mut self.entries[*place as usize].1
+        let is_it = |&index: &u32| *self.entries[index as usize].0 == *name;
+        let index = self.index.find(HASHER.hash_one(name), is_it).expect("it was made");
+        &mut self.entries[*index as usize].1
     }
 }

@@ -1,7 +1,7 @@
 //! The hash of one topic with three replicas a partition.
 //!
-//! Floor: the racks of each partition lie ready and are sorted, their code units are put into a reused buffer, which is
-//! hashed once. For `hash`, the last step alone.
+//! Baseline: the racks of each partition are precomputed and sorted, and their code units are
+//! copied into a reused buffer, which is hashed once. For `hash`, only the last step.
 
 use criterion::Criterion;
 use kafka_coordination::group::{Subscriptions, TopicHasher};
@@ -12,7 +12,7 @@ use twox_hash::XxHash3_64;
 use crate::cluster::{RACKS, add_topics, cluster, id, name, replicas};
 use crate::ratio::paired;
 
-/// Benches three numbers of partitions, on few and on many brokers.
+/// Benchmarks three partition counts, on few and on many brokers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [1, 100, 10_000] {
         for brokers in [3, 300] {
@@ -22,56 +22,57 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     }
 }
 
-/// A topic that lies in plain vectors, by a hasher that knows no racks, and by one that has seen the image's.
+/// A topic stored in plain vectors, hashed with a cold and with a warm cache of racks.
 fn alone(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let image = cluster(brokers);
     let lists: Vec<Vec<i32>> = (0..partitions).map(|it| replicas(it, brokers).to_vec()).collect();
     let name = name(0);
     let topic = TopicView::new(id(0), &name, &lists);
-    let mut floor = Floor::new(partitions, brokers);
-    let bytes = floor.buffer.clone();
+    let mut baseline = Baseline::new(partitions, brokers);
+    let bytes = baseline.buffer.clone();
     let mut hasher = TopicHasher::new();
     assert_eq!(hasher.topic_hash(&image, topic).as_i64(), hash(&bytes));
 
     let title = format!("topic/first/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(&image, black_box(topic)));
-    paired(criterion, &title, || _ = black_box(floor.serialise()), case);
+    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
 
     let mut hasher = hasher.with_image(&image);
     let title = format!("topic/next/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    paired(criterion, &title, || _ = black_box(floor.serialise()), case);
+    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
 
     let title = format!("topic/hash/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
     paired(criterion, &title, || _ = black_box(hash(black_box(&bytes))), case);
 }
 
-/// What a change of a topic costs in the end: its hash and the one of its group, from an image of its cluster.
+/// The total cost of a topic change: the hash of the topic and that of its group, from a metadata
+/// image.
 fn after_a_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let mut image = cluster(brokers);
     add_topics(&mut image, 1, partitions, brokers);
     let name = name(0);
     let mut subscriptions = Subscriptions::new(1);
     subscriptions.subscribe("group", [&name]);
-    let mut floor = Floor::new(partitions, brokers);
+    let mut baseline = Baseline::new(partitions, brokers);
     let case = || {
         let named = subscriptions.on_metadata_update([name.as_str()], &[], &image).len();
         black_box((named, subscriptions.metadata_hash("group", &image)));
     };
     let title = format!("topic/after a change/{brokers} brokers/{partitions}");
-    paired(criterion, &title, || _ = black_box(floor.serialise()), case);
+    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
     assert_eq!(image.topic_by_name(&name).map(TopicView::partition_count), Some(partitions));
 }
 
-struct Floor {
+struct Baseline {
     id: [u8; 16],
     name: String,
     racks: Vec<[&'static str; 3]>,
     buffer: Vec<u8>,
 }
 
-impl Floor {
+impl Baseline {
     fn new(partitions: i32, brokers: i32) -> Self {
         let racks =
             |partition| replicas(partition, brokers).map(|broker| RACKS[broker as usize % 3]);
@@ -79,14 +80,14 @@ impl Floor {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&high.to_le_bytes());
         id[8..].copy_from_slice(&low.to_le_bytes());
-        let mut floor = Self {
+        let mut baseline = Self {
             id,
             name: name(0),
             racks: (0..partitions).map(racks).collect(),
             buffer: Vec::new(),
         };
-        floor.serialise();
-        floor
+        baseline.serialise();
+        baseline
     }
 
     fn serialise(&mut self) -> i64 {
@@ -109,10 +110,10 @@ impl Floor {
     }
 }
 
-/// The code units of ASCII and how many they are.
-fn put(buffer: &mut Vec<u8>, text: &str) {
-    buffer.extend(text.bytes().flat_map(|byte| [byte, 0]));
-    buffer.extend_from_slice(&(text.len() as i32).to_le_bytes());
+/// The code units of an ASCII string, and their count.
+fn put(buffer: &mut Vec<u8>, string: &str) {
+    buffer.extend(string.bytes().flat_map(|byte| [byte, 0]));
+    buffer.extend_from_slice(&(string.len() as i32).to_le_bytes());
 }
 
 fn hash(bytes: &[u8]) -> i64 {

@@ -24,7 +24,7 @@ const NODES: usize = 3;
 /// Batches that a leader keeps to be fetched.
 const KEPT: usize = 8;
 
-/// Each replica waits another while for its election.
+/// Each replica has a different election timeout.
 struct Always(u32);
 
 impl Random for Always {
@@ -33,17 +33,17 @@ impl Random for Always {
     }
 }
 
-/// The size of a page of memory.
+/// The size of a memory page.
 const PAGE: usize = 4_096;
 
-/// Bytes that start in the middle of a page: to copy from and to like places of pages is slow.
+/// Bytes that start in the middle of a page: copying between equal page offsets is slow.
 pub(crate) fn value(size: usize) -> Bytes {
     let buffer = Bytes::from(vec![7; size + 2 * PAGE]);
     let start = buffer.as_ptr().align_offset(PAGE) + PAGE / 2;
     buffer.slice(start..start + size)
 }
 
-/// What stands for a disk: a buffer that starts with a page, to which each batch is copied.
+/// A stand-in for a disk: a page-aligned buffer to which each batch is copied.
 pub(crate) struct Disk {
     buffer: Vec<u8>,
     start: usize,
@@ -86,15 +86,15 @@ pub(crate) struct Cluster {
     pub(crate) events: u64,
 }
 
-fn id(place: usize) -> i32 {
-    i32::try_from(place).expect("few nodes") + 1
+fn id(index: usize) -> i32 {
+    i32::try_from(index).expect("few nodes") + 1
 }
 
-fn voter(place: usize) -> VoterNode {
-    let directory_id = DirectoryId::from_u128(place as u128 + 1).expect("not zero");
+fn voter(index: usize) -> VoterNode {
+    let directory_id = DirectoryId::from_u128(index as u128 + 1).expect("not zero");
     VoterNode {
-        key: ReplicaKey::new(id(place), directory_id),
-        endpoints: Endpoints::new([Endpoint::new(LISTENER, format!("n{place}"), 9_000)]),
+        key: ReplicaKey::new(id(index), directory_id),
+        endpoints: Endpoints::new([Endpoint::new(LISTENER, format!("n{index}"), 9_000)]),
         supported_versions: SupportedVersions::ALL,
     }
 }
@@ -103,8 +103,8 @@ fn place_of(address: &Address) -> usize {
     address.host.as_str()[1..].parse().expect("addresses are made here")
 }
 
-fn start(place: usize, now: Monotonic) -> Node {
-    let local = voter(place);
+fn start(index: usize, now: Monotonic) -> Node {
+    let local = voter(index);
     let quorum = QuorumConfig {
         local_id: Some(local.key.id),
         local_directory_id: local.key.directory_id.expect("it has one"),
@@ -114,9 +114,9 @@ fn start(place: usize, now: Monotonic) -> Node {
         fetch_timeout_ms: 2_000,
     };
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
-    let bootstrap = (0..NODES).map(|place| Address {
-        id: -1 - id(place),
-        host: format!("n{place}").as_str().into(),
+    let bootstrap = (0..NODES).map(|index| Address {
+        id: -1 - id(index),
+        host: format!("n{index}").as_str().into(),
         port: 9_000,
     });
     config.bootstrap = bootstrap.collect();
@@ -127,7 +127,7 @@ fn start(place: usize, now: Monotonic) -> Node {
     control.load_snapshot(0, records).expect("it is sound");
     let mut log = LogIndex::new();
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
-    let mut random = Always(u32::try_from(place * 300).expect("a small number"));
+    let mut random = Always(u32::try_from(index * 300).expect("a small number"));
     let storage = Storage { election: None, log, control };
     let replica = Replica::start(config, storage, &mut random, now).expect("it starts");
     Node { replica, random, log: VecDeque::new(), disk: Disk::new(), owed: Vec::new() }
@@ -151,7 +151,7 @@ impl Node {
         self.log.push_back(batch);
     }
 
-    /// The batches from an offset on, as they travel.
+    /// The encoded batches from an offset on.
     fn read(&self, from: i64) -> Vec<LogBatch> {
         let batches = self.log.iter().filter(|batch| batch.last_offset >= from);
         let encoded = batches.map(|batch| {
@@ -173,7 +173,7 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let now = Monotonic::from_millis(1_000);
         let mut cluster = Self {
-            nodes: (0..NODES).map(|place| start(place, now)).collect(),
+            nodes: (0..NODES).map(|index| start(index, now)).collect(),
             messages: VecDeque::new(),
             now,
             header: RequestHeader {
@@ -193,18 +193,18 @@ impl Cluster {
 
     fn place(&self, kind: ReplicaRole) -> usize {
         let mut nodes = self.nodes.iter();
-        let place = nodes.position(|node| node.replica.role() == kind);
-        place.expect("there is one")
+        let index = nodes.position(|node| node.replica.role() == kind);
+        index.expect("there is one")
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
         self.nodes[self.place(ReplicaRole::Leader)].replica.log().high_watermark()
     }
 
-    /// Asks a replica of this kind what there is to do, when there is nothing.
-    pub(crate) fn poll_idle(&mut self, place: usize) -> Option<Monotonic> {
+    /// Polls an idle replica of this role.
+    pub(crate) fn poll_idle(&mut self, index: usize) -> Option<Monotonic> {
         let now = self.now;
-        let Node { replica, random, .. } = &mut self.nodes[place];
+        let Node { replica, random, .. } = &mut self.nodes[index];
         replica.handle_timeout(random, now);
         assert!(replica.poll_effect().is_none(), "it has nothing to do");
         replica.next_deadline()
@@ -221,8 +221,8 @@ impl Cluster {
     /// Appends a batch of one record, which is committed when this returns. A millisecond goes by.
     pub(crate) fn append(&mut self, value: &Bytes) {
         self.now = self.now.saturating_add(1);
-        let (place, now) = (self.leader(), self.now);
-        let replica = &mut self.nodes[place].replica;
+        let (index, now) = (self.leader(), self.now);
+        let replica = &mut self.nodes[index].replica;
         let epoch = replica.epoch();
         replica.prepare_append(epoch, vec![value.clone()], now).expect("it leads");
         replica.schedule_append(now).expect("it leads");
@@ -236,7 +236,7 @@ impl Cluster {
     }
 
     fn run(&mut self) {
-        (0..NODES).for_each(|place| self.settle(place));
+        (0..NODES).for_each(|index| self.settle(index));
         while let Some(message) = self.messages.pop_front() {
             let (now, header) = (self.now, &self.header);
             self.events += 1;
@@ -272,14 +272,14 @@ impl Cluster {
         }
     }
 
-    /// Executes what a replica wants, until it wants nothing.
-    fn settle(&mut self, place: usize) {
+    /// Executes a replica's effects until there are none.
+    fn settle(&mut self, index: usize) {
         let now = self.now;
         loop {
-            while let Some(effect) = self.nodes[place].replica.poll_effect() {
-                self.carry_out(place, effect);
+            while let Some(effect) = self.nodes[index].replica.poll_effect() {
+                self.carry_out(index, effect);
             }
-            let Node { replica, random, .. } = &mut self.nodes[place];
+            let Node { replica, random, .. } = &mut self.nodes[index];
             if replica.next_deadline().is_none_or(|deadline| deadline > now) {
                 return;
             }
@@ -288,21 +288,21 @@ impl Cluster {
         }
     }
 
-    fn carry_out(&mut self, place: usize, effect: ReplicaEffect) {
+    fn carry_out(&mut self, index: usize, effect: ReplicaEffect) {
         let now = self.now;
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         match effect {
             ReplicaEffect::Send { correlation, to, request } => {
                 let to = place_of(&to);
-                self.messages.push_back(Message::Request { from: place, to, correlation, request });
+                self.messages.push_back(Message::Request { from: index, to, correlation, request });
             }
             ReplicaEffect::Reply { request, reply } => {
                 let owed = node.owed.iter().position(|(owed, ..)| *owed == request);
-                let (_, to, correlation) = node.owed.swap_remove(owed.expect("it was asked"));
+                let (_, to, correlation) = node.owed.swap_remove(owed.expect("it has a request"));
                 let response = match reply {
-                    Reply::Vote(answer) => Response::Vote(answer),
-                    Reply::BeginQuorumEpoch(answer) => Response::BeginQuorumEpoch(answer),
-                    Reply::Fetch(answer) => Response::Fetch(read(node, answer)),
+                    Reply::Vote(result) => Response::Vote(result),
+                    Reply::BeginQuorumEpoch(result) => Response::BeginQuorumEpoch(result),
+                    Reply::Fetch(result) => Response::Fetch(read(node, result)),
                     _ => return,
                 };
                 self.messages.push_back(Message::Response { to, correlation, response });
@@ -327,9 +327,9 @@ impl Cluster {
 
 fn read(
     node: &Node,
-    answer: Answer<FetchedRecords<Option<kafka_coordination::kraft::ReadRecords>>>,
+    response: Answer<FetchedRecords<Option<kafka_coordination::kraft::ReadRecords>>>,
 ) -> Answer<FetchedRecords<Vec<LogBatch>>> {
-    let Answer { error, partition, nodes } = answer;
+    let Answer { error, partition, nodes } = response;
     let partition = partition.map(|partition| {
         let PartitionAnswer { error, leader_id, epoch, body } = partition;
         let records = body.records.map_or_else(Vec::new, |read| node.read(read.from));

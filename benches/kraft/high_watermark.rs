@@ -1,6 +1,6 @@
 //! A follower's fetch, which moves the high watermark: followers fetch the end of the log in turn.
 //!
-//! Floor: the offset is stored, a copy of all offsets is sorted by insertion, and the middle one
+//! Baseline: the offset is stored, a copy of all offsets is sorted by insertion, and the middle one
 //! compared.
 
 use crate::ratio::paired;
@@ -13,22 +13,22 @@ use kafka_coordination::kraft::voters::{
 use std::hint::black_box;
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
-/// The most voters.
+/// The largest number of voters.
 const MOST: usize = 21;
 
-/// Benches four numbers of voters.
+/// Benchmarks four counts of voters.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for voters in [3, 5, 9, MOST] {
-        let mut floor = Floor::new(voters);
+        let mut baseline = Baseline::new(voters);
         let (mut leader, set) = leader(voters);
         let mut turns = Turns::new(voters);
-        let mut floor_turns = turns.clone();
-        let floor = || {
-            let (follower, end, is_new) = floor_turns.next();
+        let mut baseline_turns = turns.clone();
+        let baseline = || {
+            let (follower, end, is_new) = baseline_turns.next();
             if is_new {
-                floor.fetched(0, end);
+                baseline.fetched(0, end);
             }
-            black_box(floor.fetched(follower, end));
+            black_box(baseline.fetched(follower, end));
         };
         let keys: Vec<_> = set.keys().collect();
         let case = || {
@@ -40,11 +40,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let moved = leader.fetched(black_box(keys[follower]), end, NOW);
             let _ = black_box(moved.expect("a follower"));
         };
-        paired(criterion, &format!("high watermark/{voters}"), floor, case);
+        paired(criterion, &format!("high watermark/{voters}"), baseline, case);
     }
 }
 
-/// Whose turn it is, and where the log ends: it grows when all have fetched.
+/// The next follower to fetch, and the log end offset, which grows when all have fetched.
 #[derive(Clone)]
 struct Turns {
     voters: usize,
@@ -67,13 +67,13 @@ impl Turns {
     }
 }
 
-struct Floor {
+struct Baseline {
     voters: usize,
     ends: [i64; MOST],
     mark: i64,
 }
 
-impl Floor {
+impl Baseline {
     const fn new(voters: usize) -> Self {
         Self { voters, ends: [0; MOST], mark: 0 }
     }
@@ -82,9 +82,9 @@ impl Floor {
         self.ends[voter] = end;
         let mut sorted = self.ends;
         let sorted = &mut sorted[..self.voters];
-        for place in 1..sorted.len() {
-            let mut hole = place;
-            let end = sorted[place];
+        for index in 1..sorted.len() {
+            let mut hole = index;
+            let end = sorted[index];
             while hole > 0 && sorted[hole - 1] < end {
                 sorted[hole] = sorted[hole - 1];
                 hole -= 1;

@@ -1,7 +1,7 @@
-//! The metadata quorum, beside the least that the same work can cost.
+//! The metadata quorum, beside a baseline on plain tables.
 //!
-//! `cargo bench --bench kraft` prints, before Criterion's own figures, a line a case with the ratio
-//! of the two.
+//! `cargo bench --bench kraft` prints, before Criterion's own figures, one line per case with the
+//! ratio of the two.
 
 #![allow(
     clippy::expect_used,
@@ -11,8 +11,8 @@
     reason = "a program that measures"
 )]
 
+mod baseline;
 mod cluster;
-mod floor;
 mod high_watermark;
 #[path = "../support/ratio.rs"]
 mod ratio;

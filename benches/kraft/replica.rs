@@ -1,4 +1,4 @@
-//! Three replicas that do what replicas do all day: append and replicate, or nothing.
+//! Three replicas in steady state: appending and replicating, or idle.
 
 use crate::cluster::{Cluster, Disk, value};
 use crate::ratio::{is_measuring, paired};
@@ -12,14 +12,14 @@ const COPIES: usize = 3;
 /// Batches after which events are counted.
 const BATCHES: u32 = 100_000;
 
-/// Benches appends of three sizes, replicated and committed, and polls that find nothing to do.
+/// Benchmarks appends of three sizes, replicated and committed, and polls that find nothing to do.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for (name, size) in [("8 B", 8), ("1 KiB", 1 << 10), ("64 KiB", 64 << 10)] {
         let value = value(size);
         let mut cluster = Cluster::new();
         cluster.append(&value);
         let mut disks: Vec<_> = (0..COPIES).map(|_| Disk::new()).collect();
-        let floor = || {
+        let baseline = || {
             for disk in &mut disks {
                 disk.write(black_box(&value));
             }
@@ -28,7 +28,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             cluster.append(&value);
             black_box(cluster.high_watermark());
         };
-        paired(criterion, &format!("replica/append and replicate/{name}"), floor, case);
+        paired(criterion, &format!("replica/append and replicate/{name}"), baseline, case);
     }
     events();
     idle(criterion);
@@ -59,14 +59,14 @@ fn events() {
 fn idle(criterion: &mut Criterion) {
     let mut cluster = Cluster::new();
     cluster.append(&Bytes::from_static(b"12345678"));
-    for (name, place) in [("leader", cluster.leader()), ("follower", cluster.follower())] {
-        let deadline = cluster.poll_idle(place);
-        let floor = || {
+    for (name, index) in [("leader", cluster.leader()), ("follower", cluster.follower())] {
+        let deadline = cluster.poll_idle(index);
+        let baseline = || {
             let _ = black_box(black_box(deadline) <= black_box(deadline));
         };
         let case = || {
-            let _ = black_box(cluster.poll_idle(place));
+            let _ = black_box(cluster.poll_idle(index));
         };
-        paired(criterion, &format!("replica/idle poll/{name}"), floor, case);
+        paired(criterion, &format!("replica/idle poll/{name}"), baseline, case);
     }
 }

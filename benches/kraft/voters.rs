@@ -1,6 +1,6 @@
 //! Voter sets: one voter more, to the bytes of a record, and from them.
 
-use crate::floor::{self, Voter};
+use crate::baseline::{self, Voter};
 use crate::ratio::paired;
 use criterion::Criterion;
 use kafka_coordination::kraft::voters::{
@@ -40,7 +40,7 @@ fn plain(id: i32) -> Voter {
     }
 }
 
-/// Benches sets of 3, 5 and 9 voters.
+/// Benchmarks sets of 3, 5 and 9 voters.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [3, 5, 9] {
         let set: VoterSet = (0..size).map(node).collect();
@@ -48,30 +48,30 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         let shared: Vec<_> = plain_set.iter().cloned().map(Arc::new).collect();
         let (one, plain_one) = (node(size), Arc::new(plain(size)));
-        let floor = || drop(black_box(floor::add(black_box(&shared), &plain_one)));
+        let baseline = || drop(black_box(baseline::add(black_box(&shared), &plain_one)));
         let case = || drop(black_box(black_box(&set).add_voter(one.clone())));
-        paired(criterion, &format!("voters/add/{size}"), floor, case);
+        paired(criterion, &format!("voters/add/{size}"), baseline, case);
 
-        let (mut floor_out, mut out) = (Vec::new(), Vec::new());
-        floor::encode(&plain_set, &mut floor_out);
+        let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
+        baseline::encode(&plain_set, &mut baseline_out);
         set.encode(&mut out).expect("short texts");
-        assert_eq!(floor_out, out);
-        let floor = || {
-            floor_out.clear();
-            floor::encode(black_box(&plain_set), &mut floor_out);
-            black_box(&floor_out);
+        assert_eq!(baseline_out, out);
+        let baseline = || {
+            baseline_out.clear();
+            baseline::encode(black_box(&plain_set), &mut baseline_out);
+            black_box(&baseline_out);
         };
         let case = || {
             out.clear();
             black_box(&set).encode(&mut out).expect("short texts");
             black_box(&out);
         };
-        paired(criterion, &format!("voters/to bytes/{size}"), floor, case);
+        paired(criterion, &format!("voters/to bytes/{size}"), baseline, case);
 
-        let floor = || drop(black_box(floor::decode(black_box(&out))));
+        let baseline = || drop(black_box(baseline::decode(black_box(&out))));
         let case = || {
             drop(black_box(VoterSet::decode(&mut black_box(out.as_slice())).expect("as written")));
         };
-        paired(criterion, &format!("voters/from bytes/{size}"), floor, case);
+        paired(criterion, &format!("voters/from bytes/{size}"), baseline, case);
     }
 }

@@ -3,7 +3,21 @@
 //!
 //! `cargo bench --features cluster --bench partition`
 
-#![allow(clippy::unwrap_used, reason = "a program that measures, and fails by panicking")]
+#![allow(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a program that measures, and fails by panicking"
+)]
+
+#[path = "../../tests/support/metadata_log.rs"]
+#[allow(dead_code, reason = "no snapshot is loaded here")]
+mod metadata_log;
+#[path = "../support/ratio.rs"]
+mod ratio;
+#[path = "../../tests/support/replicas.rs"]
+mod replicas;
 
 use core::hint::black_box;
 use criterion::Criterion;
@@ -14,21 +28,74 @@ use kafka_coordination::partition::{
     Acks, FetchedBatch, FetchedPartition, FollowerFetch, LogState, PartitionKey, Registration,
     ReplicaManager, ReplicationConfig,
 };
-use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicId, TopicIdPartition, TopicName};
+use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition, TopicName};
+use replicas::{Broker, NOW, TOPIC};
+use std::collections::HashMap;
 
 const PARTITIONS: i32 = 100_000;
-const TOPIC: TopicId = TopicId::from_u128(7);
-const NOW: Monotonic = Monotonic::from_millis(0);
 
 fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+    let mut criterion = ratio::criterion();
+    for size in [10_000, PARTITIONS] {
+        high_watermark(&mut criterion, size);
+        idle(&mut criterion, size);
+    }
     leader(&mut criterion);
     follower(&mut criterion);
     criterion.final_summary();
 }
 
+/// Each fetch goes to another partition. The baseline is the minimum of a row of three offsets.
+fn high_watermark(criterion: &mut Criterion, size: i32) {
+    const END: i64 = 1 << 40;
+    let (mut manager, keys) = broker(1, size);
+    for key in &keys {
+        let append = manager.begin_append(*key, Acks::Leader, None).unwrap();
+        manager.appended(append, END - 1, NOW).unwrap();
+        fetch(&mut manager, *key, 3, END);
+    }
+    let mut rows = vec![([END, 0, END], 0); keys.len()];
+    let (mut indexes, mut keys) = ((0..rows.len()).cycle().zip(1..), keys.iter().cycle().zip(1..));
+    ratio::paired(
+        criterion,
+        &format!("leader/high watermark/{size}"),
+        || {
+            let (index, offset) = indexes.next().unwrap();
+            let (ends, high_watermark) = black_box(&mut rows[index]);
+            ends[1] = offset;
+            *high_watermark = ends.iter().copied().fold(END, i64::min);
+        },
+        || {
+            let (key, offset) = keys.next().unwrap();
+            fetch(&mut manager, *key, 2, offset);
+            drain(&mut manager);
+        },
+    );
+}
+
+/// Through the `broker` layer and a session cache. The baselines store and compare one time.
+fn idle(criterion: &mut Criterion, size: i32) {
+    let mut broker = Broker::new("orders", size, 1);
+    broker.start_followers();
+    broker.serve(&[]);
+    let mut last_fetch = HashMap::new();
+    ratio::paired(
+        criterion,
+        &format!("leader/idle fetch/{size}"),
+        || _ = last_fetch.insert(black_box(2), NOW),
+        || assert_eq!(broker.serve(&[]), 0),
+    );
+    let later = NOW.saturating_add(60_000);
+    ratio::paired(
+        criterion,
+        &format!("leader/lag check/{size}"),
+        || _ = black_box(black_box(NOW) <= later),
+        || broker.replication.handle_timeout(black_box(later)),
+    );
+}
+
 fn leader(criterion: &mut Criterion) {
-    let (mut manager, keys) = broker(1);
+    let (mut manager, keys) = broker(1, PARTITIONS);
     let mut keys = keys.iter().copied().cycle();
     let acks_all = Acks::All { request: RequestId(1), timeout_ms: 30_000 };
     for (name, acks) in [("acks=1", Acks::Leader), ("acks=all", acks_all)] {
@@ -40,27 +107,16 @@ fn leader(criterion: &mut Criterion) {
                 let offset = append.base_offset();
                 manager.appended(append, offset, NOW).unwrap();
                 for replica_id in [2, 3] {
-                    let fetch = FollowerFetch {
-                        replica_id,
-                        broker_epoch: 1,
-                        fetch_offset: offset + 1,
-                        log_start_offset: 0,
-                        current_leader_epoch: Some(0),
-                        last_fetched_epoch: Some(0),
-                    };
-                    black_box(manager.follower_fetch(key, &fetch, NOW).unwrap());
+                    fetch(&mut manager, key, replica_id, offset + 1);
                 }
                 drain(&mut manager);
             });
         });
     }
-    criterion.bench_function("leader/idle fetch", |bencher| {
-        bencher.iter(|| manager.record_fetch_request(black_box(2), 1, NOW));
-    });
 }
 
 fn follower(criterion: &mut Criterion) {
-    let (mut manager, keys) = broker(2);
+    let (mut manager, keys) = broker(2, PARTITIONS);
     let key = *keys.first().unwrap();
     let mut session = FetcherSession::new(1);
     let mut round = |has_records: bool| {
@@ -103,7 +159,7 @@ fn follower(criterion: &mut Criterion) {
 }
 
 /// Broker 1, all of whose partitions have this leader.
-fn broker(leader_id: i32) -> (ReplicaManager, Vec<PartitionKey>) {
+fn broker(leader_id: i32, partitions: i32) -> (ReplicaManager, Vec<PartitionKey>) {
     let mut manager = ReplicaManager::new(ReplicationConfig::default(), 1, NOW).unwrap();
     let (topic, replicas) = (TopicName::from("orders"), &[1, 2, 3]);
     let leader_id = Some(leader_id);
@@ -116,8 +172,20 @@ fn broker(leader_id: i32) -> (ReplicaManager, Vec<PartitionKey>) {
         drain(&mut manager);
         key
     };
-    let keys = (0..PARTITIONS).map(open).collect();
+    let keys = (0..partitions).map(open).collect();
     (manager, keys)
+}
+
+fn fetch(manager: &mut ReplicaManager, key: PartitionKey, replica_id: i32, fetch_offset: i64) {
+    let fetch = FollowerFetch {
+        replica_id,
+        broker_epoch: 1,
+        fetch_offset,
+        log_start_offset: 0,
+        current_leader_epoch: Some(0),
+        last_fetched_epoch: Some(0),
+    };
+    black_box(manager.follower_fetch(key, &fetch, NOW).unwrap());
 }
 
 fn drain(manager: &mut ReplicaManager) {

@@ -1,9 +1,9 @@
-//! One batch of a client: in order, again, and of a new producer.
+//! One batch of a client: in sequence, a duplicate, and of a new producer.
 //!
-//! Floor: a table from ids to numbers and states in a vector, the order checked first, a duplicate
-//! looked for only if it is wrong.
+//! Baseline: a table from ids to indexes and states in a vector. The sequence is checked first, and
+//! duplicates are searched only if it is wrong.
 
-use crate::floor::{Batch as Saved, Slab};
+use crate::baseline::{Batch as Saved, Slab};
 use crate::ratio::paired;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
@@ -14,7 +14,7 @@ use std::hint::black_box;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 
-/// Benches four numbers of producers.
+/// Benchmarks four counts of producers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [1, 1_000, 100_000, 1_000_000] {
         let mut visits = Visits::new(producers);
@@ -22,18 +22,18 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut sequences = vec![0_i32; producers as usize];
         for sequence in 0..5 {
             for producer in 0..producers {
-                floor_append(&mut slab, producer, sequence);
+                baseline_append(&mut slab, producer, sequence);
                 append(&mut states, producer, sequence);
             }
         }
         sequences.fill(5);
-        let (mut floor_sequences, mut floor_visits) = (sequences.clone(), visits.clone());
+        let (mut baseline_sequences, mut baseline_visits) = (sequences.clone(), visits.clone());
 
         let name = format!("append/in order/{producers}");
-        let floor = || {
-            let producer = floor_visits.next();
-            let sequence = &mut floor_sequences[producer as usize];
-            assert!(!floor_append(&mut slab, producer, *sequence));
+        let baseline = || {
+            let producer = baseline_visits.next();
+            let sequence = &mut baseline_sequences[producer as usize];
+            assert!(!baseline_append(&mut slab, producer, *sequence));
             *sequence += 1;
         };
         let case = || {
@@ -42,18 +42,22 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!append(&mut states, producer, *sequence));
             *sequence += 1;
         };
-        paired(criterion, &name, floor, case);
+        paired(criterion, &name, baseline, case);
 
         let name = format!("append/duplicate/{producers}");
-        let floor = || {
-            let producer = floor_visits.next();
-            assert!(floor_append(&mut slab, producer, floor_sequences[producer as usize] - 3));
+        let baseline = || {
+            let producer = baseline_visits.next();
+            assert!(baseline_append(
+                &mut slab,
+                producer,
+                baseline_sequences[producer as usize] - 3
+            ));
         };
         let case = || {
             let producer = visits.next();
             assert!(append(&mut states, producer, sequences[producer as usize] - 3));
         };
-        paired(criterion, &name, floor, case);
+        paired(criterion, &name, baseline, case);
     }
     new(criterion);
 }
@@ -62,13 +66,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 fn new(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
         let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
-        let (mut floor_next, mut next) = (0, 0);
-        let floor = || {
-            if floor_next == producers {
-                (slab, floor_next) = (Slab::new(), 0);
+        let (mut baseline_next, mut next) = (0, 0);
+        let baseline = || {
+            if baseline_next == producers {
+                (slab, baseline_next) = (Slab::new(), 0);
             }
-            floor_append(&mut slab, floor_next, 0);
-            floor_next += 1;
+            baseline_append(&mut slab, baseline_next, 0);
+            baseline_next += 1;
         };
         let case = || {
             if next == producers {
@@ -77,7 +81,7 @@ fn new(criterion: &mut Criterion) {
             append(&mut states, next, 0);
             next += 1;
         };
-        paired(criterion, &format!("append/new/{producers}"), floor, case);
+        paired(criterion, &format!("append/new/{producers}"), baseline, case);
     }
 }
 
@@ -105,8 +109,8 @@ impl Visits {
     }
 }
 
-/// Appends one record to the floor; returns whether it was there.
-fn floor_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
+/// Appends one record to the baseline; returns whether it was there.
+fn baseline_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
     let saved = Saved {
         last_offset: i64::from(sequence),
         timestamp: NOW.as_millis(),

@@ -1,8 +1,8 @@
 //! An expiry pass: no producer is due, and all are, which is the work of Kafka's
 //! `ProducerStateManagerBench`.
 //!
-//! Floor: with none due, a scan of one number per producer; with all due, the scan and a new table
-//! of the survivors, the old one freed.
+//! Baseline: with none due, a scan of one number per producer; with all due, the scan and a new
+//! table of the survivors, the old one freed.
 
 use criterion::{BatchSize, Criterion};
 use foldhash::fast::FixedState;
@@ -18,18 +18,18 @@ const THEN: i64 = 1_000_000;
 const AGE_MS: i64 = 86_400_000;
 const ROUNDS: usize = 11;
 
-/// Benches three numbers of producers.
+/// Benchmarks three counts of producers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [10_000, 100_000, 1_000_000] {
         let early = Timestamp::from_millis(THEN + AGE_MS - 1);
         let mut states = loaded(producers);
         let stamps = vec![THEN; producers as usize];
-        let floor = || {
+        let baseline = || {
             let last = black_box(THEN - 1);
             black_box(stamps.iter().filter(|&&stamp| stamp <= last).count());
         };
         let case = || assert_eq!(states.expire(early), 0);
-        paired(criterion, &format!("expiry/none due/{producers}"), floor, case);
+        paired(criterion, &format!("expiry/none due/{producers}"), baseline, case);
         all_due(criterion, producers);
     }
 }
@@ -45,17 +45,17 @@ fn all_due(criterion: &mut Criterion, producers: i64) {
                 let left = table.iter().filter(|(_, stamp)| **stamp > black_box(THEN));
                 table = left.map(|(id, stamp)| (*id, *stamp)).collect();
                 black_box(&table);
-                let floor = start.elapsed();
+                let baseline = start.elapsed();
                 let mut states = loaded(producers);
                 let start = Instant::now();
                 black_box(states.expire(due));
-                (floor.as_secs_f64() * 1e9, start.elapsed().as_secs_f64() * 1e9)
+                (baseline.as_secs_f64() * 1e9, start.elapsed().as_secs_f64() * 1e9)
             })
             .collect();
-        let ratio = median(&mut rounds, |(floor, case)| case / floor);
-        let floor = median(&mut rounds, |(floor, _)| floor);
+        let ratio = median(&mut rounds, |(baseline, case)| case / baseline);
+        let baseline = median(&mut rounds, |(baseline, _)| baseline);
         let case = median(&mut rounds, |(_, case)| case);
-        println!("ratio {name}: floor {floor:.1} ns, crate {case:.1} ns, ratio {ratio:.2}");
+        println!("ratio {name}: baseline {baseline:.1} ns, crate {case:.1} ns, ratio {ratio:.2}");
     }
     let mut group = criterion.benchmark_group(name);
     group.sample_size(10);

@@ -1,7 +1,7 @@
-//! Producer states, beside the least that the same work can cost.
+//! Producer states, beside a baseline on plain tables.
 //!
-//! `cargo bench --bench producer` prints, before Criterion's own figures, a line a case with the
-//! ratio of the two.
+//! `cargo bench --bench producer` prints, before Criterion's own figures, one line per case with
+//! the ratio of the two.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -15,8 +15,8 @@
 )]
 
 mod append;
+mod baseline;
 mod expiry;
-mod floor;
 #[path = "../support/ratio.rs"]
 mod ratio;
 mod snapshot;

@@ -1,9 +1,9 @@
 //! A snapshot of 100,000 producers: to bytes, and from bytes to a state.
 //!
-//! Floor of writing: the fields into a reused buffer, and the checksum. Floor of loading: the
+//! Baseline of writing: the fields into a reused buffer, and the checksum. Baseline of loading: the
 //! checksum, and the fields into new states and a new table.
 
-use crate::floor::{Batch, State};
+use crate::baseline::{Batch, State};
 use crate::ratio::paired;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -17,7 +17,7 @@ use std::hint::black_box;
 const PRODUCERS: i64 = 100_000;
 const NOW: i64 = 1_000_000;
 
-/// Benches writing and loading.
+/// Benchmarks writing and loading.
 pub(crate) fn bench(criterion: &mut Criterion) {
     let mut bytes = Vec::new();
     let entries: Vec<_> = (0..PRODUCERS).map(entry).collect();
@@ -26,30 +26,30 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let mut states = ProducerStates::new(ProducerConfig::default());
     load(&mut states, &bytes);
     let plain: Vec<_> = (0..PRODUCERS).map(entry).map(state).collect();
-    let (mut floor_out, mut out) = (Vec::new(), Vec::new());
-    write(&plain, &mut floor_out);
+    let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
+    write(&plain, &mut baseline_out);
     states.encode_snapshot(&mut out);
-    assert_eq!(floor_out, out);
+    assert_eq!(baseline_out, out);
     assert_eq!(bytes, out);
-    let floor = || {
-        floor_out.clear();
-        write(&plain, &mut floor_out);
-        black_box(&floor_out);
+    let baseline = || {
+        baseline_out.clear();
+        write(&plain, &mut baseline_out);
+        black_box(&baseline_out);
     };
     let case = || {
         out.clear();
         states.encode_snapshot(&mut out);
         black_box(&out);
     };
-    paired(criterion, "snapshot/to bytes/100000", floor, case);
+    paired(criterion, "snapshot/to bytes/100000", baseline, case);
 
-    let floor = || drop(black_box(read(&bytes)));
+    let baseline = || drop(black_box(read(&bytes)));
     let case = || {
         let mut states = ProducerStates::new(ProducerConfig::default());
         load(&mut states, &bytes);
         drop(black_box(states));
     };
-    paired(criterion, "snapshot/from bytes/100000", floor, case);
+    paired(criterion, "snapshot/from bytes/100000", baseline, case);
 }
 
 fn load(states: &mut ProducerStates, bytes: &[u8]) {

@@ -1,9 +1,10 @@
-//! Measures a case and its floor in one process, alternating, so that what the machine does meanwhile concerns both.
+//! Measures a case and its baseline alternately in one process, so that load on the state machine
+//! affects both.
 
 use criterion::Criterion;
 use std::time::{Duration, Instant};
 
-/// How often floor and case take turns; the figures are medians.
+/// How often baseline and case take turns; the figures are medians.
 const ROUNDS: usize = 101;
 /// How long one turn takes: short enough to be seldom interrupted.
 const TURN: Duration = Duration::from_micros(300);
@@ -17,34 +18,37 @@ pub(crate) fn criterion() -> Criterion {
         .configure_from_args()
 }
 
-/// Measures `case` beside `floor`, which does the same work with nothing around it, and prints
-/// `ratio NAME: floor .. ns, crate .. ns, ratio ..`; the ratio is the median of those within a round. Then hands both to
-/// Criterion.
+/// Measures `case` beside `baseline`, which does the same work with nothing around it, and prints
+/// `ratio NAME: baseline .. ns, crate .. ns, ratio ..`; the ratio is the median of those within a
+/// round. Then hands both to Criterion.
 ///
 /// Without `--bench`, as under `cargo test`, each runs once.
 pub(crate) fn paired(
     criterion: &mut Criterion,
     name: &str,
-    mut floor: impl FnMut(),
+    mut baseline: impl FnMut(),
     mut case: impl FnMut(),
 ) {
     if is_measuring(name) {
-        let (floor_turns, case_turns) = (turns(&mut floor), turns(&mut case));
+        let (baseline_turns, case_turns) = (turns(&mut baseline), turns(&mut case));
         let mut rounds: Vec<_> = (0..ROUNDS)
-            .map(|_| (nanoseconds(&mut floor, floor_turns), nanoseconds(&mut case, case_turns)))
+            .map(|_| {
+                (nanoseconds(&mut baseline, baseline_turns), nanoseconds(&mut case, case_turns))
+            })
             .collect();
-        let ratio = median(&mut rounds, |(floor, case)| case / floor);
-        let floor = median(&mut rounds, |(floor, _)| floor);
+        let ratio = median(&mut rounds, |(baseline, case)| case / baseline);
+        let baseline = median(&mut rounds, |(baseline, _)| baseline);
         let case = median(&mut rounds, |(_, case)| case);
-        println!("ratio {name}: floor {floor:.1} ns, crate {case:.1} ns, ratio {ratio:.2}");
+        println!("ratio {name}: baseline {baseline:.1} ns, crate {case:.1} ns, ratio {ratio:.2}");
     }
     let mut group = criterion.benchmark_group(name);
-    group.bench_function("floor", |bencher| bencher.iter(&mut floor));
+    group.bench_function("baseline", |bencher| bencher.iter(&mut baseline));
     group.bench_function("crate", |bencher| bencher.iter(&mut case));
     group.finish();
 }
 
-/// Whether the program was asked to measure, and `name` passes its filter: contains it or, with `--exact`, is it.
+/// Whether the program runs as a benchmark, and `name` contains the filter or, with `--exact`,
+/// equals it.
 pub(crate) fn is_measuring(name: &str) -> bool {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let mut filters = arguments.iter().filter(|argument| !argument.starts_with('-')).peekable();
@@ -56,8 +60,8 @@ pub(crate) fn is_measuring(name: &str) -> bool {
         && !arguments.iter().any(|argument| argument == "--test")
 }
 
-/// How many runs make a turn; also the warm-up. A length counts if three tries in a row reach it: after one that was interrupted
-/// turns would be so short that they find the caches cold.
+/// How many runs make a turn; also the warm-up. A length counts if three tries in a row reach it:
+/// after one that was interrupted turns would be so short that they find the caches cold.
 fn turns(work: &mut impl FnMut()) -> u32 {
     let mut turns = 1;
     while (0..3).any(|_| time(work, turns) < TURN) {

@@ -1,7 +1,7 @@
-//! Heartbeats of groups at random, of which all have a window: inside of it, after it, and of
-//! groups that need none.
+//! Heartbeats of random groups: within their backoff window, after it, and of groups that need
+//! none.
 
-use crate::floor::Windows;
+use crate::baseline::Windows;
 use crate::ratio::paired;
 use criterion::Criterion;
 use kafka_coordination::topology::{
@@ -37,7 +37,7 @@ impl Groups for All {
     }
 }
 
-/// A heartbeat of a group of which that is believed.
+/// A heartbeat of a group with these stored topology epochs.
 const fn heartbeat(group_id: &str, belief: Belief) -> Heartbeat<'_> {
     Heartbeat {
         group_id,
@@ -50,7 +50,7 @@ const fn heartbeat(group_id: &str, belief: Belief) -> Heartbeat<'_> {
     }
 }
 
-/// Benches three numbers of groups.
+/// Benchmarks three counts of groups.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for groups in [1_000, 100_000, 1_000_000] {
         // 21 letters, as many as a readable application id has.
@@ -69,33 +69,33 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         }
         // Neither finds in the cache what the other has just read.
         let mut visits = Visits::new(groups, 0x9e37_79b9_7f4a_7c15);
-        let mut floor_visits = Visits::new(groups, 0xd1b5_4a32_d192_ed03);
+        let mut baseline_visits = Visits::new(groups, 0xd1b5_4a32_d192_ed03);
 
-        let floor = || assert!(windows.is_active(&ids[floor_visits.next()], EPOCH, 1));
+        let baseline = || assert!(windows.is_active(&ids[baseline_visits.next()], EPOCH, 1));
         let case = || {
-            let asked = heartbeat(&ids[visits.next()], Belief::NEW);
+            let requested = heartbeat(&ids[visits.next()], Belief::NEW);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&asked, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&requested, &All, &mut random, now)));
         };
-        paired(criterion, &format!("gate/in a window/{groups}"), floor, case);
+        paired(criterion, &format!("gate/in a window/{groups}"), baseline, case);
 
         // Each visit comes after the longest window that any other one started.
-        let (mut floor_now, mut now) = (0, 0);
-        let floor = || {
-            floor_now += 4_000_000;
-            assert!(windows.arm(&ids[floor_visits.next()], EPOCH, floor_now));
+        let (mut baseline_now, mut now) = (0, 0);
+        let baseline = || {
+            baseline_now += 4_000_000;
+            assert!(windows.arm(&ids[baseline_visits.next()], EPOCH, baseline_now));
         };
         let case = || {
             now += 4_000_000;
-            let asked = heartbeat(&ids[visits.next()], Belief::NEW);
+            let requested = heartbeat(&ids[visits.next()], Belief::NEW);
             let now = Monotonic::from_millis(now);
-            assert!(manager.heartbeat(&asked, &All, &mut random, now));
+            assert!(manager.heartbeat(&requested, &All, &mut random, now));
         };
-        paired(criterion, &format!("gate/asks/{groups}"), floor, case);
+        paired(criterion, &format!("gate/asks/{groups}"), baseline, case);
 
         let stored = Belief::from_record(EPOCH, -1).expect("an epoch");
-        let floor = || {
-            let id = &ids[floor_visits.next()];
+        let baseline = || {
+            let id = &ids[baseline_visits.next()];
             assert!(black_box(id.len()) == 21);
         };
         let case = || {
@@ -103,7 +103,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&answered, &All, &mut random, now)));
         };
-        paired(criterion, &format!("gate/has what it needs/{groups}"), floor, case);
+        paired(criterion, &format!("gate/has what it needs/{groups}"), baseline, case);
     }
 }
 

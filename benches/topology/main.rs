@@ -1,7 +1,7 @@
-//! The gate of heartbeats among many groups, beside the least that the same work can cost.
+//! The gate of heartbeats among many groups, beside a baseline on plain tables.
 //!
-//! `cargo bench --bench topology` prints, before Criterion's own figures, a line a case with the
-//! ratio of the two.
+//! `cargo bench --bench topology` prints, before Criterion's own figures, one line per case with
+//! the ratio of the two.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -14,7 +14,7 @@
     reason = "a program that measures, with small numbers"
 )]
 
-mod floor;
+mod baseline;
 mod gate;
 #[path = "../support/ratio.rs"]
 mod ratio;

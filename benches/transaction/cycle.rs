@@ -1,6 +1,6 @@
-//! Whole transactions of known ids, sweeps with nothing due, and loads.
+//! Whole transactions of known ids, expiration checks with nothing due, and loads.
 
-use crate::floor::Floor;
+use crate::baseline::Baseline;
 use crate::ratio::{is_measuring, paired};
 use criterion::Criterion;
 use kafka_coordination::transaction::{
@@ -16,7 +16,7 @@ use std::hint::black_box;
 const NOW: i64 = 1_700_000_000_000;
 const HOUR: i64 = 3_600_000;
 
-/// One coordinator, whose log and partitions answer at once.
+/// One coordinator, whose writes and markers succeed immediately.
 pub(crate) struct Host {
     coordinator: TransactionCoordinator,
     /// Milliseconds for deadlines. The wall clock stands still.
@@ -90,7 +90,8 @@ impl Host {
         producer
     }
 
-    /// Two partitions are added one after the other, the transaction is committed, both are marked, and it is complete.
+    /// Two partitions are added one after the other, the transaction is committed, both are marked,
+    /// and it is complete.
     pub(crate) fn cycle(
         &mut self,
         id: &str,
@@ -156,7 +157,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
 
         if is_chosen("transaction") || is_chosen("nothing due") {
-            let (mut floor, mut host) = (Floor::new(&ids), Host::new(&ids));
+            let (mut baseline, mut host) = (Baseline::new(&ids), Host::new(&ids));
             let (mut one, mut other) = (0, 0);
             let topic = TopicName::from("orders");
             let mut producers: Vec<ProducerKey> =
@@ -164,7 +165,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             paired(
                 criterion,
                 &name("transaction"),
-                || floor.cycle(&ids[step(&mut one)], &topic, NOW),
+                || baseline.cycle(&ids[step(&mut one)], &topic, NOW),
                 || {
                     let at = step(&mut other);
                     producers[at] = host.cycle(&ids[at], producers[at], &topic);
@@ -182,16 +183,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         if is_chosen("load") {
             let records = records(&ids);
             let new = || TransactionCoordinator::new(TransactionConfig::default(), 1);
-            let (mut floor, mut coordinator) = (Floor::default(), new());
+            let (mut baseline, mut coordinator) = (Baseline::default(), new());
             let (mut one, mut other) = (0, 0);
             let read = |coordinator: &mut TransactionCoordinator, at: &mut usize| {
                 let (key, value) = &records[*at];
                 coordinator.replay(key, Some(value)).expect("a record");
                 *at += 1;
             };
-            // Most of a long log lies behind: what is measured is how it goes on.
+            // Measures the steady state of a load, after most of a long log.
             while other < count / 10 * 9 {
-                floor.load(&records[other].0, &records[other].1);
+                baseline.load(&records[other].0, &records[other].1);
                 read(&mut coordinator, &mut other);
                 one += 1;
             }
@@ -200,9 +201,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 &name("load"),
                 || {
                     if one == count {
-                        (floor, one) = (Floor::default(), 0);
+                        (baseline, one) = (Baseline::default(), 0);
                     }
-                    floor.load(&records[one].0, &records[one].1);
+                    baseline.load(&records[one].0, &records[one].1);
                     one += 1;
                 },
                 || {

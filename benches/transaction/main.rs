@@ -1,6 +1,7 @@
-//! The transaction coordinator beside the least that the same work can cost.
+//! The transaction coordinator beside a baseline on plain tables.
 //!
-//! `cargo bench --bench transaction` prints, before Criterion's own figures, a line a case with the ratio of the two.
+//! `cargo bench --bench transaction` prints, before Criterion's own figures, one line per case with
+//! the ratio of the two.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -13,8 +14,8 @@
     reason = "a program that measures, with small numbers"
 )]
 
+mod baseline;
 mod cycle;
-mod floor;
 #[path = "../support/ratio.rs"]
 mod ratio;
 

@@ -3,14 +3,15 @@
 //! Reservations are made in one order, so that no two connections wait for each other: the frame,
 //! the work on it, a decoder, the response.
 
-use crate::api::{self, Answer};
+use crate::api::{self, RequestOutcome};
 use crate::broker::Broker;
-use crate::console::Trouble;
+use crate::console::RateLimitedWarning;
 use crate::pool::{Reservation, SMALL};
 use crate::server::Peer;
 use crate::traffic::TURN_TO_QUERY;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
+use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, request_elements};
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use std::future::poll_fn;
@@ -20,7 +21,7 @@ use std::time::Instant;
 /// The timestamp with which `ListOffsets` asks for the record with the largest one.
 const MAX_TIMESTAMP: i64 = -3;
 
-static TOO_LARGE: Trouble = Trouble::new();
+static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The API of a request.
 pub(crate) fn api_key(frame: &[u8]) -> Option<ApiKey> {
@@ -56,28 +57,35 @@ const fn is_query(key: ApiKey) -> bool {
 }
 
 /// Handles a request within the limits. The reservation for its response is left in `peer`.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     broker: &Broker,
     peer: &mut Peer,
     frame: Bytes,
     received: Reservation,
-) -> Answer {
+) -> RequestOutcome {
     let (traffic, key) = (&broker.traffic, api_key(&frame));
     let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
     if !fits(broker, decoded) {
-        return Answer::Close;
+        return RequestOutcome::Close;
     }
     // Records are copied once. Other bytes also become state, a write, and a batch.
     let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
     let mut work = Some(traffic.work.reserve(decoded + copies * frame.len()).await);
     drop(received);
-    if key.is_some_and(is_query) {
+    let is_streams_query =
+        Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
+    if key.is_some_and(is_query) || is_streams_query {
         return query(broker, peer, &frame).await;
     }
-    let answer = {
+    let answer = if key == Some(ApiKey::Produce) {
+        peer.work = work.take().map(|reservation| (reservation, decoded));
+        let answer = api::handle(broker, peer, frame).await;
+        work = peer.work.take().map(|(reservation, _)| reservation);
+        answer
+    } else {
         // These wait for other members, and have dropped their request by then.
         let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
-        let mut answer = pin!(api::answer(broker, peer, frame));
+        let mut answer = pin!(api::handle(broker, peer, frame));
         poll_fn(|context| {
             let polled = answer.as_mut().poll(context);
             work.take_if(|_| waits);
@@ -88,7 +96,7 @@ pub(crate) async fn answer(
     let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
     // A response may wait for room only while other memory accounts for it. A member joins again.
     if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
-        return Answer::Close;
+        return RequestOutcome::Close;
     }
     peer.response = Some(traffic.responses.reserve(bytes).await);
     answer
@@ -96,12 +104,24 @@ pub(crate) async fn answer(
 
 /// Builds one such response at a time. If there is no room for it, it is dropped, and built again
 /// once there is.
-async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> Answer {
+///
+/// An `OffsetFetch` for stable offsets waits for replication, and must not hold up `Metadata`
+/// meanwhile: clients need that most when a replica has failed.
+async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcome {
     let arrived = Instant::now();
+    let may_wait = broker.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
     loop {
         // A request that holds memory for its response already is the newest here.
-        let turn = broker.traffic.queries.reserve(TURN_TO_QUERY).await;
-        let answer = api::answer(broker, peer, frame.clone()).await;
+        let mut turn = Some(broker.traffic.queries.reserve(TURN_TO_QUERY).await);
+        let answer = {
+            let mut answer = pin!(api::handle(broker, peer, frame.clone()));
+            poll_fn(|context| {
+                let polled = answer.as_mut().poll(context);
+                turn.take_if(|_| may_wait && polled.is_pending());
+                polled
+            })
+            .await
+        };
         let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
         drop((answer, turn));
         peer.response = Some(broker.traffic.responses.reserve_since(bytes, arrived).await);
@@ -109,8 +129,8 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> Answer {
 }
 
 /// Reserves for a response without waiting. Returns its size if there is no room.
-fn unreserved(broker: &Broker, peer: &mut Peer, answer: &Answer) -> Option<usize> {
-    let Answer::Reply(frame) = answer else { return None };
+fn unreserved(broker: &Broker, peer: &mut Peer, answer: &RequestOutcome) -> Option<usize> {
+    let RequestOutcome::Reply(frame) = answer else { return None };
     let bytes = frame.remaining();
     if peer.response.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
         peer.response = None;
@@ -123,7 +143,7 @@ fn unreserved(broker: &Broker, peer: &mut Peer, answer: &Answer) -> Option<usize
 fn fits(broker: &Broker, bytes: usize) -> bool {
     let max = broker.limits.decoded;
     if bytes > max {
-        TOO_LARGE.tell(format_args!(
+        TOO_LARGE.warn(format_args!(
             "a connection is closed: its request would take {bytes} bytes, and --memory-bytes \
              leaves {max}"
         ));
@@ -153,7 +173,7 @@ pub(crate) fn needs_codec(broker: &Broker, request: &RequestKind) -> bool {
             let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
             let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
             let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());
-            let wanted = topic.and_then(|topic| topic.settings.intake.compression);
+            let wanted = topic.and_then(|topic| topic.settings.validator.compression);
             let mut codecs = batches.map(|(batch, _)| batch.header().compression).chain(wanted);
             codecs.any(|codec| codec != Compression::None)
         }),

@@ -1,13 +1,18 @@
 //! The command line. The doc comments of the fields are its help.
 
+use crate::coordinator::Stall;
 use crate::faults::Share;
+use crate::metadata::MISSING_FEATURES;
 use crate::settings::group::DEFAULT_HEARTBEAT_MS;
+use crate::settings::statics::{self, Statics};
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgAction, Parser, value_parser};
 use std::path::PathBuf;
 
 const NAME: &str = "kafka-coordination-broker";
 
 const NETWORK: &str = "Network";
+const CLUSTER: &str = "Joining a Kafka cluster";
 const TOPICS: &str = "Topics";
 const STORAGE: &str = "Storage";
 const CONSUMERS: &str = "Consumers";
@@ -35,6 +40,12 @@ Signals:
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
+    /// One of Kafka's broker configs, such as log.retention.hours=24; may be
+    /// repeated, and overrides an option of the same meaning. Those that have
+    /// no effect are named at the start
+    #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = statics::parse)]
+    pub(crate) config: Vec<(String, String)>,
+
     /// Where to listen; port 0 picks a free one
     #[arg(long, help_heading = NETWORK, value_name = "[HOST:]PORT")]
     #[arg(default_value = "127.0.0.1:9092", value_parser = listen_address)]
@@ -47,6 +58,9 @@ pub(crate) struct Args {
     /// Most connections at once, within `ulimit -n`
     #[arg(long, help_heading = NETWORK, value_name = "N", default_value_t = 10_000)]
     pub(crate) connections: usize,
+
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
 
     /// Create this topic at the start; may be repeated
     #[arg(long = "topic", help_heading = TOPICS, value_name = "NAME[:PARTITIONS]")]
@@ -109,6 +123,9 @@ pub(crate) struct Args {
     /// Print the counters once a second as `stats {json}`
     #[arg(long, help_heading = OUTPUT)]
     pub(crate) stats_json: bool,
+    /// Serve metrics for Prometheus there, at /metrics
+    #[arg(long, help_heading = OUTPUT, value_name = "[HOST:]PORT", value_parser = listen_address)]
+    pub(crate) metrics: Option<String>,
 
     /// Fail one fetch of each client with INVALID_FETCH_SESSION_EPOCH
     #[arg(long, help_heading = TESTING)]
@@ -124,9 +141,79 @@ pub(crate) struct Args {
     /// Seed that picks the responses to drop
     #[arg(long, help_heading = TESTING, value_name = "N", default_value_t = 0)]
     pub(crate) seed: u64,
+    /// Let calls that store or delete a topology description hang, before
+    /// or after they take effect
+    #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "WHEN")]
+    pub(crate) stall_plugin: Option<Stall>,
     /// Run a scripted client against a broker on a free port, then exit
     #[arg(long, help_heading = TESTING)]
     pub(crate) self_test: bool,
+}
+
+// The options of a member of a cluster. A doc comment would replace that of the command.
+#[derive(Clone, Debug, clap::Args)]
+#[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
+pub(crate) struct ClusterArgs {
+    /// Join the cluster of these Kafka controllers, in place of running alone
+    #[arg(long, help_heading = CLUSTER, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(value_parser = endpoint, requires_all = ["cluster_id", "id", "data_dir"])]
+    #[arg(conflicts_with_all = ["topics", "self_test"])]
+    pub(crate) controllers: Vec<Endpoint>,
+    /// The cluster's id, as `kafka-cluster.sh cluster-id` prints it
+    #[arg(long, help_heading = CLUSTER, value_name = "ID", requires = "controllers")]
+    #[arg(value_parser = cluster_id)]
+    pub(crate) cluster_id: Option<String>,
+    /// This broker's id, which no other broker or controller has
+    #[arg(long, help_heading = CLUSTER, value_name = "N", requires = "controllers")]
+    #[arg(value_parser = value_parser!(i32).range(0..))]
+    pub(crate) id: Option<i32>,
+    /// This broker's rack
+    #[arg(long, help_heading = CLUSTER, value_name = "RACK", requires = "controllers")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) rack: Option<String>,
+    /// Name of the listener of clients and all brokers
+    #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "controllers")]
+    #[arg(default_value = "PLAINTEXT", value_parser = listener_name)]
+    pub(crate) listener: String,
+    /// Name of the controllers' listener
+    #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "controllers")]
+    #[arg(default_value = "CONTROLLER", value_parser = listener_name)]
+    pub(crate) controller_listener: String,
+    /// Join although the cluster has ACLs, which this broker does not enforce
+    #[arg(long, help_heading = CLUSTER, requires = "controllers")]
+    pub(crate) ignore_acls: bool,
+    /// Claim a feature that the broker lacks
+    #[arg(long = "ignore-feature", help_heading = CLUSTER, value_name = "NAME")]
+    #[arg(requires = "controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
+    pub(crate) ignored_features: Vec<String>,
+}
+
+impl Args {
+    /// Whether the broker joins a cluster, and is no single node.
+    pub(crate) const fn is_member(&self) -> bool {
+        !self.cluster.controllers.is_empty()
+    }
+
+    /// The static configs.
+    pub(crate) fn statics(&self) -> Statics {
+        self.config.iter().cloned().collect()
+    }
+
+    /// Overrides each option whose config is given.
+    pub(crate) fn with_configs(mut self) -> Self {
+        let statics = self.statics();
+        statics.set("auto.create.topics.enable", &mut self.auto_create);
+        let rack = statics.get("broker.rack").filter(|rack: &String| !rack.is_empty());
+        self.cluster.rack = rack.or_else(|| self.cluster.rack.take());
+        statics.set("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
+        statics.set("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
+        statics.set("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
+        statics.set("log.retention.check.interval.ms", &mut self.retention_check_ms);
+        statics.set("max.connections", &mut self.connections);
+        statics.set("max.incremental.fetch.session.cache.slots", &mut self.sessions);
+        statics.set("num.partitions", &mut self.partitions);
+        self
+    }
 }
 
 impl Default for Args {
@@ -162,9 +249,21 @@ fn endpoint(text: &str) -> Result<Endpoint, &'static str> {
         _ => return Err(EXPECTED),
     };
     if matches!(host, "0.0.0.0" | "::") {
-        return Err("clients cannot connect to the wildcard address");
+        return Err("the wildcard address cannot be connected to");
     }
     Ok(Endpoint { host: host.to_owned(), port })
+}
+
+fn cluster_id(text: &str) -> Result<String, &'static str> {
+    let is_legal = (1..=255).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
+    is_legal.then(|| text.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
+}
+
+/// Kafka compares the names of listeners in upper case.
+fn listener_name(text: &str) -> Result<String, &'static str> {
+    let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
+    let is_legal = (1..=255).contains(&text.len()) && text.bytes().all(is_legal);
+    is_legal.then(|| text.to_ascii_uppercase()).ok_or("expected a name such as PLAINTEXT")
 }
 
 fn topic(text: &str) -> Result<(String, Option<i32>), &'static str> {
@@ -250,6 +349,36 @@ mod tests {
     }
 
     #[test]
+    fn configs_override_options_and_those_without_effect_are_named() {
+        let line = "--partitions 2 --config num.partitions=3 --config num.partitions=4 \
+                    --config auto.create.topics.enable=FALSE --config ssl.key.password=secret \
+                    --config log.preallocate=true";
+        let args = parse(line).unwrap().with_configs();
+        assert_eq!((args.partitions, args.auto_create), (4, false));
+        assert!(args.statics().ignored().eq(["log.preallocate", "ssl.key.password"]));
+        assert!(!format!("{args:?}").contains("secret"));
+    }
+
+    #[test]
+    fn a_member_needs_its_ids_and_a_directory() {
+        let member = "--controllers a:1,b:2 --cluster-id c --id 7 --data-dir d";
+        let args = parse(&format!("{member} --listener internal")).unwrap();
+        assert!(args.is_member() && !Args::default().is_member());
+        assert_eq!((args.cluster.controllers.len(), &*args.cluster.listener), (2, "INTERNAL"));
+        for (line, named) in [
+            (member.replace(" --data-dir d", ""), "--data-dir"),
+            (member.replace(" --id 7", ""), "--id"),
+            (member.replace(" --cluster-id c", ""), "--cluster-id"),
+            (format!("{member} --topic demo"), "--topic"),
+            (format!("{member} --ignore-feature metadata.version"), "share.version"),
+            ("--rack north".to_owned(), "--controllers"),
+        ] {
+            let error = parse(&line).unwrap_err().to_string();
+            assert!(error.split("Usage").next().unwrap().contains(named), "{error}");
+        }
+    }
+
+    #[test]
     fn an_error_is_short_and_names_the_option() {
         for line in [
             "--no-such-option",
@@ -264,6 +393,9 @@ mod tests {
             "--auto-create yes",
             "--heartbeat 45000",
             "--sessions",
+            "--config log.retention.ms",
+            "--config log.retention.ms=soon",
+            "--config num.partitions=0",
         ] {
             let error = parse(line).unwrap_err();
             let (message, option) = (error.to_string(), line.split(' ').next().unwrap());

@@ -5,7 +5,7 @@
 //! connects again as soon as it has something to ask.
 
 use crate::broker::lock;
-use crate::console::Trouble;
+use crate::console::RateLimitedWarning;
 use crate::machine;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -17,10 +17,10 @@ use tokio::time::timeout;
 const SILENCE: Duration = Duration::from_secs(1);
 /// How often it is looked for one who may leave while a client waits for a place.
 const AGAIN: Duration = Duration::from_millis(100);
-/// How long a client waits until that is told.
+/// How long a client waits until that is logged.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-static FULL: Trouble = Trouble::new();
+static FULL: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The places for connections.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Connections {
                 break place.ok()?;
             }
             if waits_since.elapsed() >= PATIENCE {
-                FULL.tell(format_args!(
+                FULL.warn(format_args!(
                     "clients have to wait, for {} are connected and busy (--connections, ulimit -n)",
                     self.count
                 ));
@@ -90,7 +90,7 @@ impl Connections {
 }
 
 impl Connection {
-    /// Waits for the client to say something; none if it has to leave instead.
+    /// Waits for the client's next bytes; `None` if the connection has to close instead.
     pub(crate) async fn listen<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         *lock(&self.presence.silent_since) = Some(Instant::now());
         let heard = tokio::select! {

@@ -66,8 +66,13 @@ impl Write for &Stream {
 
 /// Logs the `tracing` events of the broker and of the library from now on: those that `RUST_LOG`
 /// selects, or else those from `info` or `debug` up.
-pub(crate) fn init_logging(is_verbose: bool) {
-    let default = Targets::new().with_default(if is_verbose { Level::DEBUG } else { Level::INFO });
+pub(crate) fn init_logging(is_verbose: bool, is_member: bool) {
+    let mut default =
+        Targets::new().with_default(if is_verbose { Level::DEBUG } else { Level::INFO });
+    if !is_verbose && !is_member {
+        // A single node leads every partition, so a line for each would only hide the others.
+        default = default.with_target("kafka_coordination::partition", Level::WARN);
+    }
     let selected = env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
     let (filter, error) = match selected.map(|directives| directives.parse::<Targets>()) {
         None => (default, None),
@@ -115,15 +120,15 @@ pub(crate) fn finish() {
 
 /// A problem that can occur many times in a row, and is logged once a minute.
 #[derive(Debug)]
-pub(crate) struct Trouble(Mutex<Option<Instant>>);
+pub(crate) struct RateLimitedWarning(Mutex<Option<Instant>>);
 
-impl Trouble {
+impl RateLimitedWarning {
     pub(crate) const fn new() -> Self {
         Self(Mutex::new(None))
     }
 
     /// Logs a warning, unless one was logged lately.
-    pub(crate) fn tell(&self, line: impl Display) {
+    pub(crate) fn warn(&self, line: impl Display) {
         let mut logged = lock(&self.0);
         if logged.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
             *logged = Some(Instant::now());

@@ -1,4 +1,4 @@
-//! Faults on demand: answers that get lost, by which clients must send their batches again.
+//! Faults on demand: responses that get lost, by which clients must send their batches again.
 
 use crate::broker::lock;
 use kafka_coordination::Random;
@@ -26,7 +26,7 @@ impl Share {
     }
 }
 
-/// Draws which answers are lost: the same ones for the same seed and order of requests.
+/// Draws which responses are lost: the same ones for the same seed and order of requests.
 #[derive(Debug)]
 pub(crate) struct Faults {
     responses: Share,
@@ -38,7 +38,7 @@ impl Faults {
         Self { responses, random: Mutex::new(Pcg32::new(seed, 0)) }
     }
 
-    /// Whether the answer that is due now gets lost.
+    /// Whether the response that is due now gets lost.
     pub(crate) fn loses_response(&self) -> bool {
         self.responses.0 > 0 && lock(&self.random).below(MILLION) < self.responses.0
     }

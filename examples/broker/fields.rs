@@ -17,9 +17,9 @@ pub(crate) const COUNT: Field<4> = Field(57);
 /// Where the records begin.
 pub(crate) const RECORDS: usize = 61;
 
-/// The bits of the attributes that say how the records are compressed.
+/// The bits of the attributes with the compression.
 pub(crate) const COMPRESSION: i16 = 0b111;
-/// The bit of the attributes that says that the batch has the broker's time.
+/// The bit of the attributes for `LogAppendTime`.
 pub(crate) const APPEND_TIME: i16 = 1 << 3;
 
 impl<const N: usize> Field<N> {
@@ -50,7 +50,7 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 /// Sets the length and the checksum.
 pub(crate) fn seal(batch: &mut [u8]) {
     set_length(batch);
-    // Of all that stands behind it.
+    // Of all that stands after it.
     let checksum = crc32c::crc32c(batch.get(ATTRIBUTES.0..).unwrap_or_default());
     CHECKSUM.set(batch, checksum.to_be_bytes());
 }

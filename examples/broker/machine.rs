@@ -1,8 +1,8 @@
-//! What the machine has, and how much of it the broker takes unless it is told.
+//! What the machine has, and how much of it the broker takes unless that is configured.
 
 use std::fs;
 
-/// Records in memory, where the machine does not say how much it has.
+/// Records in memory, where the machine does not report how much it has.
 const MEMORY: usize = 1 << 30;
 /// Files, where the system does not limit them.
 const FILES: usize = 1 << 20;

@@ -8,10 +8,9 @@
 //! see `--help` for what else it can do. Where to start reading, by the machine of the crate that is embedded:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
-//! - producers: `log/append.rs`, which asks about every batch, and `log/recovery.rs`, which builds again what was known;
-//! - transactions: `transactions/coordinator.rs`, which carries out what the crate asks for, and `transactions/verify.rs`,
-//!   which lets no transaction start that nobody ends;
-//! - groups: `groups/mod.rs`, which does what their coordinator asks for.
+//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `apply.rs` for changes of the metadata;
+//! - membership of a Kafka cluster: `metadata/member.rs`;
+//! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the life of a coordinator.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -21,59 +20,68 @@
 
 mod admission;
 mod api;
+mod apply;
 mod args;
-mod batch;
 mod broker;
 mod budget;
 mod compression;
 mod connections;
 mod console;
+mod coordinator;
 mod faults;
 mod fetch;
 mod fields;
 mod frame;
-mod groups;
-mod intake;
 mod internal;
 mod log;
+mod log_manager;
 mod machine;
 mod memory;
+mod metadata;
+mod metrics;
+mod partition;
 mod pattern;
+mod peers;
 mod pool;
 mod producer_ids;
 mod random;
 mod records;
+mod refusal;
+mod scheduler;
 mod self_test;
 mod server;
 mod settings;
 mod signals;
 mod stats;
 mod storage;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod topics;
 mod torn;
 mod traffic;
-mod transactions;
-mod upkeep;
 mod varint;
 
-use args::Args;
+use args::{Args, Endpoint};
 use broker::Broker;
 use clap::Parser;
 use kafka_coordination::ErrorCode;
+use metadata::member::{self, Stop};
+use metadata::{MetadataSource, Quorum};
 use signals::{Asked, Signals};
 use std::error::Error;
 use std::io::{self, IsTerminal};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let args = Args::parse().with_configs();
     memory::configure_allocator(&args);
     let ended = run(args);
     if let Err(error) = &ended {
@@ -89,35 +97,103 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         let held = self_test::run().await?;
         return Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    console::init_logging(args.verbose);
+    console::init_logging(args.verbose, args.is_member());
+    for name in args.statics().ignored() {
+        warn!("--config {name} is ignored: it has no effect on this broker");
+    }
     if let Some(path) = args.data_dir.as_ref().filter(|path| path.exists() && !path.is_dir()) {
         return Err(format!("--data-dir {} is not a directory", path.display()).into());
+    }
+    if let Some(path) = &args.data_dir {
+        storage::check_mode(path, args.is_member())
+            .map_err(|error| format!("--data-dir {error}"))?;
     }
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
     for (name, partitions) in &broker.args.topics {
         create_topic(&broker, name, *partitions)
             .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
-    let listen = &broker.args.listen;
-    let listener = TcpListener::bind(listen).await.map_err(|error| {
-        format!("cannot listen on {listen}: {error}; --listen takes a free PORT or HOST:PORT")
-    })?;
+    let listener = bind("--listen", &broker.args.listen).await?;
+    if let Some(address) = &broker.args.metrics {
+        let listener = bind("--metrics", address).await?;
+        info!("metrics are at http://{}/metrics", listener.local_addr()?);
+        tokio::spawn(metrics::run(Arc::clone(&broker), listener));
+    }
     // Before the broker is announced: a script may send a signal as soon as it has read the line.
-    let signals = Signals::new()?;
-    log_start(&broker);
-    console::say(format_args!("listening on {}", listener.local_addr()?));
-    tokio::spawn(upkeep::run(Arc::clone(&broker)));
-    tokio::spawn(server::run(Arc::clone(&broker), listener));
-    report(&broker, signals).await;
+    let mut signals = Signals::new()?;
+    tokio::spawn(scheduler::run(Arc::clone(&broker)));
+    let address = listener.local_addr()?;
+    let (ready, is_ready) = oneshot::channel();
+    let is_ready = async {
+        // A broker that the cluster has refused serves no one.
+        if is_ready.await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::spawn(server::run(Arc::clone(&broker), listener, is_ready));
+    let serve = || {
+        log_start(&broker);
+        console::say(format_args!("listening on {address}"));
+        let _the_server_never_ends = ready.send(());
+    };
+    if let MetadataSource::Quorum(quorum) = &broker.source {
+        join(&broker, quorum, address, &mut signals, serve).await?;
+    } else {
+        serve();
+        report(&broker, &mut signals).await;
+    }
+    // Scripts read the last counters. A person sees them only on request.
+    if broker.args.stats_json || !io::stdout().is_terminal() {
+        console::say(broker.stats.json(broker.cached()));
+    } else if broker.args.stats {
+        console::say(broker.stats.line(broker.cached()));
+    }
     info!("stopped");
     Ok(ExitCode::SUCCESS)
+}
+
+async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
+    TcpListener::bind(address).await.map_err(|error| {
+        format!("cannot listen on {address}: {error}; {option} takes a free PORT or HOST:PORT")
+    })
+}
+
+/// Runs as a member of a cluster. The first signal starts a controlled shutdown, and the second one
+/// ends the wait for it.
+async fn join(
+    broker: &Arc<Broker>,
+    quorum: &Quorum,
+    address: SocketAddr,
+    signals: &mut Signals,
+    serve: impl FnOnce(),
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let advertised = match &broker.args.advertised {
+        Some(endpoint) => endpoint.clone(),
+        None if address.ip().is_unspecified() => {
+            return Err(
+                format!("other brokers cannot connect to {address}: pass --advertised").into()
+            );
+        }
+        None => Endpoint { host: address.ip().to_string(), port: address.port() },
+    };
+    tokio::spawn(peers::replicate(Arc::clone(broker)));
+    let stop = watch::Sender::new(Stop::No);
+    let mut member = std::pin::pin!(member::run(broker, quorum, &advertised, &stop, serve));
+    loop {
+        tokio::select! {
+            ended = &mut member => return Ok(ended?),
+            () = report(broker, signals) => stop.send_modify(|stop| {
+                *stop = if *stop == Stop::No { Stop::Controlled } else { Stop::Now };
+            }),
+        }
+    }
 }
 
 /// Creates a topic of the command line, unless it exists.
 fn create_topic(broker: &Broker, name: &str, partitions: Option<i32>) -> Result<(), String> {
     topics::check_name(name)?;
     if let Some(topic) = broker.topics().by_name(name) {
-        let count = topic.logs.len();
+        let count = topic.partition_count();
         if let Some(wanted) = partitions.filter(|wanted| usize::try_from(*wanted) != Ok(count)) {
             warn!("--topic {name}:{wanted} is ignored: the topic exists with {count} partitions");
         }
@@ -140,14 +216,14 @@ fn log_start(broker: &Broker) {
         version = %env!("CARGO_PKG_VERSION"),
         data = %data.as_deref().unwrap_or("memory"),
         topics = topics.all().count(),
-        partitions = topics.all().map(|topic| topic.logs.len()).sum::<usize>(),
+        partitions = topics.all().map(|topic| topic.partition_count()).sum::<usize>(),
         advertised = args.advertised.as_ref().map(|it| format!("{}:{}", it.host, it.port)),
         "started"
     );
 }
 
-/// Prints counters when asked to, until the process is told to end.
-async fn report(broker: &Broker, mut signals: Signals) {
+/// Prints counters when asked to, until the process gets SIGINT or SIGTERM.
+async fn report(broker: &Broker, signals: &mut Signals) {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -165,11 +241,5 @@ async fn report(broker: &Broker, mut signals: Signals) {
                 Asked::End => break,
             },
         }
-    }
-    // Scripts read the last counters. A person sees them only on request.
-    if broker.args.stats_json || !io::stdout().is_terminal() {
-        console::say(broker.stats.json(broker.cached()));
-    } else if broker.args.stats {
-        console::say(broker.stats.line(broker.cached()));
     }
 }

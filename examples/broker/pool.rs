@@ -126,6 +126,13 @@ impl Reservation {
         self.bytes
     }
 
+    /// Frees all but so many bytes.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        self.bytes = self.bytes.min(bytes);
+        self.part.set(self.bytes);
+        self.pool.wake_newest();
+    }
+
     /// Whether others have lately found no room in the pool.
     pub(crate) fn is_under_pressure(&self) -> bool {
         lock(&self.pool.queue).last_shortage.is_some_and(|at| at.elapsed() < PRESSURE)

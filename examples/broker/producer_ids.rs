@@ -1,51 +1,64 @@
-//! Producer ids, each given out once.
+//! Producer ids, each assigned once. They come from the controller, in blocks.
 
-use crate::broker::lock;
-use crate::storage::Store;
+use crate::broker::{Broker, lock};
+use crate::metadata::MetadataSource;
+use crate::peers::Controller;
 use kafka_coordination::producer::{self, ProducerIdBlock};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::sync::Mutex;
+use tokio::sync::Notify;
 
-/// The ids that this broker gives out. They come in blocks. Those of a stored broker are set aside before they are used, so
-/// that after a crash none of them is given out again.
+/// The ids that this broker assigns.
 #[derive(Debug, Default)]
-pub(crate) struct ProducerIds(Mutex<Blocks>);
-
-#[derive(Debug, Default)]
-struct Blocks {
-    ids: producer::ProducerIds,
-    /// Where the next block starts, if none is stored.
-    next_block: i64,
+pub(crate) struct ProducerIds {
+    ids: Mutex<producer::ProducerIds>,
+    /// Notified when a member of a cluster needs the next block.
+    is_needed: Notify,
 }
 
 impl ProducerIds {
-    /// An id that no producer has had.
-    pub(crate) fn next(&self, store: Option<&Store>, now: Monotonic) -> Result<i64, ErrorCode> {
-        let mut blocks = lock(&self.0);
-        loop {
-            let id = blocks.ids.take(now);
-            if !blocks.ids.poll_request() {
-                return id;
+    /// An id that no producer has had, or `COORDINATOR_LOAD_IN_PROGRESS` while there is no block.
+    pub(crate) fn next(&self, source: &MetadataSource, now: Monotonic) -> Result<i64, ErrorCode> {
+        let mut ids = lock(&self.ids);
+        let id = ids.take(now);
+        match (ids.poll_request(), source) {
+            (false, _) => id,
+            (true, MetadataSource::Quorum(_)) => {
+                self.is_needed.notify_one();
+                id
             }
-            match blocks.take_block(store) {
-                Some(block) => blocks.ids.granted(block, now),
-                None => blocks.ids.refused(now),
-            }
-            if id.is_ok() {
-                return id;
+            (true, MetadataSource::Local(local)) => {
+                report(&mut ids, local.allocate_producer_ids(), now);
+                id.or_else(|_| ids.take(now))
             }
         }
     }
+
+    /// Requests blocks for the broker with this id and epoch, for ever.
+    pub(crate) async fn request_blocks(
+        &self,
+        broker: &Broker,
+        controller: &Controller,
+        sender: (i32, i64),
+    ) {
+        // So that the first producer need not retry.
+        let _no_block_yet = broker.new_producer_id();
+        loop {
+            self.is_needed.notified().await;
+            let block = controller.allocate_producer_ids(sender).await;
+            self.allocated(block.ok(), broker.now());
+        }
+    }
+
+    /// Takes the controller's response.
+    pub(crate) fn allocated(&self, block: Option<ProducerIdBlock>, now: Monotonic) {
+        report(&mut lock(&self.ids), block, now);
+    }
 }
 
-impl Blocks {
-    fn take_block(&mut self, store: Option<&Store>) -> Option<ProducerIdBlock> {
-        let first = match store {
-            Some(store) => store.take_producer_ids().ok()?.start,
-            None => self.next_block,
-        };
-        let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok()?;
-        self.next_block = block.end();
-        Some(block)
+fn report(ids: &mut producer::ProducerIds, block: Option<ProducerIdBlock>, now: Monotonic) {
+    match block {
+        Some(block) => ids.granted(block, now),
+        None => ids.refused(now),
     }
 }

@@ -1,15 +1,14 @@
 //! Accepting connections, and serving each one's requests in order.
 
 use crate::admission;
-use crate::api::Answer;
+use crate::api::RequestOutcome;
 use crate::broker::Broker;
 use crate::connections::{Connection, Connections};
-use crate::console::Trouble;
-use crate::groups;
+use crate::console::RateLimitedWarning;
 use crate::pool::Reservation;
 use crate::stats::Client;
+use crate::tasks;
 use crate::traffic;
-use crate::transactions;
 use kafka_protocol::messages::ApiKey;
 use std::io;
 use std::net::SocketAddr;
@@ -30,10 +29,10 @@ const HANG_UP_CHECK: Duration = Duration::from_secs(1);
 /// What an idle connection takes of the memory.
 const CONNECTION_BYTES: usize = 3 << 10;
 
-static REFUSED: Trouble = Trouble::new();
+static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Does work on so many bytes. If these are many, the other connections that this thread serves go on with another one.
-pub(crate) fn aside<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     let is_multi = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
     if bytes >= LARGE && Handle::try_current().is_ok_and(is_multi) {
         block_in_place(work)
@@ -49,18 +48,33 @@ pub(crate) struct Peer {
     pub(crate) reached_at: SocketAddr,
     /// The client's own address.
     pub(crate) from: SocketAddr,
-    /// The program that connected, once it has said so.
+    /// The program that connected, from its `ApiVersions` request.
     pub(crate) client: Arc<Client>,
     /// The memory for the response to the current request.
     pub(crate) response: Option<Reservation>,
+    /// The memory for the work on the current request, and how much of it is not for records.
+    pub(crate) work: Option<(Reservation, usize)>,
 }
 
-/// Serves for ever, and lets the time pass for the coordinators.
-pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
+impl Peer {
+    /// Frees the memory for the records of a `Produce` request, once they are in their logs.
+    pub(crate) fn release_records(&mut self) {
+        if let Some((reservation, without_records)) = &mut self.work {
+            reservation.shrink_to(*without_records);
+        }
+    }
+}
+
+/// Runs the timer of the replicas and the tasks of the coordinators, and serves clients once `ready`
+/// has completed.
+pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener, ready: impl Future) {
     tokio::join!(
-        accept(Arc::clone(&broker), listener),
-        groups::keep_time(&broker),
-        transactions::keep_time(&broker)
+        async {
+            ready.await;
+            accept(Arc::clone(&broker), listener).await;
+        },
+        broker.replicas.run_timer(),
+        tasks::run(&broker)
     );
 }
 
@@ -72,7 +86,7 @@ async fn accept(broker: Arc<Broker>, listener: TcpListener) {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                REFUSED.tell(format_args!("no connection is accepted: {error}"));
+                REFUSED.warn(format_args!("no connection is accepted: {error}"));
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -91,7 +105,7 @@ async fn accept(broker: Arc<Broker>, listener: TcpListener) {
     }
 }
 
-/// Serves one connection until the peer leaves or sends what no answer fits.
+/// Serves one connection until the peer leaves or sends a request that has no valid response.
 async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut peer = Peer {
@@ -99,6 +113,7 @@ async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) 
         from: stream.peer_addr()?,
         client: broker.stats.client("", ""),
         response: None,
+        work: None,
     };
     loop {
         let request = broker.traffic.read(&mut stream);
@@ -108,22 +123,22 @@ async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) 
         };
         // A peer that sends its last records and leaves at once has them stored.
         let may_abort = admission::api_key(&request) != Some(ApiKey::Produce);
-        let answer = tokio::select! {
+        let reply = tokio::select! {
             biased;
             // Boxed, so that an idle connection is small.
-            answer = Box::pin(admission::answer(broker, &mut peer, request, received)) => answer,
+            reply = Box::pin(admission::handle(broker, &mut peer, request, received)) => reply,
             // Dropping the request's future aborts a waiting fetch.
             () = hung_up(&stream), if may_abort => return Ok(()),
         };
         let reservation = peer.response.take();
-        match answer {
-            Answer::Reply(frame) => {
+        match reply {
+            RequestOutcome::Reply(frame) => {
                 let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
                 traffic::write(&mut stream, frame, reservation).await?;
             }
-            Answer::Silence => {}
-            Answer::HangUp => return Ok(()),
-            Answer::Close => return Err(io::ErrorKind::InvalidData.into()),
+            RequestOutcome::Silence => {}
+            RequestOutcome::HangUp => return Ok(()),
+            RequestOutcome::Close => return Err(io::ErrorKind::InvalidData.into()),
         }
     }
 }

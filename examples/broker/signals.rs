@@ -1,4 +1,4 @@
-//! What the process is told from outside: to end, or to print its counters.
+//! The signals that the process handles: to end, or to print its counters.
 
 use std::io;
 
@@ -12,7 +12,7 @@ pub(crate) enum Asked {
     End,
 }
 
-/// The signals, heard from the moment this exists.
+/// The signals, received from the moment this exists.
 #[cfg(unix)]
 #[derive(Debug)]
 pub(crate) struct Signals {

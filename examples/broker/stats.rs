@@ -49,7 +49,7 @@ impl Fetches {
 /// What one client program, of any number of connections, has done.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
-    /// Connections on which the program has said what it is.
+    /// Connections on which the client has named its software.
     pub(crate) connections: Counter,
     pub(crate) fetches: Fetches,
     pub(crate) sessions_by_id: Counter,
@@ -59,7 +59,7 @@ pub(crate) struct Client {
     pub(crate) given_70: Counter,
     pub(crate) given_71: Counter,
     pub(crate) records_appended: Counter,
-    /// Batches that it has sent again, and that were answered with the offsets they had.
+    /// Batches that it has sent again, and that were acknowledged with the offsets they had.
     pub(crate) duplicates: Counter,
     /// Answers to its produce requests that were dropped on purpose.
     pub(crate) responses_dropped: Counter,
@@ -135,7 +135,7 @@ pub(crate) struct Stats {
     clients: Mutex<BTreeMap<(String, String), Arc<Client>>>,
 }
 
-/// What the fetch session cache says of itself.
+/// The counters of the fetch session cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cached {
     pub(crate) sessions: u64,

@@ -1,69 +1,89 @@
-//! The topics of the broker: the crate's image of the cluster, and the logs of what the image names.
+//! The topics of the broker: the crate's image of the cluster, and this broker's replicas.
 //!
-//! A [`Topics`] is one state of both. A request takes the current one, which costs no copy, and sees nothing of later
-//! changes, so that all its decisions rest on one image.
+//! A [`Topics`] is one state of both. A request takes the current one, which costs no copy, and
+//! sees no later changes, so that all its decisions rest on one image.
 
-use crate::broker::NODE_ID;
-use crate::log::Log;
-use crate::settings::Settings;
+use crate::broker::lock;
+use crate::partition::Partition;
+use crate::settings::{ConfigOverrides, Settings};
 use kafka_coordination::metadata::{
-    ClusterImage, ImageChanges, ImageDelta, ImageError, MetadataImage, TopicNames, TopicView,
+    BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage, TopicNames,
+    TopicView,
 };
-use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicName};
+use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use rpds::HashTrieMapSync;
 use std::sync::{Arc, Mutex};
 
-/// The most partitions that the broker holds: clients may create topics, and each partition takes memory.
+/// The most partitions of a single node: clients create topics, and each partition takes memory.
 const MAX_PARTITIONS: usize = 100_000;
 /// The longest name of a topic.
 pub(crate) const MAX_NAME: usize = 249;
 
 /// What a topic, a partition without records, and a config beside its text take of the memory.
 const TOPIC_BYTES: usize = 1_024;
-pub(crate) const PARTITION_BYTES: usize = size_of::<Log>() + 256;
+const PARTITION_BYTES: usize = size_of::<Partition>() + 768;
 const CONFIG_BYTES: usize = 128;
 
-/// A topic and its partitions' logs.
+/// A topic and its replicas on this broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) logs: Vec<Arc<Mutex<Log>>>,
+    /// One entry for each partition of the topic.
+    pub(crate) replicas: Vec<Option<Arc<Partition>>>,
 }
 
 impl Topic {
-    pub(crate) fn log(&self, partition: i32) -> Option<&Arc<Mutex<Log>>> {
-        self.logs.get(usize::try_from(partition).ok()?)
+    /// This broker's replica of a partition, or the error for a request that needs it.
+    pub(crate) fn partition(&self, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
+        let entry = usize::try_from(index).ok().and_then(|index| self.replicas.get(index));
+        let entry = entry.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        entry.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)
+    }
+
+    pub(crate) const fn partition_count(&self) -> usize {
+        self.replicas.len()
     }
 
     /// The memory that it takes without records.
     pub(crate) fn memory(&self) -> usize {
-        let configs = self.settings.given().values().map(|value| CONFIG_BYTES + value.len());
-        // The journal keeps the configs too.
-        TOPIC_BYTES + self.logs.len() * PARTITION_BYTES + 2 * configs.sum::<usize>()
+        topic_memory(self.replicas.iter().flatten().count(), self.settings.given())
     }
+}
 
-    /// The partitions' indexes.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = i32> + use<> {
-        0..i32::try_from(self.logs.len()).unwrap_or(i32::MAX)
-    }
+/// The memory that a topic takes without records.
+pub(crate) fn topic_memory(partitions: usize, configs: &ConfigOverrides) -> usize {
+    let configs = configs.values().map(|value| CONFIG_BYTES + value.len());
+    // The image and the journal keep the configs too.
+    TOPIC_BYTES + partitions * PARTITION_BYTES + 3 * configs.sum::<usize>()
 }
 
 /// All topics, at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topics {
     image: ClusterImage,
-    /// Invariant: holds the topics of the image, each with as many logs as it has partitions.
+    /// Invariant: holds the topics of the image, each with an entry for each partition.
     stored: HashTrieMapSync<TopicId, Arc<Topic>>,
-    /// What the last change did.
-    changes: Arc<ImageChanges>,
     partitions: usize,
     /// That of all topics without their records.
     pub(crate) memory: usize,
-    /// Changes of the image are numbered from here on. Groups keep the numbers, so they go on rising when the broker starts
-    /// anew.
-    since: i64,
+    /// How group ids and transactional ids are mapped to partitions.
+    pub(crate) coordinator_partitions: CoordinatorPartitions,
+}
+
+/// The latest topics. It is locked for a moment only, also while the fetch sessions are.
+#[derive(Debug, Default)]
+pub(crate) struct CurrentTopics(Mutex<Topics>);
+
+impl CurrentTopics {
+    pub(crate) fn get(&self) -> Topics {
+        lock(&self.0).clone()
+    }
+
+    pub(crate) fn set(&self, topics: &Topics) {
+        lock(&self.0).clone_from(topics);
+    }
 }
 
 impl TopicNames for Topics {
@@ -73,11 +93,6 @@ impl TopicNames for Topics {
 }
 
 impl Topics {
-    /// No topics yet, at this time.
-    pub(crate) fn new(time: Timestamp) -> Self {
-        Self { since: time.as_millis(), ..Self::default() }
-    }
-
     /// The topics as the cluster's metadata has them, by name.
     pub(crate) fn views(&self) -> impl Iterator<Item = TopicView<'_>> {
         self.image.topics()
@@ -88,33 +103,50 @@ impl Topics {
         &self.image
     }
 
-    /// How these topics differ from those before them.
-    pub(crate) fn changes(&self) -> &ImageChanges {
-        &self.changes
-    }
-
-    pub(crate) fn view_by_id(&self, id: TopicId) -> Option<TopicView<'_>> {
-        self.image.topic_by_id(id)
-    }
-
-    pub(crate) fn view_by_name(&self, name: &str) -> Option<TopicView<'_>> {
-        self.image.topic_by_name(name)
+    /// The number of partitions by which ids are mapped to coordinators; 0 without their topic.
+    pub(crate) fn coordinator_partition_count(&self, kind: CoordinatorType) -> u32 {
+        self.coordinator_partitions.get(&self.image, kind).map_or(0, |(_, count)| count)
     }
 
     pub(crate) fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.stored.get(&id)
     }
 
-    /// All topics with their logs, in no particular order.
+    /// All topics, in no particular order.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.stored.values()
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.by_id(self.view_by_name(name)?.id())
+        self.by_id(self.image.topic_by_name(name)?.id())
     }
 
-    /// A topic whose name differs from this one in dots and underscores only: Kafka's metrics would take both for one.
+    /// This broker's replica of a partition, or the error for a request that needs it.
+    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
+        self.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.partition(index)
+    }
+
+    pub(crate) fn partition_by_id(&self, id: TopicIdPartition) -> Option<&Arc<Partition>> {
+        self.by_id(id.topic_id)?.partition(id.partition).ok()
+    }
+
+    /// All replicas on this broker.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.all().flat_map(|topic| topic.replicas.iter().flatten())
+    }
+
+    /// The id of a partition's leader, or -1, and its leader epoch.
+    pub(crate) fn leader(&self, topic: TopicId, partition: i32) -> Option<(i32, i32)> {
+        let registration = self.image.partition(topic, partition)?;
+        Some((registration.leader().unwrap_or(-1), registration.leader_epoch()))
+    }
+
+    /// The address of a broker that is alive. A single node has none in its metadata.
+    pub(crate) fn other_node<'a>(&'a self, listener: &'a str, id: i32) -> Option<BrokerNode<'a>> {
+        self.image.on_listener(listener).alive_node(id).filter(|node| node.port != 0)
+    }
+
+    /// A topic whose name collides with this one: Kafka's metrics treat `.` and `_` as equal.
     pub(crate) fn find_similar(&self, name: &str) -> Option<&str> {
         let is_joint = |byte: u8| matches!(byte, b'.' | b'_');
         if !name.bytes().any(is_joint) {
@@ -133,7 +165,7 @@ impl Topics {
         if check_name(name).is_err() {
             return Err(ErrorCode::InvalidTopicException);
         }
-        if self.view_by_name(name).is_some() {
+        if self.image.topic_by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
         }
         if self.find_similar(name).is_some() {
@@ -144,7 +176,7 @@ impl Topics {
 
     /// Whether this topic may grow to so many partitions.
     pub(crate) fn check_growth(&self, topic: &Topic, partitions: i32) -> Result<usize, ErrorCode> {
-        self.check_room(topic.logs.len(), partitions)
+        self.check_room(topic.partition_count(), partitions)
     }
 
     fn check_room(&self, from: usize, to: i32) -> Result<usize, ErrorCode> {
@@ -158,62 +190,26 @@ impl Topics {
         Ok(to)
     }
 
-    /// Puts in a topic, or what it has other than before: more logs, or other settings.
-    pub(crate) fn put(&mut self, topic: Topic) -> Result<Arc<Topic>, ErrorCode> {
-        let mut delta = self.next_delta();
-        let before = self.by_id(topic.id).map_or(0, |before| before.logs.len());
-        if before == 0 {
-            delta.create_topic(topic.id, topic.name.clone());
-        }
-        for partition in topic.partitions().skip(before) {
-            delta.add_partition(topic.id, partition, &[NODE_ID]);
-        }
-        self.apply(&delta)?;
-        self.partitions += topic.logs.len() - before;
-        self.memory =
-            self.memory + topic.memory() - self.by_id(topic.id).map_or(0, |it| it.memory());
-        let topic = Arc::new(topic);
-        self.stored.insert_mut(topic.id, Arc::clone(&topic));
-        Ok(topic)
+    /// Moves on to a new image. The caller then puts in and removes the topics that differ.
+    pub(crate) fn set_image(&mut self, image: &ClusterImage) {
+        self.image = image.clone();
+        self.coordinator_partitions.observe(image);
     }
 
-    /// Takes a topic out.
-    pub(crate) fn remove(&mut self, id: TopicId) -> Result<Arc<Topic>, ErrorCode> {
-        let mut delta = self.next_delta();
-        delta.delete_topic(id);
-        let topic = self.by_id(id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
-        self.apply(&delta)?;
-        self.partitions -= topic.logs.len();
+    /// Adds a topic, or replaces the one with its id.
+    pub(crate) fn put(&mut self, topic: Topic) {
+        self.remove(topic.id);
+        self.partitions += topic.partition_count();
+        self.memory += topic.memory();
+        self.stored.insert_mut(topic.id, Arc::new(topic));
+    }
+
+    pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
+        let topic = self.by_id(id).cloned()?;
+        self.partitions -= topic.partition_count();
         self.memory -= topic.memory();
         self.stored.remove_mut(&id);
-        Ok(topic)
-    }
-
-    /// A change of a topic that is none of its partitions or replicas, as of its leaders.
-    pub(crate) fn touch(&mut self, id: TopicId) -> Result<(), ErrorCode> {
-        let topic = self.by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
-        let mut delta = self.next_delta();
-        for partition in topic.partitions() {
-            delta.set_replicas(id, partition, &[]).set_replicas(id, partition, &[NODE_ID]);
-        }
-        self.apply(&delta)
-    }
-
-    fn apply(&mut self, delta: &ImageDelta) -> Result<(), ErrorCode> {
-        self.changes = Arc::new(self.image.apply(delta).map_err(|error| code(&error))?);
-        Ok(())
-    }
-
-    fn next_delta(&self) -> ImageDelta {
-        ImageDelta::new(self.image.offset().max(self.since) + 1)
-    }
-}
-
-fn code(error: &ImageError) -> ErrorCode {
-    match error {
-        ImageError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
-        ImageError::UnknownTopic { .. } => ErrorCode::UnknownTopicId,
-        _ => ErrorCode::UnknownServerError,
+        Some(topic)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Both take memory for as long as their peer takes, so each has a reservation in a [`Pool`]. While
 //! others wait for that memory, slow peers lose their connection.
 
-use crate::console::Trouble;
+use crate::console::RateLimitedWarning;
 use crate::frame::{Incoming, MAX_REQUEST};
 use crate::memory::Limits;
 use crate::pool::{Pool, Reservation};
@@ -34,7 +34,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// All of the pool of queries.
 pub(crate) const TURN_TO_QUERY: usize = 1 << 20;
 
-static REFUSED: Trouble = Trouble::new();
+static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// All that is under way.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Traffic {
         let Some(mut frame) = begun else { return Ok(None) };
         let (len, max) = (frame.len, self.max_request);
         if len > max {
-            REFUSED.tell(format_args!(
+            REFUSED.warn(format_args!(
                 "a connection is closed: its request has {len} bytes, and --memory-bytes leaves {max}"
             ));
             return Err(io::ErrorKind::InvalidData.into());
@@ -152,7 +152,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// A frame of these bytes behind its length; `None` if that is too large to be told.
+    /// A frame of these bytes behind its length; `None` if that is too large for the length field.
     pub(crate) fn of(pieces: impl IntoIterator<Item = Bytes>) -> Option<Self> {
         let mut pieces: VecDeque<_> =
             pieces.into_iter().filter(|piece| !piece.is_empty()).collect();

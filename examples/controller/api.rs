@@ -1,4 +1,4 @@
-//! The APIs that a node serves, and what the bytes of a request are about.
+//! The APIs that a node serves, and the routing of requests.
 
 use crate::node::METADATA_TOPIC;
 use bytes::Bytes;
@@ -16,21 +16,21 @@ const FETCH_BY_ID: i16 = 13;
 const OTHERS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::Produce, 3..=13), (ApiKey::UpdateFeatures, 0..=2), (ApiKey::DescribeCluster, 0..=2)];
 
-/// What a request is about.
+/// A decoded request, by its handler.
 #[derive(Debug)]
 pub(crate) enum Body {
-    /// The quorum.
+    /// A request of the Raft protocol.
     Quorum(Box<Received>),
     /// Another request, which the node handles without the replica.
     Other(ReplyTo, Box<RequestKind>),
 }
 
-/// What becomes of the bytes of a request.
+/// The result of decoding a request.
 #[derive(Debug)]
 pub(crate) enum Decoded {
-    /// The node has to look at it.
+    /// The node has to handle it.
     Request(Body),
-    /// This is the response.
+    /// The response, which does not need the node.
     Answer(Bytes),
 }
 
@@ -49,8 +49,8 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let Preamble { api_key, api_version: version, .. } = preamble;
     let is_other =
         OTHERS.iter().any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
-    // Replicas name the topic by its id alone: a client that names it asks for the state machine of
-    // this node.
+    // Replicas name the topic only by its id. A request by name reads the state machine of this
+    // node.
     let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;
     if is_other || is_read {
         let (_, request) = decode_request(frame)?;
@@ -61,15 +61,14 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
         Err(WireError::UnsupportedVersion { api_key, .. })
             if api_key == ApiKey::ApiVersions as i16 =>
         {
-            // The client asks again in a version that is served (KIP-35).
+            // The client retries with a supported version (KIP-35).
             Ok(Decoded::Answer(unsupported_api_versions(preamble)?))
         }
         Err(error) => Err(error),
     }
 }
 
-/// The offset from which a client wants to read the state machine; none if it asks for something
-/// else.
+/// The offset from which a client reads the state machine; `None` for any other request.
 pub(crate) fn read_from(request: &FetchRequest) -> Option<i64> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };

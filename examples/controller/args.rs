@@ -48,7 +48,7 @@ Instead of running a node:
   --self-test                   run quorums of child processes, kill and restart them, add and remove voters, then exit
   --help                        print this";
 
-/// What the command line asks for.
+/// The parsed command line.
 #[derive(Clone, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 pub(crate) struct Args {

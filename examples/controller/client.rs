@@ -13,7 +13,7 @@ use tokio::time::timeout;
 /// Why a client cannot continue.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// The largest response taken.
+/// The largest response that is accepted.
 const MAX_RESPONSE: usize = 64 << 20;
 
 /// How long a response may take. An append is acknowledged when it is committed.
@@ -50,12 +50,12 @@ impl Client {
         header.encode(&mut bytes, R::header_version(version))?;
         request.encode(&mut bytes, version)?;
         timeout(TIMEOUT, frame::write(&mut self.stream, &bytes)).await??;
-        let answer = timeout(TIMEOUT, frame::read(&mut self.stream, MAX_RESPONSE)).await??;
-        let mut answer = answer.ok_or("the node has hung up")?;
-        let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version))?;
+        let response = timeout(TIMEOUT, frame::read(&mut self.stream, MAX_RESPONSE)).await??;
+        let mut response = response.ok_or("the node has hung up")?;
+        let header = ResponseHeader::decode(&mut response, R::Response::header_version(version))?;
         if header.correlation_id != self.correlation_id {
-            return Err("the answer is to another request".into());
+            return Err("the response belongs to another request".into());
         }
-        Ok(R::Response::decode(&mut answer, version)?)
+        Ok(R::Response::decode(&mut response, version)?)
     }
 }

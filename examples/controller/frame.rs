@@ -1,4 +1,4 @@
-//! Frames on a connection: a length of four bytes, then so many bytes.
+//! Frames on a connection: a length of four bytes, then the payload.
 
 #[path = "../broker/frame.rs"]
 mod incoming;

@@ -10,34 +10,33 @@
 //! ```
 //!
 //! It uses Kafka's protocol and keeps Kafka's files, so it can be a voter beside Kafka's own
-//! controllers; see `--help`. What it has of a controller is the quorum alone: its state machine
-//! only collects records.
+//! controllers; see `--help`. It implements only the quorum of a controller: its state machine
+//! collects records and decides nothing.
 //!
 //! # How a replica is embedded
 //!
 //! ```text
 //!  connections of others          one thread                    connections to others
 //!  server.rs ── Input::Request ──► node/  ◄── Input::Response ── peers/
-//!            ◄─ answer ─────────── Replica ── Effect::Send ────►
+//!            ◄─ response ───────── Replica ── Effect::Send ────►
 //!                                  storage/, machine.rs
 //! ```
 //!
 //! - `node/mod.rs` owns the replica: it passes in requests, responses and the time, and after each
-//!   executes what the replica asks for, in order. It is one loop on one thread, which may block on
-//!   the disk; nothing is locked.
+//!   executes the replica's effects in order. It is one loop on one thread, which may block on the
+//!   disk; nothing is locked.
 //! - `node/effects.rs` has a line for each effect: the contract of a host.
 //! - `node/requests.rs` and `node/replies.rs` translate between Kafka's messages and the replica's.
 //! - `peers/` has a connection for each node that the replica talks to, and reports the outcome of
 //!   each request.
-//! - `storage/recovery.rs` builds again what the replica knew, from files that a crash has left.
+//! - `storage/recovery.rs` rebuilds the replica's state from the files that a crash has left.
 //!
 //! All queues are bounded: a request is not read before there is room for it.
 //!
-//! Two things are its own, so that clients can put records into the log and look for them:
-//! `Produce` to partition 0 of `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by
-//! that name reads what the node's state machine has (`node/reads.rs`). Nothing else than such an
-//! append makes a leader write records of the state machine, so beside Kafka's controllers it does
-//! a quorum's duties and no more.
+//! Two APIs are its own, so that clients can write and check records: `Produce` to partition 0 of
+//! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that name reads the node's
+//! state machine (`node/reads.rs`). A leader writes no other data records, so beside Kafka's
+//! controllers it only takes part in elections and replication.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -74,7 +73,7 @@ use std::process::ExitCode;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-/// Inputs that may wait for the replica.
+/// The capacity of the replica's input queue.
 const INPUTS: usize = 256;
 
 fn main() -> ExitCode {
@@ -99,7 +98,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Does what is asked for. Whether all is well.
+/// Runs the command. Returns whether it has succeeded.
 #[tokio::main]
 async fn run(args: Args) -> Result<bool, Failure> {
     if args.self_test {
@@ -128,11 +127,11 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let mut running = tokio::task::spawn_blocking(move || node.run(received));
     tokio::spawn(server::run(listener, connections, inputs.clone()));
     loop {
-        let asked = tokio::select! {
+        let requested = tokio::select! {
             ended = &mut running => return ended?.map(|()| true),
-            asked = signals.next() => asked,
+            requested = signals.next() => requested,
         };
-        let input = match asked {
+        let input = match requested {
             Asked::Report => Input::Report,
             Asked::End => Input::ShutDown,
         };

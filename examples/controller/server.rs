@@ -21,14 +21,14 @@ const WRITE: Duration = Duration::from_secs(60);
 pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
     let places = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let Ok(index) = Arc::clone(&places).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let node = node.clone();
                 tokio::spawn(async move {
                     // A connection that breaks affects no other.
                     drop(serve(stream, &node).await);
-                    drop(place);
+                    drop(index);
                 });
             }
             // Out of file descriptors, most likely: connections that end will free some.
@@ -37,12 +37,12 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
     }
 }
 
-/// Serves one connection until the peer leaves or sends what no response fits.
+/// Serves one connection until the peer disconnects or sends an invalid request.
 async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(request) = timeout(IDLE, frame::read(&mut stream, frame::MAX_REQUEST)).await?? {
-        let answer = answer(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
-        timeout(WRITE, frame::write(&mut stream, &answer)).await??;
+        let response = answer(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
+        timeout(WRITE, frame::write(&mut stream, &response)).await??;
     }
     Ok(())
 }
@@ -50,11 +50,11 @@ async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<
 /// The response to a request; none if there is none, or the node has ended.
 async fn answer(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
     match api::decode(request).ok()? {
-        Decoded::Answer(answer) => Some(answer),
+        Decoded::Answer(response) => Some(response),
         Decoded::Request(body) => {
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             node.send(Input::Request(Request { body, reply })).await.ok()?;
-            answer.await.ok()
+            response.await.ok()
         }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
         }
     }
     let Some((_, leader)) = load::leader(&nodes).await else {
-        say("nobody leads, by the word of these nodes");
+        say("these nodes know no leader");
         return Ok(false);
     };
     print(&describe(&leader).await?)
@@ -49,7 +49,7 @@ pub(crate) fn partition(response: &DescribeQuorumResponse) -> Option<&Described>
 }
 
 fn print(response: &DescribeQuorumResponse) -> Result<bool, Failure> {
-    let partition = partition(response).ok_or("no partition was answered")?;
+    let partition = partition(response).ok_or("the response has no partition")?;
     if partition.error_code != 0 {
         let error = ErrorCode::from_code(partition.error_code);
         return Err(error.unwrap_or(ErrorCode::UnknownServerError).name().into());

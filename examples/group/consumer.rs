@@ -1,4 +1,4 @@
-//! A consumer of either protocol, as a client's library has it.
+//! A consumer of either protocol, as a client library implements it.
 
 use crate::{GROUP, Host, ORDERS, PARTITIONS, TOPIC};
 use bytes::Bytes;
@@ -84,24 +84,24 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn answered(&mut self, answer: GroupAnswer, host: &mut Host) {
-        match answer {
-            GroupAnswer::Join(answer) => {
+    pub(crate) fn answered(&mut self, response: GroupAnswer, host: &mut Host) {
+        match response {
+            GroupAnswer::Join(response) => {
                 self.is_waiting = false;
-                self.member_id = answer.member_id.as_deref().unwrap_or_default().into();
-                if answer.result.is_ok() {
-                    self.epoch = answer.generation;
-                    self.sync(&answer.members, host);
+                self.member_id = response.member_id.as_deref().unwrap_or_default().into();
+                if response.result.is_ok() {
+                    self.epoch = response.generation;
+                    self.sync(&response.members, host);
                 }
             }
-            GroupAnswer::Sync(Ok(answer)) => {
-                let assignment = Assignment::decode(&answer.assignment).unwrap();
+            GroupAnswer::Sync(Ok(response)) => {
+                let assignment = Assignment::decode(&response.assignment).unwrap();
                 self.partitions =
                     assignment.partitions.iter().flat_map(|it| it.partitions).collect();
             }
-            GroupAnswer::ConsumerHeartbeat(Ok(answer)) => {
-                self.epoch = answer.member_epoch;
-                if let Some(assignment) = answer.assignment {
+            GroupAnswer::ConsumerHeartbeat(Ok(response)) => {
+                self.epoch = response.member_epoch;
+                if let Some(assignment) = response.assignment {
                     self.partitions = assignment.iter().map(|it| it.partition.partition).collect();
                 }
             }
@@ -157,7 +157,7 @@ impl Consumer {
             let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
                 host.answers.pop()
             else {
-                panic!("offsets are there for whoever asks");
+                panic!("the offsets can be fetched");
             };
             let offset = match found {
                 FetchedOffsets::Asked(found) => match found.first() {
@@ -178,8 +178,8 @@ impl Consumer {
             let commit =
                 CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets: &[commit] };
             host.call(|it, env| it.commit_offsets(RequestId(self.number), &commit, env));
-            let answer = host.answers.pop();
-            if matches!(answer, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
+            let response = host.answers.pop();
+            if matches!(response, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
                 assert_eq!(read.insert((partition, offset), self.number), None, "read twice");
             }
         }

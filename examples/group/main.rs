@@ -1,6 +1,6 @@
-//! Two consumers of one group over a vector for a log. The host loses its memory, and then the
-//! consumers change one by one from the classic protocol to the next generation (KIP-848). Each
-//! record is read once.
+//! Two consumers of one group, with a vector as the log. The host restarts, and then the consumers
+//! migrate one by one from the classic protocol to the consumer protocol (KIP-848). Each record is
+//! read once.
 //!
 //! `cargo run --example group`
 
@@ -63,7 +63,9 @@ impl Host {
                     self.groups.appended(write.id(), Ok(first), &mut env);
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
-                GroupEffect::Answer { request, answer } => self.answers.push((request.0, answer)),
+                GroupEffect::Answer { request, answer: response } => {
+                    self.answers.push((request.0, response));
+                }
                 // A host that does not look topics up refuses regular expressions:
                 // `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
@@ -132,9 +134,9 @@ fn main() {
                 consumer.heartbeat(&mut host);
             }
             while !host.answers.is_empty() {
-                let (request, answer) = host.answers.remove(0);
+                let (request, response) = host.answers.remove(0);
                 if let Some(consumer) = consumers.iter_mut().find(|it| it.number == request) {
-                    consumer.answered(answer, &mut host);
+                    consumer.answered(response, &mut host);
                 }
             }
             for consumer in &consumers {

@@ -44,7 +44,7 @@ impl Store {
 pub(crate) struct Log {
     prefix: String,
     pub(crate) end: i64,
-    /// Objects by the first offset behind their records.
+    /// Objects by the end offset of their records, exclusive.
     objects: BTreeMap<i64, String>,
     // [
     producers: ProducerStates,
@@ -129,7 +129,7 @@ fn records_in(batch: &[u8]) -> Option<i64> {
 }
 
 // [
-/// A producer may stand behind the batch.
+/// The producer's entry may follow the batch.
 fn batch_size(object: &[u8]) -> usize {
     RecordBatch::read_first(object).map_or(0, |(batch, _)| batch.bytes().len())
 }

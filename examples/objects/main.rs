@@ -1,9 +1,9 @@
 //! A broker over an object store: each batch is an object of its own. It has its own wire types,
 //! and an async lock a partition.
 //!
-//! It was written without the crate. What brings in fetch sessions and idempotent producers stands
-//! between `// [` and `// ]`. A producer is stored in the object of its batch, so that neither is
-//! there without the other.
+//! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
+//! not use the crate. A producer's entry is stored in the object of its batch, so that both are
+//! written atomically.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -31,7 +31,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
 use wire::{Reader, Writer};
 
-/// How many each topic has.
+/// The number of partitions of each topic.
 const PARTITIONS: i32 = 3;
 /// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
 /// and `InitProducerId`.
@@ -136,8 +136,8 @@ impl Broker {
         // [
         let mut reads = reads;
         let (cache, random) = &mut *self.sessions();
-        let answer = cache.finish(context, &mut reads, random, self.clock.monotonic());
-        response.i32(0).i16(answer.error as i16).i32(answer.session_id);
+        let result = cache.finish(context, &mut reads, random, self.clock.monotonic());
+        response.i32(0).i16(result.error as i16).i32(result.session_id);
         let topics = response_topics(7, &reads, found).into_iter();
         let topics = topics.filter_map(|it| Some((it.name?.to_string(), it.partitions)));
         // ]

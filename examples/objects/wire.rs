@@ -1,7 +1,7 @@
 //! The broker's own wire types: integers, strings and arrays, in versions of Kafka's APIs from
 //! before compact encodings.
 
-/// What is left of a request.
+/// The unread bytes of a request.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -67,8 +67,8 @@ impl Writer {
         self.put(value.to_be_bytes())
     }
 
-    pub(crate) fn text(&mut self, text: &str) -> &mut Self {
-        self.i16(text.len().try_into().unwrap_or(i16::MAX)).0.extend(text.bytes());
+    pub(crate) fn text(&mut self, string: &str) -> &mut Self {
+        self.i16(string.len().try_into().unwrap_or(i16::MAX)).0.extend(string.bytes());
         self
     }
 

@@ -1,5 +1,5 @@
-//! Lists of operations on session caches, made of any bytes: a cache does what its model does, and
-//! one that is told which partitions change answers as one that visits all.
+//! Arbitrary operations on session caches: a cache equals its model, and one with change tracking
+//! gives the same responses as one that visits all partitions.
 #![no_main]
 #![allow(dead_code, reason = "the modules of the model tests have more than is used here")]
 
@@ -22,12 +22,13 @@ fuzz_target!(|input: &[u8]| {
         let setup = drawn(&model::operation::setup(), &[*a, *b]);
         let strategy = model::operation::timed_operation();
         let operations: Vec<_> = chunks.map(|chunk| drawn(&strategy, chunk)).collect();
-        model::twin::follow(&setup, &operations).map_err(|error| error.to_string())
+        model::differential::follow(&setup, &operations).map_err(|error| error.to_string())
     } else {
-        let topics = if comparison % 3 == 1 { model::tracking::FEW } else { model::tracking::TOPICS.len() };
+        let topics =
+            if comparison % 3 == 1 { model::tracking::FEW } else { model::tracking::TOPICS.len() };
         let strategy = model::tracking::fetcher::timed_operation(topics);
         let operations: Vec<_> = chunks.map(|chunk| drawn(&strategy, chunk)).collect();
-        model::tracking::Twins::new(None).run(&operations)
+        model::tracking::CachePair::new(None).run(&operations)
     };
     if let Err(difference) = result {
         panic!("{difference}");

@@ -1,45 +1,37 @@
-//! Any operations on a coordinator of groups of both protocols, with any numbers and any records in its log: nothing panics, each
-//! request is answered once, and what is written can be read by the next coordinator.
+//! Arbitrary operations and records on a coordinator of groups of all protocols: nothing panics,
+//! each request gets one response, and the next coordinator can load what was written.
 #![no_main]
 
+#[path = "../support/input.rs"]
+mod input;
+
 use bytes::Bytes;
+use input::Input;
+use kafka_coordination::group::streams::{
+    DescriptionEpochs, StreamsConfig, StreamsHeartbeat, TaskOffset,
+};
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-    GroupFilter, GroupProtocol, GroupWrite, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput,
+    GroupProtocol, GroupResponse, GroupWrite, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
     MemberAssignment, ResolvedExpressions, SyncGroup, TopicExpression,
 };
+use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage as _};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
 
 const TOPICS: [&str; 2] = ["x", "y"];
-/// A subscription to the topic "x", and bytes that are none.
+/// A subscription to the topic "x", and malformed bytes.
 const METADATA: [&[u8]; 2] = [b"\0\0\0\0\0\x01\0\x01x\xff\xff\xff\xff", b"what?"];
 
-/// Numbers from the input; 0 when it is used up.
-struct Input<'a>(&'a [u8]);
-
 impl Input<'_> {
-    fn byte(&mut self) -> u8 {
-        let Some((&byte, rest)) = self.0.split_first() else {
-            return 0;
-        };
-        self.0 = rest;
-        byte
-    }
-
     fn of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[usize::from(self.byte()) % choices.len()]
     }
 
-    /// Mostly small, sometimes any.
     fn number(&mut self) -> i64 {
-        match self.byte() {
-            255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
-            254 => i64::from(i32::MAX) - i64::from(self.byte()),
-            small => i64::from(small) - 2,
-        }
+        self.small_or_near(i64::from(i32::MAX))
     }
 }
 
@@ -53,10 +45,10 @@ struct World {
     ids: Vec<String>,
     waiting: BTreeSet<u64>,
     requests: u64,
-    /// The write that the log has to answer.
+    /// The write in flight.
     out: Option<GroupWrite>,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Groups whose expressions are looked up.
+    /// Groups whose regexes are being resolved.
     look_ups: Vec<Box<str>>,
 }
 
@@ -69,18 +61,22 @@ impl World {
             random: &mut self.random,
         };
         call(&mut self.groups, &mut env);
-        while let Some(effect) = self.groups.poll_effect() {
-            match effect {
-                GroupEffect::Append(write) => {
+        while let Some(output) = self.groups.poll() {
+            match output {
+                GroupOutput::Append(write) => {
                     assert!(self.out.replace(write).is_none(), "two writes are out");
                 }
-                GroupEffect::Answer { request, answer } => {
-                    assert!(self.waiting.remove(&request.0), "answered twice, or not asked");
-                    if let GroupAnswer::Join(answer) = answer {
-                        self.ids.extend(answer.member_id.map(|id| id.to_string()));
+                GroupOutput::Respond { request, response } => {
+                    assert!(
+                        self.waiting.remove(&request.0),
+                        "a second response, or one without a request"
+                    );
+                    if let GroupResponse::JoinGroup(response) = response {
+                        self.ids.extend(response.member_id.map(|id| id.to_string()));
                     }
                 }
-                GroupEffect::Resolve { group, .. } => self.look_ups.push(group),
+                GroupOutput::ResolveRegexes { group_id, .. } => self.look_ups.push(group_id),
+                output => panic!("unknown output {output:?}"),
             }
         }
     }
@@ -96,7 +92,7 @@ impl World {
         self.call(time, |groups, env| ask(groups, request, env));
     }
 
-    /// The log answers the write that is out.
+    /// Completes the write in flight.
     fn write(&mut self, refusal: Option<ErrorCode>, is_replicated: bool) {
         let Some(write) = self.out.take() else { return };
         let first = i64::try_from(self.log.len()).expect("a short log");
@@ -114,9 +110,65 @@ impl World {
     }
 }
 
+/// A heartbeat of a streams group, which is mostly valid.
+#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+fn streams_heartbeat(
+    world: &mut World,
+    input: &mut Input<'_>,
+    sender: StreamsHeartbeat<'_>,
+    time: i64,
+) {
+    let changelog =
+        InternalTopic { name: input.of(&["y", "y", "y", "z"]).into(), ..Default::default() };
+    let subtopology = Subtopology {
+        id: "0".into(),
+        source_topics: vec!["x".into()],
+        state_changelog_topics: vec![changelog],
+        ..Default::default()
+    };
+    let topology =
+        StreamsTopology { epoch: input.of(&[1, 1, 1, 0]), subtopologies: vec![subtopology] };
+    let known = world.groups.inspect().streams_groups().find_map(|(id, group)| {
+        let members = group.description.members;
+        members.into_iter().find(|it| (id, &*it.member_id) == (sender.group_id, sender.member_id))
+    });
+    let (known, any) = (known.map_or(0, |member| member.epoch), input.number() as i32);
+    let member_epoch = input.of(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
+    let lists: [&[(&str, &[i32])]; 4] = [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[any])]];
+    let has_report = member_epoch == 0 || input.of(&[false, true]);
+    let mut list =
+        || has_report.then(|| if member_epoch == 0 { lists[0] } else { input.of(&lists) });
+    let (active_tasks, standby_tasks, warmup_tasks) =
+        (list(), list(), has_report.then_some(lists[0]));
+    let offsets =
+        [TaskOffset { subtopology: "0", partition: input.of(&[0, any]), offset: input.number() }];
+    let beat = StreamsHeartbeat {
+        member_epoch,
+        endpoint_epoch: input.number() as i32,
+        rebalance_timeout_ms: input.number() as i32,
+        topology: (member_epoch == 0).then_some(&topology),
+        active_tasks,
+        standby_tasks,
+        warmup_tasks,
+        process_id: input.of(&[None, None, Some("p"), Some("q")]),
+        user_endpoint: input.of(&[None, None, Some(("host", 80))]),
+        task_offsets: input.of(&[None, Some(&offsets[..])]),
+        shutdown_application: input.byte() == 1,
+        ..sender
+    };
+    world.ask(time, |groups, request, env| groups.streams_heartbeat(request, &beat, env));
+}
+
 #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
 fn run(mut input: Input<'_>) {
+    let streams = StreamsConfig::default()
+        .with_initial_rebalance_delay_ms(input.of(&[0, 100]))
+        .with_assignment_interval_ms(input.of(&[0, 100]), (0, 100))
+        .with_session_timeout_ms(input.of(&[1_000, 45_000]), (0, 45_000))
+        .with_standby_replicas(input.of(&[0, 1, i32::MAX]), i32::MAX)
+        .with_description_plugin(input.of(&[false, true]));
     let config = GroupConfig::default()
+        .with_streams_groups(streams)
         .with_group_max_size(3)
         .with_session_timeouts_ms(0, i32::MAX)
         .with_initial_rebalance_delay_ms(input.number() as i32);
@@ -142,7 +194,7 @@ fn run(mut input: Input<'_>) {
         let length = usize::from(input.byte()).min(input.0.len());
         let (value, rest) = input.0.split_at(length);
         input.0 = rest;
-        let key = [0, input.byte() % 20, 0, 1, b'a', 0, 1, b'm'];
+        let key = [0, input.byte() % 24, 0, 1, b'a', 0, 1, b'm'];
         let _ = world.groups.replay(&key, (length != 3).then_some(value));
     }
     world.call(0, GroupCoordinator::loaded);
@@ -154,7 +206,7 @@ fn run(mut input: Input<'_>) {
         let group_id = input.of(&["a", "b", ""]);
         let member = world.ids[usize::from(input.byte()) % world.ids.len()].clone();
         let instance_id = input.of(&[None, None, Some("i")]);
-        match operation % 16 {
+        match operation % 24 {
             0..=2 => {
                 let metadata = METADATA.map(Bytes::from_static);
                 let protocols = [("p", &metadata[0]), ("q", &metadata[1])]
@@ -242,7 +294,26 @@ fn run(mut input: Input<'_>) {
                     world.call(time, |groups, env| groups.resolved(&group, resolved, env));
                 }
             }
+            15..=21 => {
+                let sender = StreamsHeartbeat {
+                    group_id,
+                    member_id: &member,
+                    instance_id,
+                    ..Default::default()
+                };
+                streams_heartbeat(&mut world, &mut input, sender, time);
+            }
+            22 => {
+                let epochs = DescriptionEpochs {
+                    stored: input.of(&[-2, -1, 0]),
+                    failed: input.number() as i32,
+                };
+                world.call(time, |groups, env| {
+                    groups.write_description_epochs(0, &[(group_id, epochs)], env)
+                });
+            }
             _ => {
+                let _ = world.groups.describe_streams_group(group_id);
                 let _ = world.groups.list(&GroupFilter::default()).map(Iterator::count);
                 let _ = world.groups.describe(group_id);
                 let _ = world.groups.describe_consumer_group(group_id, &world.image);
@@ -255,7 +326,7 @@ fn run(mut input: Input<'_>) {
     }
     world.out = None;
     world.call(world.now, GroupCoordinator::close);
-    assert!(world.waiting.is_empty(), "requests without an answer: {:?}", world.waiting);
+    assert!(world.waiting.is_empty(), "requests without a response: {:?}", world.waiting);
 }
 
 fuzz_target!(|data: &[u8]| run(Input(data)));

@@ -1,16 +1,44 @@
-//! Records of groups of any bytes: nothing panics, memory stays within a bound, what is read is written back in no more
-//! bytes and read as the same.
+//! Records of groups of any bytes: nothing panics, memory stays within a bound, what is read is
+//! written back in no more bytes and read as the same.
 #![no_main]
 
+use kafka_coordination::group::protocol::{Assignment, Subscription, subscribed_topics};
+use kafka_coordination::group::streams::configure;
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, GroupRecord, GroupRecordKey, ShareGroupMetadataValue,
-    StreamsGroupMetadataValue,
+    StreamsGroupMetadataValue, StreamsGroupRecord, StreamsRecordValue,
 };
-use kafka_coordination::group::protocol::{Assignment, Subscription, subscribed_topics};
 use libfuzzer_sys::fuzz_target;
 
-/// A configuration takes three bytes and becomes two texts in a list that grows by doubling.
+/// A config entry takes three bytes and becomes two strings in a list that grows by doubling.
 const BYTES_A_BYTE: u64 = 64;
+
+/// The same for a subtopology of eight bytes, and for an empty string, in lists that begin with
+/// room for four.
+const STREAMS_BYTES_A_BYTE: u64 = 128;
+
+/// Reads a record of a streams group, and configures a topology.
+fn streams_record(key: &[u8], value: &[u8]) {
+    let mut record = None;
+    let memory =
+        allocation_counter::measure(|| record = StreamsGroupRecord::decode(key, Some(value)).ok());
+    assert!(memory.bytes_max <= 1024 + STREAMS_BYTES_A_BYTE * value.len() as u64);
+    let Some(record) = record else { return };
+    let (mut key, mut value) = (Vec::new(), Vec::new());
+    record.encode_key(&mut key).unwrap();
+    assert!(record.encode_value(&mut value));
+    assert_eq!(StreamsGroupRecord::decode(&key, Some(&value)).as_ref(), Ok(&record));
+    if let StreamsRecordValue::Topology(Some(topology)) = &record.value {
+        // Topics exist by the length of their names.
+        let partitions = |topic: &str| [Some(1), Some(3), None][topic.len() % 3];
+        if let Ok(configured) = configure(topology, partitions) {
+            assert!(
+                !configured.is_ready()
+                    || topology.required_topics().all(|it| partitions(it).is_some())
+            );
+        }
+    }
+}
 
 fuzz_target!(|bytes: &[u8]| {
     let mut written = Vec::new();
@@ -30,9 +58,11 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(ShareGroupMetadataValue::decode(&written), Ok(value));
         assert!(written.len() <= bytes.len());
     }
-    // The first byte says where the key ends.
+    // The first byte is the length of the key.
     if let Some((&length, rest)) = bytes.split_first() {
         let (key, value) = rest.split_at(usize::from(length).min(rest.len()));
+        streams_record(key, value);
+        streams_record(&[0, 17 + length % 7, 0, 1, b'g', 0, 1, b'm'], rest);
         let mut record = None;
         let memory =
             allocation_counter::measure(|| record = GroupRecord::decode(key, Some(value)).ok());

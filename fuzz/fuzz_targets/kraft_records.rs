@@ -1,8 +1,12 @@
-//! Control records, batches and snapshots of any bytes: reading neither panics nor takes much more memory than the
-//! bytes; what is read makes a voter set that is written and read again; a log that is told of it stays in order.
+//! Arbitrary bytes as control records, batches and snapshots: decoding does not panic and takes
+//! bounded memory, a decoded voter set survives a round trip, and a control log that gets the
+//! records stays consistent.
 #![no_main]
 
-use kafka_coordination::kraft::log::{ControlLog, ControlMessage, ControlRecord, ControlRecordType, LeaderChangeMessage, MetadataBatches, SnapshotReader, VotersRecord};
+use kafka_coordination::kraft::log::{
+    ControlLog, ControlMessage, ControlRecord, ControlRecordType, LeaderChangeMessage,
+    MetadataBatches, SnapshotReader, VotersRecord,
+};
 use kafka_coordination::kraft::voters::VoterSet;
 use libfuzzer_sys::fuzz_target;
 

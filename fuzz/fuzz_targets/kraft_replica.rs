@@ -1,5 +1,6 @@
-//! Anything to one replica of a quorum: peers that answer what they like, a host that is slow, a clock that goes back,
-//! crashes. Nothing panics, what is said is durable, and what was decided stays so.
+//! Arbitrary inputs to one replica of a quorum: any responses from peers, a slow host, a clock that
+//! goes back, crashes. Nothing panics, messages depend only on durable state, and no vote or commit
+//! is undone.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,7 +1,11 @@
-//! Any operations on committed offsets, with any numbers and any records: nothing panics, each request is answered once, a refused write
-//! leaves no trace, and what is written can be read and gives the same offsets.
+//! Arbitrary operations and records on committed offsets: nothing panics, each request gets one
+//! response, a refused write leaves no trace, and a replay of the log gives the same offsets.
 #![no_main]
 
+#[path = "../support/input.rs"]
+mod input;
+
+use input::Input;
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, FetchOffsets, GroupView,
     OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect, Producer, Topics, TransactionEnd,
@@ -12,25 +16,9 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
 
-/// Numbers from the input; 0 when it is used up.
-struct Input<'a>(&'a [u8]);
-
 impl Input<'_> {
-    fn byte(&mut self) -> u8 {
-        let Some((&byte, rest)) = self.0.split_first() else {
-            return 0;
-        };
-        self.0 = rest;
-        byte
-    }
-
-    /// Mostly small, sometimes any.
     fn number(&mut self) -> i64 {
-        match self.byte() {
-            255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
-            254 => i64::MAX - i64::from(self.byte()),
-            small => i64::from(small) - 2,
-        }
+        self.small_or_near(i64::MAX)
     }
 
     fn group(&mut self) -> &'static str {
@@ -38,7 +26,7 @@ impl Input<'_> {
     }
 }
 
-/// Takes up what a batch of the log holds.
+/// Replays a batch of the log.
 fn replay(offsets: &mut Offsets, write: &GroupWrite) {
     let producer_id = match write.kind() {
         GroupWriteKind::Plain => None,
@@ -172,7 +160,7 @@ fn run(mut input: Input<'_>) {
         offsets.committed(i64::MAX);
         carry_out(&mut offsets, &mut out, &mut waiting);
     }
-    assert!(waiting.is_empty(), "requests without an answer: {waiting:?}");
+    assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
     let shown = |offsets: &Offsets| {
         let offsets = offsets.inspect().committed;
         let shown = offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
@@ -188,7 +176,7 @@ fn carry_out(offsets: &mut Offsets, out: &mut Option<GroupWrite>, waiting: &mut 
                 assert!(out.replace(write).is_none(), "two writes are out");
             }
             OffsetsEffect::Answer { request, .. } => {
-                assert!(waiting.remove(&request.0), "answered twice, or not asked");
+                assert!(waiting.remove(&request.0), "a second response, or one without a request");
             }
             OffsetsEffect::RenewSession { .. } | OffsetsEffect::RestoreGroup { .. } => {}
         }

@@ -1,10 +1,10 @@
-//! Record batches of any bytes: reading neither panics nor allocates, what is read lies within the bytes, and a producer
-//! state takes or refuses it.
+//! Record batches of any bytes: reading neither panics nor allocates, what is read lies within the
+//! bytes, and a producer state takes or refuses it.
 #![no_main]
 
 use kafka_coordination::Timestamp;
-use kafka_coordination::producer::{Origin, ProducerConfig, ProducerStates};
 use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::producer::{Origin, ProducerConfig, ProducerStates};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

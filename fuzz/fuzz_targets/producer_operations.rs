@@ -1,37 +1,21 @@
-//! Any operations on producer states, with any numbers: nothing panics, what is refused changes nothing, and every state
-//! that is reached can leave and enter, and be saved.
+//! Arbitrary operations on producer states: nothing panics, a refused call changes nothing, and
+//! every reachable state can be exported, imported and saved.
 #![no_main]
 
+#[path = "../support/input.rs"]
+mod input;
+
+use input::Input;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    ProducerBatch, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerConfig,
-    ProducerStates, Snapshot, TransactionVersion, ProducerVerdict,
+    Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch, ProducerConfig,
+    ProducerStates, ProducerVerdict, Snapshot, TransactionVersion,
 };
 use libfuzzer_sys::fuzz_target;
 
-/// Numbers from the input; 0 when it is used up.
-struct Input<'a>(&'a [u8]);
-
 impl Input<'_> {
-    fn byte(&mut self) -> u8 {
-        let Some((&byte, rest)) = self.0.split_first() else {
-            return 0;
-        };
-        self.0 = rest;
-        byte
-    }
-
-    fn wide(&mut self) -> i64 {
-        i64::from_be_bytes(std::array::from_fn(|_| self.byte()))
-    }
-
-    /// Mostly small, sometimes any.
     fn number(&mut self) -> i64 {
-        match self.byte() {
-            255 => self.wide(),
-            254 => i64::from(i32::MAX) - i64::from(self.byte()),
-            small => i64::from(small) - 2,
-        }
+        self.small_or_near(i64::from(i32::MAX))
     }
 }
 
@@ -84,7 +68,8 @@ fuzz_target!(|bytes: &[u8]| {
                 let mut end = states.map_end_offset();
                 for _ in 0..=input.byte() % 4 {
                     let batch = batch(&mut input, end);
-                    if let Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) = states.push(&mut append, &batch)
+                    if let Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) =
+                        states.push(&mut append, &batch)
                     {
                         end = batch.last_offset + 1;
                     }

@@ -1,5 +1,5 @@
-//! Snapshots of any bytes: parsing neither panics nor allocates; what parses is written back as it was, and what a state
-//! loads it writes by ascending id.
+//! Snapshots of any bytes: parsing neither panics nor allocates; what parses is written back as it
+//! was, and what a state loads it writes by ascending id.
 #![no_main]
 
 use kafka_coordination::Timestamp;

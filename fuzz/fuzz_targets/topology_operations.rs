@@ -1,5 +1,5 @@
-//! Any operations on topology managers, by hosts that keep no order, and from states that were made up: nothing panics, no
-//! deadline stays behind, and each operation is answered once.
+//! Arbitrary operations on topology managers, in any order and from arbitrary imported states:
+//! nothing panics, no deadline stays in the past, and each operation gets one response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,35 +1,25 @@
-//! Any operations on a transaction coordinator, with any numbers and any records: nothing panics, each request is answered once,
-//! and what it writes can be read.
+//! Arbitrary operations and records on a transaction coordinator: nothing panics, each request gets
+//! one response, and its records can be decoded.
 #![no_main]
 
+#[path = "../support/input.rs"]
+mod input;
+
+use input::Input;
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, InitProducerId, MarkId, MarkOutcome, ProducerKey,
     TopicPartitions, TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
     WriteId, decode_transaction_key, decode_transaction_value,
 };
-use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicName, TransactionVersion};
+use kafka_coordination::{
+    ErrorCode, Monotonic, RequestId, Timestamp, TopicName, TransactionVersion,
+};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
 
-/// Numbers from the input; 0 when it is used up.
-struct Input<'a>(&'a [u8]);
-
 impl Input<'_> {
-    fn byte(&mut self) -> u8 {
-        let Some((&byte, rest)) = self.0.split_first() else {
-            return 0;
-        };
-        self.0 = rest;
-        byte
-    }
-
-    /// Mostly small, sometimes any.
     fn number(&mut self) -> i64 {
-        match self.byte() {
-            255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
-            254 => i64::from(i16::MAX) - i64::from(self.byte()),
-            small => i64::from(small) - 2,
-        }
+        self.small_or_near(i64::from(i16::MAX))
     }
 }
 
@@ -110,7 +100,7 @@ fn run(mut input: Input<'_>) {
     }
     coordinator.close();
     collect(&mut coordinator, &mut waiting, &mut writes, &mut marks);
-    assert!(waiting.is_empty(), "requests without an answer: {waiting:?}");
+    assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
 }
 
 fn collect(
@@ -134,7 +124,7 @@ fn collect(
                 marks.push((mark, partition.partition));
             }
             TransactionEffect::Answer { request, .. } => {
-                assert!(waiting.remove(&request.0), "answered twice, or not asked");
+                assert!(waiting.remove(&request.0), "a second response, or one without a request");
             }
         }
     }

@@ -1,12 +1,14 @@
-//! Requests, responses and log batches of any bytes: reading neither panics nor takes more memory than
-//! promised, what decodes can be handed to the cache or the replica, and what the quorum is asked can be answered.
+//! Arbitrary bytes as requests, responses and log batches: decoding does not panic and takes
+//! bounded memory, a decoded message can be passed to the cache or the replica, and every request
+//! of the quorum can get a response.
 #![no_main]
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::wire::fetch::{Sender, with_request};
 use kafka_coordination::wire::kraft::{Received, decode_answer, log_batches, served_versions};
+use kafka_coordination::wire::streams::{self, StreamsApi};
 use kafka_coordination::wire::{
     MAX_AMPLIFICATION, Preamble, decode_request, decode_response, request_versions,
     supported_response_versions,
@@ -22,13 +24,15 @@ enum Way {
     Response,
     /// A request of the quorum.
     Asked,
-    /// An answer to one.
+    /// A response to one.
     Answer,
     Batches,
+    /// A request of a streams group.
+    Streams,
 }
 
-// The first byte chooses what the bytes are and of which API, the second one its version; the rest follows both on the
-// wire.
+// The first byte chooses what the bytes are and of which API, the second one its version; the rest
+// follows both on the wire.
 fuzz_target!(|input: &[u8]| {
     let [way, version, rest @ ..] = input else {
         return;
@@ -61,6 +65,19 @@ fuzz_target!(|input: &[u8]| {
             let sent = Preamble::read(&sent).unwrap();
             bounded(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
         }
+        Way::Streams => {
+            let mut decoded = None;
+            bounded([&start, rest].concat(), |bytes| decoded = streams::decode_request(bytes).ok());
+            if let Some((header, request)) = decoded {
+                let mut bytes = BytesMut::new();
+                let (preamble, refused) = (
+                    Preamble::read(&[&start, rest].concat()).unwrap(),
+                    request.error_response(ErrorCode::NotCoordinator),
+                );
+                streams::encode_response(preamble, &refused, &mut bytes).unwrap();
+                streams::encode_request(&header, &request, &mut bytes).unwrap();
+            }
+        }
         Way::Batches => bounded(rest.to_vec(), |bytes| drop(log_batches(&bytes))),
     }
 });
@@ -70,10 +87,17 @@ fn table() -> Vec<(Way, i16, RangeInclusive<i16>)> {
     let requests = keys().filter_map(|key| Some((Way::Request, key, request_versions(key)?)));
     let responses =
         keys().filter_map(|key| Some((Way::Response, key, supported_response_versions(key)?)));
-    let asked = served_versions().map(|(key, versions)| (Way::Asked, key, versions));
-    let answers = served_versions().map(|(key, versions)| (Way::Answer, key, versions));
+    let requested = served_versions().map(|(key, versions)| (Way::Asked, key, versions));
+    let results = served_versions().map(|(key, versions)| (Way::Answer, key, versions));
     let batches = [(Way::Batches, 0, 0..=0)];
-    requests.chain(responses).chain(asked).chain(answers).chain(batches).collect()
+    let streams = StreamsApi::ALL.iter().map(|&api| (Way::Streams, api as i16, api.versions()));
+    requests
+        .chain(responses)
+        .chain(requested)
+        .chain(results)
+        .chain(batches)
+        .chain(streams)
+        .collect()
 }
 
 fn bounded(bytes: Vec<u8>, decode: impl FnOnce(Bytes)) {

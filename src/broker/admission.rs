@@ -45,6 +45,11 @@ pub struct Admitted {
 }
 
 impl Admission {
+    /// The partition that is to be admitted.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.token.partition
+    }
+
     /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator, and with its
     /// `verifyOnly`, which depends on the version of the client's request.
     pub fn with_request<T>(

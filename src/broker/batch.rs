@@ -1,14 +1,16 @@
 //! A record batch on its way into a log, and the error of an append.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 use thiserror::Error;
 
-use crate::codec::{BatchHeader, HEADER, RecordBatchError, put_record, seal_header};
+use super::log::PartitionLog;
+use crate::codec::{BatchHeader, HEADER, RecordBatch, RecordBatchError, put_record, seal_header};
 use crate::error_code::ErrorCode;
 use crate::producer::{ProducerAppendError, VerificationError};
 
-/// Why a batch is not appended to a [`PartitionLog`](super::PartitionLog). Nothing has changed.
+/// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LogError {
@@ -23,15 +25,24 @@ pub enum LogError {
         /// The rule.
         reason: &'static str,
     },
-    /// One record breaks a rule of the topic.
-    #[error("record {index}: {reason}")]
-    Record {
+    /// Some records break a rule of the topic. The client may send the others again.
+    #[error("{reason}")]
+    Records {
         /// The error for the client.
         code: ErrorCode,
-        /// The index of the record in its batch, for `record_errors`.
-        index: i32,
-        /// The rule.
+        /// The rule that decides the code.
         reason: &'static str,
+        /// The `record_errors` of the response.
+        errors: Vec<RecordError>,
+    },
+    /// The host's [`RecordCodec`](super::RecordCodec) cannot decode or encode the records.
+    #[error("{message}")]
+    Codec {
+        /// `INVALID_RECORD`, or `MESSAGE_TOO_LARGE` at a limit of the host: producers then split
+        /// the batch.
+        code: ErrorCode,
+        /// The cause.
+        message: String,
     },
     /// The producer's epoch, sequence or transaction does not allow the batch.
     #[error(transparent)]
@@ -56,6 +67,16 @@ pub enum LogError {
     },
 }
 
+/// An invalid record of a produced batch (KIP-467).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordError {
+    /// The index of the record in its batch.
+    pub index: i32,
+    /// The rule that it breaks.
+    pub reason: &'static str,
+}
+
 impl LogError {
     /// Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
@@ -65,7 +86,8 @@ impl LogError {
             Self::Verification(error) => error.code(),
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::Invalid { code, .. }
-            | Self::Record { code, .. }
+            | Self::Records { code, .. }
+            | Self::Codec { code, .. }
             | Self::NotAdmitted { code }
             | Self::Storage { code } => *code,
         }
@@ -76,51 +98,75 @@ impl LogError {
     }
 }
 
-/// A batch with its offsets and leader epoch, for the host to store.
-#[derive(Clone, Copy, Debug)]
-pub struct LogBatch<'a> {
-    pub(super) header: BatchHeader,
-    header_bytes: [u8; HEADER],
-    records: &'a [u8],
+impl From<LogError> for ErrorCode {
+    fn from(error: LogError) -> Self {
+        error.code()
+    }
 }
 
-impl<'a> LogBatch<'a> {
-    /// A batch of these encoded records. O(bytes), for the checksum.
-    pub(super) fn new(header: BatchHeader, records: &'a [u8]) -> Self {
-        let mut header_bytes = header.to_bytes();
-        seal_header(&mut header_bytes, records);
-        Self { header, header_bytes, records }
+/// The header of a batch, decoded and as bytes with the checksum.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SealedHeader {
+    pub(super) fields: BatchHeader,
+    bytes: [u8; HEADER],
+}
+
+impl SealedHeader {
+    /// The header of these encoded records. O(bytes), for the checksum.
+    pub(super) fn new(fields: BatchHeader, records: &[u8]) -> Self {
+        let mut bytes = fields.to_bytes();
+        seal_header(&mut bytes, records);
+        Self { fields, bytes }
     }
 
-    /// A batch whose bytes have this header and a valid checksum. O(1).
-    pub(super) fn sealed(header: BatchHeader, bytes: &'a [u8]) -> Self {
-        match bytes.split_first_chunk() {
-            Some((&header_bytes, records)) => Self { header, header_bytes, records },
-            None => Self::new(header, &[]),
+    /// The header and the encoded records of a batch with a valid checksum. O(1).
+    pub(super) fn split<'a>(batch: &RecordBatch<'a>) -> EncodedBatch<'a> {
+        let fields = *batch.header();
+        match batch.bytes().split_first_chunk() {
+            Some((&bytes, records)) => (Self { fields, bytes }, records),
+            None => (Self::new(fields, &[]), &[]),
         }
     }
 
     /// Sets the two fields that the checksum does not cover.
-    pub(super) fn at(mut self, base_offset: i64, leader_epoch: i32) -> Self {
-        (self.header.base_offset, self.header.partition_leader_epoch) = (base_offset, leader_epoch);
-        self.header_bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
-        self.header_bytes[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
-        self
+    pub(super) fn place(&mut self, base_offset: i64, leader_epoch: i32) {
+        (self.fields.base_offset, self.fields.partition_leader_epoch) = (base_offset, leader_epoch);
+        self.bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
+        self.bytes[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
     }
+}
 
+/// A batch that has no offsets yet: its header, and its encoded records.
+pub(super) type EncodedBatch<'a> = (SealedHeader, &'a [u8]);
+
+/// A batch with its offsets and leader epoch, for the host to store.
+#[derive(Clone, Copy, Debug)]
+pub struct LogBatch<'a> {
+    pub(super) header: &'a SealedHeader,
+    pub(super) records: &'a [u8],
+    pub(super) log: &'a PartitionLog,
+}
+
+impl<'a> LogBatch<'a> {
     /// The header.
-    pub const fn header(&self) -> &BatchHeader {
-        &self.header
+    pub const fn header(&self) -> &'a BatchHeader {
+        &self.header.fields
     }
 
     /// The offsets of the records.
     pub const fn offsets(&self) -> Range<i64> {
-        self.header.base_offset..self.header.last_offset().saturating_add(1)
+        self.header().base_offset..self.header().last_offset().saturating_add(1)
     }
 
     /// The bytes to store, in two parts for a vectored write: `concat()` joins them.
-    pub const fn parts(&self) -> [&[u8]; 2] {
-        [&self.header_bytes, self.records]
+    pub const fn parts(&self) -> [&'a [u8]; 2] {
+        [&self.header.bytes, self.records]
+    }
+
+    /// The log without this batch. If the batch starts a segment, take the segment's producer
+    /// snapshot from it.
+    pub const fn log(&self) -> &'a PartitionLog {
+        self.log
     }
 }
 
@@ -146,12 +192,12 @@ impl BatchEncoder {
         self.count = self.count.saturating_add(1);
     }
 
-    pub(super) fn finish(&self, header: BatchHeader) -> Result<LogBatch<'_>, LogError> {
+    pub(super) fn finish(&self, header: BatchHeader) -> Result<EncodedBatch<'_>, LogError> {
         let (bytes, count) = (HEADER + self.records.len(), self.count);
         if self.is_too_large || i32::try_from(bytes).is_err() {
             return Err(RecordBatchError::TooLarge { bytes }.into());
         }
         let header = BatchHeader { count, last_offset_delta: count - 1, ..header };
-        Ok(LogBatch::new(header, &self.records))
+        Ok((SealedHeader::new(header, &self.records), &self.records))
     }
 }

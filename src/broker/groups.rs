@@ -6,6 +6,7 @@ use tracing::error;
 use super::admission::Admitted;
 use super::batch::{BatchEncoder, LogBatch, LogError};
 use super::log::{Appended, PartitionLog};
+use super::topology::Descriptions;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
@@ -13,18 +14,23 @@ use crate::group::offsets::{CommitOffsets, Producer, TransactionEnd};
 use crate::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupWrite, GroupWriteKind,
 };
-use crate::producer::{Content, MarkerKind, Origin};
+use crate::producer::{Content, EndMarker, MarkerKind, Origin};
 use crate::request_id::RequestId;
+use crate::time::Timestamp;
+use crate::topology::TopologyConfig;
 use crate::transaction::{ProducerKey, TransactionMarker};
 
 /// A [`GroupCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
 ///
-/// [Replay](Self::replay) the stored batches, then [poll](Self::poll). Pass `TxnOffsetCommit` to
-/// [`stage_offsets`](Self::stage_offsets), markers to [`write_marker`](Self::write_marker), and all
-/// else to the [`coordinator`](Self::coordinator). Poll after each.
+/// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
+/// [poll](Self::poll). Pass `TxnOffsetCommit` to [`stage_offsets`](Self::stage_offsets), markers to
+/// [`write_marker`](Self::write_marker), `JoinGroup` and the requests of streams groups to the
+/// methods of their names, and all else to the [`coordinator`](Self::coordinator). Poll after each.
+/// Timeouts go through [`Shard`](super::Shard).
 #[derive(Debug)]
 pub struct GroupShard {
-    coordinator: GroupCoordinator,
+    pub(super) coordinator: GroupCoordinator,
+    pub(super) descriptions: Descriptions,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
@@ -37,8 +43,27 @@ pub struct GroupShard {
 impl GroupShard {
     /// The coordinator of a log that this broker leads in this epoch.
     pub fn new(config: GroupConfig, leader_epoch: i32) -> Self {
+        Self::with_topology(config, TopologyConfig::default(), leader_epoch)
+    }
+
+    /// The same for a host whose [plugin](TopologyConfig::with_plugin) stores the topology
+    /// descriptions of streams groups. The shard runs the [barrier](crate::topology), and the host
+    /// executes the [calls](Self::poll_plugin_call).
+    ///
+    /// Fencing tokens begin with the leader epoch, so a plugin that keeps tokens needs a higher one
+    /// for each new shard of a partition.
+    pub fn with_topology(
+        mut config: GroupConfig,
+        topology: TopologyConfig,
+        leader_epoch: i32,
+    ) -> Self {
+        if let Some(streams) = config.streams_groups().cloned() {
+            config =
+                config.with_streams_groups(streams.with_description_plugin(topology.has_plugin()));
+        }
         Self {
             coordinator: GroupCoordinator::new(config),
+            descriptions: Descriptions::new(topology),
             leader_epoch: Some(leader_epoch),
             replayed_end_offset: 0,
             encoder: BatchEncoder::default(),
@@ -81,8 +106,14 @@ impl GroupShard {
         })
     }
 
-    /// The coordinator, for requests outside of transactions, metadata changes and timeouts. Leave
-    /// its loading, writes and outputs to this shard.
+    /// Reports that every stored batch below this log end offset is replayed, as
+    /// [`Shard::end_replay`](super::Shard::end_replay) describes.
+    pub fn end_replay(&mut self, log_end_offset: i64) {
+        self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
+    }
+
+    /// The coordinator, for requests outside of transactions and for metadata changes. Leave
+    /// its loading, writes, outputs and timeouts to this shard.
     pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
         &mut self.coordinator
     }
@@ -125,29 +156,42 @@ impl GroupShard {
     ) -> Option<GroupOutput> {
         if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
             self.coordinator.close(env);
+            self.descriptions.close();
         }
-        if self.leader_epoch.is_some() {
+        if let Some(leader_epoch) = self.leader_epoch {
             if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
+                self.descriptions.loaded(leader_epoch, env.now);
             }
             self.coordinator.committed(log.high_watermark(), env);
         }
         loop {
-            let output = self.coordinator.poll()?;
-            match &output {
+            if let Some((request, response)) = self.descriptions.poll(&mut self.coordinator, env) {
+                return Some(GroupOutput::Respond { request, response });
+            }
+            let Some(output) = self.coordinator.poll() else {
+                // These requests wrote nothing. A later write must not present what they brought.
+                self.commits.clear();
+                self.markers.clear();
+                return None;
+            };
+            match output {
                 GroupOutput::Append(write) => {
-                    let appended = self.append(write, log, &mut store);
+                    let appended = self.append(&write, log, &mut store);
                     let result = appended.map(|it| it.offsets.start).map_err(|error| error.code());
                     self.coordinator.appended(write.id(), result, env);
-                    continue;
                 }
-                GroupOutput::Respond { request, .. } => {
-                    self.commits.retain(|(id, ..)| id != request);
-                    self.markers.retain(|(id, _)| id != request);
+                GroupOutput::Respond { request, response } => {
+                    self.commits.retain(|(id, ..)| *id != request);
+                    self.markers.retain(|(id, _)| *id != request);
+                    let Self { descriptions, coordinator, .. } = self;
+                    let response = descriptions.on_response(request, response, coordinator, env);
+                    if let Some(response) = response {
+                        return Some(GroupOutput::Respond { request, response });
+                    }
                 }
-                _ => {}
+                other => return Some(other),
             }
-            return Some(output);
         }
     }
 
@@ -170,10 +214,8 @@ impl GroupShard {
                 header =
                     BatchHeader { is_transactional: true, producer_id, producer_epoch, ..header };
             }
-            GroupWriteKind::Marker { producer_id, producer_epoch, commit, coordinator_epoch } => {
-                let producer = Producer { id: producer_id, epoch: producer_epoch };
-                let end = TransactionEnd { producer, is_committed: commit, coordinator_epoch };
-                let Some(index) = self.markers.iter().position(|it| end == it.1.into()) else {
+            kind @ GroupWriteKind::Marker { producer_id, .. } => {
+                let Some(index) = self.markers.iter().position(|it| kind == it.1.into()) else {
                     error!(producer_id, "marker refused: pass it to GroupShard::write_marker");
                     return Err(LogError::invalid("a marker without its transaction version"));
                 };
@@ -204,5 +246,21 @@ impl From<TransactionMarker> for TransactionEnd {
     fn from(marker: TransactionMarker) -> Self {
         let TransactionMarker { producer, commit, coordinator_epoch, .. } = marker;
         Self { producer: producer.into(), is_committed: commit, coordinator_epoch }
+    }
+}
+
+impl From<TransactionMarker> for GroupWriteKind {
+    fn from(marker: TransactionMarker) -> Self {
+        let TransactionMarker { producer, commit, coordinator_epoch, .. } = marker;
+        let ProducerKey { id: producer_id, epoch: producer_epoch } = producer;
+        Self::Marker { producer_id, producer_epoch, commit, coordinator_epoch }
+    }
+}
+
+/// The control record of a marker that is appended at this time.
+impl From<(TransactionMarker, Timestamp)> for EndMarker {
+    fn from((marker, timestamp): (TransactionMarker, Timestamp)) -> Self {
+        let kind = if marker.commit { MarkerKind::Commit } else { MarkerKind::Abort };
+        Self { kind, coordinator_epoch: marker.coordinator_epoch, timestamp }
     }
 }

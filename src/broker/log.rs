@@ -6,10 +6,12 @@ use core::ops::Range;
 use thiserror::Error;
 
 use super::admission::Admitted;
-use super::batch::{LogBatch, LogError};
+use super::batch::{EncodedBatch, LogBatch, LogError, SealedHeader};
 use super::validation::ValidBatch;
 use crate::codec::{RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
+#[cfg(feature = "cluster")]
+use crate::metadata::CoordinatorType;
 use crate::producer::{
     Append, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig,
     ProducerLoadError, ProducerStates, ProducerVerdict, SnapshotEntry, Verify, encode_marker,
@@ -115,11 +117,14 @@ pub enum CheckpointError {
 pub struct PartitionLog {
     partition: TopicPartition,
     pub(super) producers: ProducerStates,
-    aborted: VecDeque<AbortedTransaction>,
+    pub(super) aborted: VecDeque<AbortedTransaction>,
     leader_epoch: Option<i32>,
     start_offset: i64,
-    end_offset: i64,
-    high_watermark: i64,
+    pub(super) end_offset: i64,
+    pub(super) high_watermark: i64,
+    /// `Some` while the log is open in a `Replication`.
+    #[cfg(feature = "cluster")]
+    pub(super) replica: Option<super::replication::OpenReplica>,
 }
 
 impl PartitionLog {
@@ -134,6 +139,8 @@ impl PartitionLog {
             start_offset: 0,
             end_offset: 0,
             high_watermark: 0,
+            #[cfg(feature = "cluster")]
+            replica: None,
         }
     }
 
@@ -189,6 +196,11 @@ impl PartitionLog {
         self.producers.expire(now)
     }
 
+    /// Changes the config of the producers, as [`ProducerStates::reconfigure`] does.
+    pub fn reconfigure(&mut self, config: ProducerConfig) {
+        self.producers.reconfigure(config.with_verification(Verify::On));
+    }
+
     /// The leader epoch, while this broker leads the partition.
     pub const fn leader_epoch(&self) -> Option<i32> {
         self.leader_epoch
@@ -197,6 +209,8 @@ impl PartitionLog {
     /// This broker leads the partition in this epoch, or follows (`None`). Admissions of another
     /// epoch are void, and its coordinator closes when it is polled.
     pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
+        #[cfg(feature = "cluster")]
+        debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
         if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
             self.producers.clear_verifications();
         }
@@ -230,6 +244,8 @@ impl PartitionLog {
     /// Raises the high watermark, at most to the log end offset, and with it the last stable
     /// offset. Without replicas, pass the log end offset after each append.
     pub fn advance_high_watermark(&mut self, offset: i64) {
+        #[cfg(feature = "cluster")]
+        debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
         self.high_watermark = self.high_watermark.max(offset.min(self.end_offset));
         self.producers.on_high_watermark(self.high_watermark);
     }
@@ -242,6 +258,30 @@ impl PartitionLog {
         self.advance_high_watermark(offset);
         self.producers.on_log_start(self.start_offset);
         self.aborted.drain(..self.aborted.partition_point(|it| it.last_offset < offset));
+        self.shrink_aborted();
+    }
+
+    /// The aborted transactions whose markers have these offsets, in the order of the markers: the
+    /// transaction index of a segment. O(log n).
+    pub fn transaction_index(
+        &self,
+        markers: Range<i64>,
+    ) -> impl ExactSizeIterator<Item = &AbortedTransaction> {
+        let index = |offset| self.aborted.partition_point(|it| it.last_offset < offset);
+        self.aborted.range(index(markers.start)..index(markers.end.max(markers.start)))
+    }
+
+    /// Forgets the aborted transactions for which `keep` is false. Call it when compaction has
+    /// removed their records. O(aborted transactions).
+    pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
+        self.aborted.retain(keep);
+        self.shrink_aborted();
+    }
+
+    fn shrink_aborted(&mut self) {
+        if self.aborted.capacity() / 4 > self.aborted.len() {
+            self.aborted.shrink_to_fit();
+        }
     }
 
     /// Serves a consumer's fetch. `read` gets the offsets that the consumer may see. It returns
@@ -271,7 +311,9 @@ impl PartitionLog {
         })
     }
 
-    fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
+    /// The aborted transactions that may have records from offset `from` on and below `until`, as a
+    /// [fetch](Self::fetch) of these offsets lists them.
+    pub fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|it| it.last_offset < from);
         let mut found = Vec::new();
         for aborted in self.aborted.range(first..).take_while(|_| from < until) {
@@ -298,7 +340,7 @@ impl PartitionLog {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
         self.check_data_topic()?;
-        self.append_records(batch.batch, Origin::Client, admitted, now, store)
+        self.append_records((batch.header, &batch.records), Origin::Client, admitted, now, store)
     }
 
     /// Appends a transaction's marker. Report its result to the coordinator once it is committed.
@@ -326,13 +368,20 @@ impl PartitionLog {
 
     pub(super) fn append_records(
         &mut self,
-        batch: LogBatch<'_>,
+        batch: EncodedBatch<'_>,
         origin: Origin,
         admitted: Option<Admitted>,
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        let header = &batch.header;
+        // Only the transaction coordinator writes as with `acks=all` (KIP-98).
+        #[cfg(feature = "cluster")]
+        if self.replica.is_some_and(|replica| replica.is_under_min_isr)
+            && self.partition.topic.as_str() == CoordinatorType::Transaction.topic()
+        {
+            return Err(LogError::Storage { code: ErrorCode::NotEnoughReplicas });
+        }
+        let header = &batch.0.fields;
         let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
         let guard = admitted.and_then(|admitted| self.guard(&admitted, producer));
         let content = Content::Data {
@@ -358,7 +407,7 @@ impl PartitionLog {
         let kind = if commit { MarkerKind::Commit } else { MarkerKind::Abort };
         let end = EndMarker { kind, coordinator_epoch, timestamp: now };
         let bytes = encode_marker(0, 0, producer.id, producer.epoch, end);
-        let batch = LogBatch::sealed(*RecordBatch::read(&bytes)?.header(), &bytes);
+        let batch = SealedHeader::split(&RecordBatch::read(&bytes)?);
         let append = self.producers.begin(Origin::Coordinator);
         let append = append.with_transaction_version(transaction_version);
         self.append_as_leader(append, batch, Content::Marker(end), now, store)
@@ -367,13 +416,13 @@ impl PartitionLog {
     fn append_as_leader(
         &mut self,
         mut append: Append,
-        batch: LogBatch<'_>,
+        (mut sealed, records): EncodedBatch<'_>,
         content: Content,
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        let batch = batch.at(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
-        let header = &batch.header;
+        sealed.place(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        let header = &sealed.fields;
         let pushed = ProducerBatch {
             producer_id: header.producer_id,
             producer_epoch: header.producer_epoch,
@@ -386,10 +435,11 @@ impl PartitionLog {
             let offsets = known.first_offset()..known.last_offset + 1;
             return Ok(Appended { offsets, max_timestamp: known.timestamp, is_duplicate: true });
         }
+        let batch = LogBatch { header: &sealed, records, log: self };
+        let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
         self.commit(append, now);
-        let max_timestamp = header.max_timestamp;
-        Ok(Appended { offsets: batch.offsets(), max_timestamp, is_duplicate: false })
+        Ok(Appended { offsets, max_timestamp: header.max_timestamp, is_duplicate: false })
     }
 
     /// Takes a batch that the host stores as it is: one that a follower has fetched, or one that
@@ -399,6 +449,16 @@ impl PartitionLog {
     /// [`LogError`], if the batch is corrupt or starts below the log end offset.
     pub fn replay(&mut self, batch: &RecordBatch<'_>, now: Timestamp) -> Result<(), LogError> {
         batch.check_checksum()?;
+        self.append_as_follower(batch, now, |_| Ok(()))
+    }
+
+    /// Appends a batch whose checksum is valid. `store` gets the log as it is before the batch.
+    pub(super) fn append_as_follower(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        now: Timestamp,
+        store: impl FnOnce(&Self) -> Result<(), ErrorCode>,
+    ) -> Result<(), LogError> {
         let header = batch.header();
         if header.base_offset < self.end_offset {
             let (base_offset, last_offset_delta) = (header.base_offset, header.last_offset_delta);
@@ -407,6 +467,7 @@ impl PartitionLog {
         let mut append = self.producers.begin(Origin::Replication);
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
+        store(self).map_err(|code| LogError::Storage { code })?;
         self.commit(append, now);
         Ok(())
     }

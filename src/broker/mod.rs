@@ -11,7 +11,8 @@
 //! | led partition of `__transaction_state` | [`TransactionShard`] | `TransactionStateManager` |
 //!
 //! Keep a shard under the lock of its partition's log, and find it with
-//! [`Coordinators`](crate::Coordinators).
+//! [`Coordinators`](crate::Coordinators). Both are a [`Shard`], so one loop can host them. With the
+//! feature `wire`, `wire::dispatch` turns their requests into calls.
 //!
 //! # A produced batch
 //!
@@ -58,24 +59,50 @@
 //! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
 //! | a marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
 //! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay), after a truncation on a [restored](PartitionLog::restore) log |
-//! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard to its end, and replay the log into a new one |
+//! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the end of each call |
+//! | a streams group misses internal topics | [`InternalTopics::to_create`] with the response to its heartbeat |
+//! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard to its end, replay the log into a new one, and call [`end_replay`](Shard::end_replay) |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
 //!
-//! `tests/broker/cluster.rs` is a complete host.
+//! `tests/cluster_simulation/broker` is a complete host.
+#![cfg_attr(
+    feature = "cluster",
+    doc = "
+# In a cluster
+
+With the feature `cluster`, one [`Replication`] for each broker takes over the last three rows. It
+turns metadata updates into steps, serves and sends the fetches of replicas, truncates, and moves
+the high watermark. A single node is a cluster of one.
+"
+)]
 
 mod admission;
 mod batch;
 mod groups;
+mod internal_topics;
 mod log;
+#[cfg(feature = "cluster")]
+mod replication;
+mod shard;
+mod topology;
 mod transactions;
 mod validation;
 
 pub use admission::{Admission, Admitted};
-pub use batch::{LogBatch, LogError};
+pub use batch::{LogBatch, LogError, RecordError};
 pub use groups::GroupShard;
+pub use internal_topics::InternalTopics;
 pub use log::{
     AbortedTransaction, Appended, Checkpoint, CheckpointError, Fetched, IsolationLevel,
     PartitionLog,
 };
+#[cfg(feature = "cluster")]
+pub use replication::{
+    FetchOrigin, FetchResult, FetchedRecords, FollowerUpdate, ListOffsetsQuery, LogStorage,
+    MetadataStep, PartitionChange, PendingRead, ReadRecords, ReplicaChange, ReplicaError,
+    ReplicaFetch, ReplicaListOffsets, Replication, ReplicationEffect, UpdatedLog,
+};
+pub use shard::Shard;
+pub use topology::{GetCall, PluginCall};
 pub use transactions::TransactionShard;
-pub use validation::{Decompress, LogValidator, ValidBatch};
+pub use validation::{Decompress, LogValidator, RecordCodec, RecordSummary, ValidBatch};

@@ -14,11 +14,12 @@ use crate::transaction::{
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
 ///
-/// [Replay](Self::replay) the stored batches, then [poll](Self::poll). Pass requests, the results
-/// of markers and timeouts to the [`coordinator`](Self::coordinator), and poll after each.
+/// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
+/// [poll](Self::poll). Pass requests, the results of markers and timeouts to the
+/// [`coordinator`](Self::coordinator), and poll after each.
 #[derive(Debug)]
 pub struct TransactionShard {
-    coordinator: TransactionCoordinator,
+    pub(super) coordinator: TransactionCoordinator,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
@@ -60,6 +61,12 @@ impl TransactionShard {
             }
             Ok(())
         })
+    }
+
+    /// Reports that every stored batch below this log end offset is replayed, as
+    /// [`Shard::end_replay`](super::Shard::end_replay) describes.
+    pub fn end_replay(&mut self, log_end_offset: i64) {
+        self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
     }
 
     /// The coordinator, for requests, results of markers and timeouts. Leave its loading, writes
@@ -118,7 +125,7 @@ impl TransactionShard {
                         self.encoder.finish(BatchHeader::new(timestamp)).and_then(|it| {
                             log.append_records(it, Origin::Coordinator, None, timestamp, &mut store)
                         });
-                    let result = appended.map(|it| it.offsets.start).map_err(|error| error.code());
+                    let result = appended.map(|it| it.offsets.start).map_err(|it| refusal(&it));
                     self.coordinator.appended_at(write, result, env);
                 }
                 TransactionEffect::Answer { request, answer } => {
@@ -129,5 +136,18 @@ impl TransactionShard {
                 }
             }
         }
+    }
+}
+
+/// The coordinator's code for a write that the log has refused.
+///
+/// After these two errors the coordinator leaves an unfinished transaction to its successor. But
+/// while the shard is open this broker still leads, as with a full disk, so it has to retry.
+const fn refusal(error: &LogError) -> ErrorCode {
+    match error.code() {
+        ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        code => code,
     }
 }

@@ -1,15 +1,19 @@
 //! The checks of a produced batch that need no state of the log: Kafka's `LogValidator`.
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::batch::{LogBatch, LogError};
-use crate::codec::{BatchHeader, Compression, HEADER, RecordBatch, Records, TimestampType};
+use super::batch::{LogError, RecordError, SealedHeader};
+use crate::codec::{BatchHeader, Compression, HEADER, Record, RecordBatch, Records, TimestampType};
 use crate::error_code::ErrorCode;
 use crate::producer::TransactionSupport;
 use crate::time::Timestamp;
 
 /// The first version of `Produce` that may carry Zstandard (KIP-110).
 const ZSTD_VERSION: i16 = 7;
+
+/// Deviation: Kafka lists every invalid record, and a small compressed batch can have millions.
+const MAX_RECORD_ERRORS: usize = 10_000;
 
 const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 
@@ -31,13 +35,75 @@ pub(super) fn with_records<T>(
     read(batch.records_in(&records.ok_or(LogError::invalid("the records cannot be decompressed"))?))
 }
 
-/// A topic's rules for produced batches. The defaults are Kafka's. Batches keep the compression
-/// that their producer chose.
+/// A record without its key, value and headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
+pub struct RecordSummary {
+    /// Its offset, relative to the base offset of its batch.
+    pub offset_delta: i32,
+    /// Its timestamp.
+    pub timestamp: Timestamp,
+    /// Whether its key is not null.
+    pub has_key: bool,
+    /// Its uncompressed size.
+    pub size_bytes: usize,
+}
+
+impl From<Record<'_>> for RecordSummary {
+    fn from(Record { offset_delta, timestamp, key, bytes, .. }: Record<'_>) -> Self {
+        Self { offset_delta, timestamp, has_key: key.is_some(), size_bytes: bytes.len() }
+    }
+}
+
+/// The compression of a host that decodes batches as streams, or encodes them again. Other hosts
+/// need only a [`Decompress`].
+pub trait RecordCodec {
+    /// Checks the format of each record of a compressed batch, and passes it to `each`.
+    ///
+    /// # Errors
+    /// [`LogError::Codec`], or the first error of `each`.
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError>;
+
+    /// The bytes behind the header of a batch with the same records, this compression, and offset
+    /// deltas that count up from 0.
+    ///
+    /// # Errors
+    /// [`LogError::Codec`].
+    fn encode(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        compression: Compression,
+    ) -> Result<Vec<u8>, LogError>;
+}
+
+struct DecompressOnly<'a>(Decompress<'a>);
+
+impl RecordCodec for DecompressOnly<'_> {
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        with_records(batch, self.0, |mut records| records.try_for_each(|it| each(it?.into())))
+    }
+
+    fn encode(&mut self, _: &RecordBatch<'_>, _: Compression) -> Result<Vec<u8>, LogError> {
+        Err(LogError::invalid("the records need consecutive offsets, and the topic's compression"))
+    }
+}
+
+/// A topic's rules for produced batches. The defaults are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogValidator {
     /// `max.message.bytes`.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`: the size of one record of a compressed batch.
+    pub max_decompressed_message_bytes: usize,
     /// Whether `cleanup.policy` has `compact`, so that each record needs a key.
     pub is_compacted: bool,
     /// `message.timestamp.type`.
@@ -46,32 +112,89 @@ pub struct LogValidator {
     pub timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`.
     pub timestamp_after_max_ms: i64,
+    /// `compression.type`; `None` for `producer`. Any other needs a [`RecordCodec`].
+    pub compression: Option<Compression>,
 }
 
 impl Default for LogValidator {
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: 2_147_483_639,
             is_compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
+            compression: None,
         }
     }
 }
 
 /// A produced batch that has passed its [`LogValidator`]: the only kind that a log appends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 #[must_use = "a batch is not in the log until it is appended"]
 pub struct ValidBatch<'a> {
-    pub(super) batch: LogBatch<'a>,
+    pub(super) header: SealedHeader,
+    pub(super) records: Cow<'a, [u8]>,
     pub(super) support: TransactionSupport,
 }
 
 impl ValidBatch<'_> {
-    /// The header, with the timestamp that will be stored.
+    /// The header, with the timestamp and the compression that will be stored.
     pub const fn header(&self) -> &BatchHeader {
-        &self.batch.header
+        &self.header.fields
+    }
+
+    /// Whether its records were encoded again, so that it owns them instead of borrowing the
+    /// request's.
+    pub const fn is_reencoded(&self) -> bool {
+        matches!(self.records, Cow::Owned(_))
+    }
+}
+
+/// What the records of a batch have shown so far.
+struct RecordCheck<'a> {
+    validator: &'a LogValidator,
+    now: Timestamp,
+    index: i32,
+    max_timestamp: Timestamp,
+    has_consecutive_offsets: bool,
+    /// The code and the reason for the whole batch, if a record is invalid.
+    refusal: Option<(ErrorCode, &'static str)>,
+    errors: Vec<RecordError>,
+}
+
+impl RecordCheck<'_> {
+    #[inline]
+    fn push(&mut self, record: RecordSummary) {
+        let RecordSummary { timestamp, .. } = record;
+        let is_out_of_range = self.now.millis_since(timestamp)
+            > self.validator.timestamp_before_max_ms
+            || timestamp.millis_since(self.now) > self.validator.timestamp_after_max_ms;
+        let is_kept = self.validator.timestamp_type == TimestampType::CreateTime;
+        if self.validator.is_compacted && !record.has_key {
+            self.refuse(
+                ErrorCode::InvalidRecord,
+                "Compacted topic cannot accept message without key",
+            );
+        } else if is_out_of_range && is_kept && timestamp != NO_TIMESTAMP {
+            let reason = "Timestamp of message is out of range of the topic's timestamp limits";
+            self.refuse(ErrorCode::InvalidTimestamp, reason);
+        }
+        self.max_timestamp = self.max_timestamp.max(timestamp);
+        self.has_consecutive_offsets &= record.offset_delta == self.index;
+        self.index = self.index.saturating_add(1);
+    }
+
+    /// As in Kafka, an invalid timestamp in any record decides the error code.
+    #[cold]
+    fn refuse(&mut self, code: ErrorCode, reason: &'static str) {
+        if self.refusal.is_none() || code == ErrorCode::InvalidTimestamp {
+            self.refusal = Some((code, reason));
+        }
+        if self.errors.len() < MAX_RECORD_ERRORS {
+            self.errors.push(RecordError { index: self.index, reason });
+        }
     }
 }
 
@@ -80,7 +203,7 @@ impl LogValidator {
     /// lock on the log, and allocates nothing but what `decompress` does. O(bytes).
     ///
     /// # Errors
-    /// [`LogError`]. Of several invalid records it names the first.
+    /// [`LogError`]. A batch that would have to be [encoded again](Self::validate_with) is refused.
     pub fn validate<'a>(
         &self,
         records: &'a [u8],
@@ -88,27 +211,60 @@ impl LogValidator {
         now: Timestamp,
         decompress: Decompress<'_>,
     ) -> Result<ValidBatch<'a>, LogError> {
+        self.validate_with(records, version, now, &mut DecompressOnly(decompress))
+    }
+
+    /// As [`validate`](Self::validate). The records are encoded again if the topic has another
+    /// compression, or if their offsets are not consecutive.
+    ///
+    /// Deviation: Kafka stores the false offsets of an uncompressed batch, on which consumers
+    /// repeat or skip records.
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub fn validate_with<'a>(
+        &self,
+        records: &'a [u8],
+        version: i16,
+        now: Timestamp,
+        codec: &mut dyn RecordCodec,
+    ) -> Result<ValidBatch<'a>, LogError> {
         const ONE_BATCH: LogError = LogError::invalid("a partition's records must be one batch");
         if records.is_empty() {
             return Err(ONE_BATCH);
         }
-        let (batch, []) = RecordBatch::read_first(records)? else { return Err(ONE_BATCH) };
-        self.check_header(&batch, version)?;
+        let (sent, []) = RecordBatch::read_first(records)? else { return Err(ONE_BATCH) };
+        self.check_header(&sent, version)?;
         // The records have the producer's timestamps, whatever the header's flag claims.
-        let batch = batch.with_create_time();
-        let latest = with_records(&batch, decompress, |records| self.check_records(records, now))?;
+        let batch = sent.with_create_time();
+        let checked = self.check_records(&batch, now, codec)?;
         let max_timestamp = match self.timestamp_type {
-            TimestampType::CreateTime => latest,
+            TimestampType::CreateTime => checked.max_timestamp,
             TimestampType::LogAppendTime => now,
         };
-        let sent = *RecordBatch::read(records)?.header();
-        let header = BatchHeader { timestamp_type: self.timestamp_type, max_timestamp, ..sent };
-        let batch = if header == sent {
-            LogBatch::sealed(header, records)
-        } else {
-            LogBatch::new(header, records.get(HEADER..).unwrap_or_default())
-        };
-        Ok(ValidBatch { batch, support: TransactionSupport::of_produce(version) })
+        let sent_compression = sent.header().compression;
+        let compression = self.compression.unwrap_or(sent_compression);
+        let timestamp_type = self.timestamp_type;
+        let fields = BatchHeader { compression, timestamp_type, max_timestamp, ..*sent.header() };
+
+        let (mut header, records) = SealedHeader::split(&sent);
+        let mut records = Cow::Borrowed(records);
+        if compression != sent_compression || !checked.has_consecutive_offsets {
+            records = Cow::Owned(codec.encode(&batch, compression)?);
+            self.check_size(HEADER.saturating_add(records.len()))?;
+        }
+        if fields != header.fields || matches!(records, Cow::Owned(_)) {
+            header = SealedHeader::new(fields, &records);
+        }
+        Ok(ValidBatch { header, records, support: TransactionSupport::of_produce(version) })
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), LogError> {
+        if bytes > self.max_message_bytes.min(i32::MAX as usize) {
+            let reason = "the batch is larger than max.message.bytes";
+            return Err(LogError::Invalid { code: ErrorCode::MessageTooLarge, reason });
+        }
+        Ok(())
     }
 
     fn check_header(&self, batch: &RecordBatch<'_>, version: i16) -> Result<(), LogError> {
@@ -117,10 +273,7 @@ impl LogValidator {
             let reason = "zstd needs version 7 of Produce";
             return Err(LogError::Invalid { code: ErrorCode::UnsupportedCompressionType, reason });
         }
-        if batch.bytes().len() > self.max_message_bytes {
-            let reason = "the batch is larger than max.message.bytes";
-            return Err(LogError::Invalid { code: ErrorCode::MessageTooLarge, reason });
-        }
+        self.check_size(batch.bytes().len())?;
         batch.check_checksum()?;
         batch.check_from_client()?;
         if header.is_control {
@@ -129,29 +282,48 @@ impl LogValidator {
         if header.is_transactional && header.producer_id < 0 {
             return Err(LogError::invalid("a transactional batch needs a producer id"));
         }
+        // Kafka clears the flag only where the producer's timestamps count.
+        let has_own_time = self.timestamp_type == TimestampType::CreateTime
+            && header.max_timestamp != NO_TIMESTAMP;
+        if header.timestamp_type == TimestampType::LogAppendTime && !has_own_time {
+            let reason = "producers may not set the append time";
+            return Err(LogError::Invalid { code: ErrorCode::InvalidTimestamp, reason });
+        }
         Ok(())
     }
 
-    /// Returns the highest timestamp.
-    fn check_records(&self, records: Records<'_>, now: Timestamp) -> Result<Timestamp, LogError> {
-        let mut latest = NO_TIMESTAMP;
-        for (index, record) in (0..).zip(records) {
-            let record = record?;
-            let invalid = |code, reason| Err(LogError::Record { code, index, reason });
-            if record.offset_delta != index {
-                return invalid(ErrorCode::InvalidRecord, "its offset is out of sequence");
+    fn check_records(
+        &self,
+        batch: &RecordBatch<'_>,
+        now: Timestamp,
+        codec: &mut dyn RecordCodec,
+    ) -> Result<RecordCheck<'_>, LogError> {
+        let mut check = RecordCheck {
+            validator: self,
+            now,
+            index: 0,
+            max_timestamp: NO_TIMESTAMP,
+            has_consecutive_offsets: true,
+            refusal: None,
+            errors: Vec::new(),
+        };
+        if batch.header().compression == Compression::None {
+            for record in batch.records()? {
+                check.push(record?.into());
             }
-            if self.is_compacted && record.key.is_none() {
-                return invalid(ErrorCode::InvalidRecord, "a compacted topic needs a key");
-            }
-            let is_out_of_range = now.millis_since(record.timestamp) > self.timestamp_before_max_ms
-                || record.timestamp.millis_since(now) > self.timestamp_after_max_ms;
-            let is_kept = self.timestamp_type == TimestampType::CreateTime;
-            if is_kept && record.timestamp != NO_TIMESTAMP && is_out_of_range {
-                return invalid(ErrorCode::InvalidTimestamp, "its timestamp is out of range");
-            }
-            latest = latest.max(record.timestamp);
+        } else {
+            codec.scan(batch, &mut |record| {
+                if record.size_bytes > self.max_decompressed_message_bytes {
+                    let reason = "a record is larger than max.decompressed.message.bytes";
+                    return Err(LogError::invalid(reason));
+                }
+                check.push(record);
+                Ok(())
+            })?;
         }
-        Ok(latest)
+        match check.refusal {
+            Some((code, reason)) => Err(LogError::Records { code, reason, errors: check.errors }),
+            None => Ok(check),
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The header of a record batch: 61 bytes, whose checksum covers the records too.
 
+use super::checksum::crc32c;
 use super::reader::{Malformed, Reader};
 use super::record_batch::RecordBatchError;
-#[cfg(feature = "std")]
 use super::writer::Fixed;
 use crate::time::Timestamp;
 
@@ -13,11 +13,9 @@ pub(crate) const HEADER: usize = 61;
 pub(super) const LENGTH_END: usize = 12;
 
 /// Where the checksum is.
-#[cfg(feature = "std")]
 const CHECKSUM: usize = 17;
 
 /// Where the bytes start that the checksum covers: the broker sets base offset and leader epoch.
-#[cfg(feature = "std")]
 const CHECKED_FROM: usize = 21;
 
 /// The only format since Kafka 4.0 (KIP-98, KIP-724).
@@ -187,7 +185,6 @@ impl BatchHeader {
     }
 
     /// The bytes of the header. [`seal`] completes them once the records follow.
-    #[cfg(feature = "std")]
     pub(crate) fn to_bytes(self) -> [u8; HEADER] {
         let compression = match self.compression {
             Compression::None => 0,
@@ -231,7 +228,6 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
 }
 
 /// Writes the length and the checksum of the batch that these bytes are.
-#[cfg(feature = "std")]
 pub(crate) fn seal(batch: &mut [u8]) {
     if let Some((header, records)) = batch.split_first_chunk_mut() {
         seal_header(header, records);
@@ -239,23 +235,20 @@ pub(crate) fn seal(batch: &mut [u8]) {
 }
 
 /// Writes the length and the checksum into the header that these records follow.
-#[cfg(feature = "std")]
 pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
     let length = i32::try_from(HEADER - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(&header[CHECKED_FROM..]), records);
+    let checksum = crc32c(&[&header[CHECKED_FROM..], records]);
     put(header, CHECKSUM, checksum.to_be_bytes());
 }
 
 /// The checksum that a batch claims, and that of its bytes.
-#[cfg(feature = "std")]
 pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
     let claimed = batch.get(CHECKSUM..).and_then(<[u8]>::first_chunk);
     let claimed = claimed.map_or(0, |bytes| u32::from_be_bytes(*bytes));
-    (claimed, crc32c::crc32c(batch.get(CHECKED_FROM..).unwrap_or_default()))
+    (claimed, crc32c(&[batch.get(CHECKED_FROM..).unwrap_or_default()]))
 }
 
-#[cfg(feature = "std")]
 fn put(batch: &mut [u8], at: usize, field: [u8; 4]) {
     if let Some(place) = batch.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
         *place = field;

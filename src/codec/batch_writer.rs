@@ -65,7 +65,6 @@ pub(crate) fn put_record(
 ///
 /// # Errors
 /// [`RecordBatchError::TooLarge`], and [`RecordBatchError::Count`] if there are no records.
-#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 pub fn encode_records<'a>(
     header: BatchHeader,
     records: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,

@@ -7,35 +7,31 @@
 //! encoding of their own, with zigzag varints.
 
 mod batch_header;
-#[cfg(feature = "std")]
 mod batch_writer;
+mod checksum;
+mod flexible;
 mod list;
 mod reader;
 mod record_batch;
 mod text;
 mod writer;
 
-#[cfg(feature = "std")]
 pub use batch_writer::encode_records;
-#[cfg(feature = "std")]
 pub(crate) use batch_writer::put_record;
+pub(crate) use flexible::{Flexible, Nullable, flexible_struct};
 pub(crate) use list::Encoding;
 pub use list::{Element, List, ListIter};
 pub use text::Text;
 pub use writer::TextTooLong;
 
-pub(crate) use batch_header::HEADER;
 pub use batch_header::{BatchHeader, Compression, TimestampType};
-#[cfg(feature = "std")]
-pub(crate) use batch_header::{MAGIC, checksums, seal, seal_header};
+pub(crate) use batch_header::{HEADER, MAGIC, checksums, seal, seal_header};
+pub(crate) use checksum::crc32c;
 pub(crate) use reader::{Malformed, Reader};
-#[cfg(feature = "std")]
 pub(crate) use record_batch::split_first;
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
-#[cfg(feature = "std")]
-pub(crate) use writer::Fixed;
 pub(crate) use writer::{
-    SHORT_TEXT_MAX, check_short_text, put_bytes, put_compact_bytes, put_compact_count,
-    put_compact_text, put_count, put_long_tag, put_short_text, put_tag, put_text, put_uvarint,
-    put_varlong,
+    Fixed, SHORT_STRING_MAX, check_short_string, put_bytes, put_compact_bytes, put_compact_count,
+    put_compact_string, put_count, put_long_tag, put_short_string, put_string, put_tag,
+    put_uvarint, put_varlong,
 };

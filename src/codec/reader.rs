@@ -159,29 +159,29 @@ impl<'a> Reader<'a> {
     }
 
     /// `NULLABLE_STRING`.
-    pub(crate) fn nullable_text(
+    pub(crate) fn nullable_string(
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a str>, Malformed> {
-        self.short_bytes(field)?.map(|bytes| text(bytes, field)).transpose()
+        self.short_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
     }
 
     /// `STRING`.
-    pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_text(field)?.ok_or(Malformed::Length { field, length: -1 })
+    pub(crate) fn string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
+        self.nullable_string(field)?.ok_or(Malformed::Length { field, length: -1 })
     }
 
     /// `COMPACT_NULLABLE_STRING`.
-    pub(crate) fn nullable_compact_text(
+    pub(crate) fn nullable_compact_string(
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a str>, Malformed> {
-        self.compact_bytes(field)?.map(|bytes| text(bytes, field)).transpose()
+        self.compact_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
     }
 
     /// `COMPACT_STRING`.
-    pub(crate) fn compact_text(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_compact_text(field)?.ok_or(Malformed::Length { field, length: -1 })
+    pub(crate) fn compact_string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
+        self.nullable_compact_string(field)?.ok_or(Malformed::Length { field, length: -1 })
     }
 
     /// The number of elements of an `ARRAY`, or null. Each element takes at least `least` bytes.
@@ -241,6 +241,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn text<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
+fn string<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
     str::from_utf8(bytes).map_err(|_| Malformed::NotUtf8 { field })
 }

@@ -5,9 +5,9 @@
 
 use thiserror::Error;
 
-#[cfg(feature = "std")]
-use super::batch_header::checksums;
-use super::batch_header::{BatchHeader, Compression, HEADER, LENGTH_END, MAGIC, TimestampType};
+use super::batch_header::{
+    BatchHeader, Compression, HEADER, LENGTH_END, MAGIC, TimestampType, checksums,
+};
 use super::reader::{Malformed, Reader};
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
@@ -207,8 +207,6 @@ impl<'a> RecordBatch<'a> {
     ///
     /// # Errors
     /// [`RecordBatchError::Checksum`].
-    #[cfg(feature = "std")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
     pub fn check_checksum(&self) -> Result<(), RecordBatchError> {
         let (expected, actual) = checksums(self.bytes);
         if expected == actual {
@@ -245,7 +243,6 @@ impl<'a> RecordBatch<'a> {
     }
 
     /// The batch, read as if its records had the producer's timestamps.
-    #[cfg(feature = "std")]
     pub(crate) const fn with_create_time(mut self) -> Self {
         self.header.timestamp_type = TimestampType::CreateTime;
         self

@@ -21,6 +21,7 @@ use super::reader::{Malformed, Reader};
 /// assert_eq!(damaged.to_string(), "o\u{fffd}");
 /// ```
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[doc(alias = "String")]
 pub struct Text<'a>(&'a [u8]);
 
 impl<'a> Text<'a> {

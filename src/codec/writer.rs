@@ -36,7 +36,6 @@ fn put_long_uvarint(mut value: u32, out: &mut Vec<u8>) {
 }
 
 /// A zigzag varint.
-#[cfg(feature = "std")]
 #[inline]
 pub(crate) fn put_varint(value: i32, out: &mut Vec<u8>) {
     put_uvarint(((value << 1) ^ (value >> (i32::BITS - 1))).cast_unsigned(), out);
@@ -56,17 +55,18 @@ pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
 
 /// `NULLABLE_STRING`: at most 32767 bytes.
 #[inline]
-pub(crate) fn put_text(text: Option<&[u8]>, out: &mut Vec<u8>) {
-    let Some(text) = text else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
-    let text = cut(text, i16::MAX as usize);
-    out.extend_from_slice(&i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes());
-    out.extend_from_slice(text);
+pub(crate) fn put_string(string: Option<&[u8]>, out: &mut Vec<u8>) {
+    let Some(string) = string else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
+    let string = cut(string, i16::MAX as usize);
+    out.extend_from_slice(&i16::try_from(string.len()).unwrap_or(i16::MAX).to_be_bytes());
+    out.extend_from_slice(string);
 }
 
 /// A string has more bytes than its length prefix allows. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{field} has {bytes} bytes, more than {}", i16::MAX)]
 #[non_exhaustive]
+#[doc(alias = "StringTooLong")]
 pub struct TextTooLong {
     /// The name of the field.
     pub field: &'static str,
@@ -76,27 +76,30 @@ pub struct TextTooLong {
 
 /// `NULLABLE_STRING`, with a check of its length.
 #[inline]
-pub(crate) fn put_short_text(
-    text: Option<&[u8]>,
+pub(crate) fn put_short_string(
+    string: Option<&[u8]>,
     field: &'static str,
     out: &mut Vec<u8>,
 ) -> Result<(), TextTooLong> {
-    check_short_text(text.unwrap_or_default(), field)?;
-    put_text(text, out);
+    check_short_string(string.unwrap_or_default(), field)?;
+    put_string(string, out);
     Ok(())
 }
 
 /// The maximum length of a `STRING`.
-pub(crate) const SHORT_TEXT_MAX: usize = i16::MAX as usize;
+pub(crate) const SHORT_STRING_MAX: usize = i16::MAX as usize;
 
 /// Checks that a string fits into a `STRING`.
 ///
 /// # Errors
 /// [`TextTooLong`].
 #[inline]
-pub(crate) const fn check_short_text(text: &[u8], field: &'static str) -> Result<(), TextTooLong> {
-    let bytes = text.len();
-    if bytes > SHORT_TEXT_MAX { Err(TextTooLong { field, bytes }) } else { Ok(()) }
+pub(crate) const fn check_short_string(
+    string: &[u8],
+    field: &'static str,
+) -> Result<(), TextTooLong> {
+    let bytes = string.len();
+    if bytes > SHORT_STRING_MAX { Err(TextTooLong { field, bytes }) } else { Ok(()) }
 }
 
 /// `NULLABLE_BYTES`.
@@ -130,8 +133,8 @@ pub(crate) fn put_compact_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 
 /// `COMPACT_NULLABLE_STRING`.
 #[inline]
-pub(crate) fn put_compact_text(text: Option<&str>, out: &mut Vec<u8>) {
-    put_compact_bytes(text.map(str::as_bytes), out);
+pub(crate) fn put_compact_string(string: Option<&str>, out: &mut Vec<u8>) {
+    put_compact_bytes(string.map(str::as_bytes), out);
 }
 
 /// A tagged field.
@@ -160,14 +163,12 @@ pub(crate) fn put_long_tag(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut 
 }
 
 /// Exactly `N` bytes, written field by field. Nothing is allocated.
-#[cfg(feature = "std")]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fixed<const N: usize> {
     bytes: [u8; N],
     at: usize,
 }
 
-#[cfg(feature = "std")]
 impl<const N: usize> Fixed<N> {
     pub(crate) const fn new() -> Self {
         Self { bytes: [0; N], at: 0 }

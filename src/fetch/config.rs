@@ -232,6 +232,19 @@ impl CacheConfig {
         self.limits.detached_partitions = partitions;
         self
     }
+
+    /// Checks that each shard has a slot, unless 0 slots turn sessions off. With fewer slots than
+    /// shards the cache would silently hold no session. The setters check all else. Call it at
+    /// startup.
+    ///
+    /// # Errors
+    /// [`ConfigError::OutOfRange`].
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        if self.slots > 0 {
+            in_range("slots", self.slots, self.shards, i32::MAX.cast_unsigned())?;
+        }
+        Ok(())
+    }
 }
 
 fn in_range(name: &'static str, value: u32, min: u32, max: u32) -> Result<u32, ConfigError> {

@@ -34,6 +34,12 @@ pub enum GroupConfigError {
     /// Consumer groups have no assignor, or two with one name.
     #[error("group.consumer.assignors must not be empty, nor have a name twice")]
     Assignors,
+    /// Streams groups have no assignor, or two with one name.
+    #[error("group.streams.assignors must not be empty, nor have a name twice")]
+    TaskAssignors,
+    /// A rack-aware tag of streams groups occurs twice.
+    #[error("group.streams.rack.aware.assignment.tags must not have a tag twice")]
+    RackAwareTags,
 }
 
 /// The name of a config, and its value.

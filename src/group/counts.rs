@@ -38,3 +38,6 @@ impl<K: Ord> Counts<K> {
         self.0.iter().map(|(value, count)| (value, *count))
     }
 }
+
+/// Debug builds recount the indexes of groups with at most so many members.
+pub(super) const RECOUNTED_MAX: usize = 32;

@@ -20,7 +20,7 @@ const FACTOR: i64 = 63;
 ///
 /// The 64-bit hash is the lower half of `MurmurHash3_x64_128` from the crate `murmur3`, seed
 /// 104729. The draft took the 64-bit function of the class `Murmur3` in Kafka's module for streams,
-/// a variant of its own with one lane, which gives other numbers for every text.
+/// a variant of its own with one lane, which gives other numbers for every string.
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DraftTopicHash(i64);

@@ -3,7 +3,9 @@
 use core::num::NonZeroU32;
 use uuid::Uuid;
 
+use crate::id_text;
 use crate::random::Random;
+use alloc::boxed::Box;
 
 /// A random UUID, version 4.
 pub(super) fn draw_uuid(random: &mut dyn Random) -> Uuid {
@@ -11,4 +13,16 @@ pub(super) fn draw_uuid(random: &mut dyn Random) -> Uuid {
     let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
     let bits = draws.fold(0, |bits, draw| bits << 16 | draw);
     uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
+}
+
+/// A member id as clients of version 1 make them: 16 random bytes in URL-safe base64 that do not
+/// begin with `-`.
+pub(super) fn draw_member_id(random: &mut dyn Random) -> Box<str> {
+    let id = loop {
+        let id = id_text::write(draw_uuid(random).as_u128());
+        if !id.starts_with(b"-") {
+            break id;
+        }
+    };
+    core::str::from_utf8(&id).unwrap_or_default().into()
 }

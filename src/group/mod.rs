@@ -125,6 +125,7 @@
 //! | a group has configs of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
 //! | a classic member sends a request | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
 //! | a consumer of the next generation (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
+//! | a Kafka Streams application sends a heartbeat (KIP-1071) | [`streams_heartbeat`](GroupCoordinator::streams_heartbeat); see [`streams`] |
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
@@ -158,8 +159,9 @@
 //!
 //! As in Kafka, only the leader of a classic group watches its topics for new partitions. A static
 //! leader that restarts misses those that were added while it was away. Below version 9 of
-//! `JoinGroup` it misses later ones too, since it cannot be told that it leads (KAFKA-13435). Such
-//! partitions have no consumer until the next rebalance. Consumer groups do not have this limit.
+//! `JoinGroup` it misses later ones too, since it cannot be asked to skip the assignment
+//! (KAFKA-13435). Such partitions have no consumer until the next rebalance. Consumer groups do not
+//! have this limit.
 //!
 //! A static classic member that restarts during a rebalance receives its new member id before any
 //! record has it. If the coordinator moves before the leader's `SyncGroup` is written, the member
@@ -264,6 +266,7 @@
 pub mod assignor;
 pub mod offsets;
 pub mod protocol;
+pub mod streams;
 
 mod classic;
 mod config_error;
@@ -274,19 +277,17 @@ mod counts;
 mod draft_hash;
 mod group_metadata;
 mod heap;
-mod inline_text;
-mod journal;
-mod limits;
+mod inline_string;
 mod member_id;
 mod migration;
+mod modern;
 mod name_order;
 mod racks;
 mod regex;
+mod runtime;
 mod shared_list;
 mod subscriptions;
-mod timers;
 mod topic_hash;
-mod write;
 
 pub use classic::{
     ClassicGroupError, ClassicGroupState, ClassicGroupView, ClassicMemberView, GroupProtocol,
@@ -301,27 +302,27 @@ pub use consumer::InspectedConsumerMember;
 pub use consumer::{
     ConsumerGroupDescription, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat,
     ConsumerHeartbeatAnswer, ConsumerMemberDescription, CurrentAssignment, GroupSettings,
-    MemberState, MemberTarget, MigrationPolicy, OwnedPartition, OwnedReport, ResolvedExpressions,
-    TopicExpression, UnknownMemberState, may_commit, reconcile,
+    MemberTarget, MigrationPolicy, OwnedPartition, OwnedReport, ResolvedExpressions,
+    TopicExpression, may_commit, reconcile,
 };
 #[doc(hidden)]
 pub use coordinator::InspectGroups;
 pub use coordinator::{
-    DeleteGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-    GroupFilter, GroupOutput, GroupResponse, GroupStats, ListedGroup,
+    DeleteGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupFilter,
+    GroupOutput, GroupResponse, ListedGroup,
 };
 pub use group_metadata::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate,
     REFRESH_INTERVAL_MS, RefreshDeadline,
 };
-#[cfg(feature = "wire")]
-pub(crate) use journal::WriteFailure;
-pub use limits::GroupLimit;
+pub use modern::{MemberState, UnknownMemberState};
 pub use regex::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};
+#[cfg(feature = "wire")]
+pub(crate) use runtime::WriteFailure;
+pub use runtime::{GroupEnv, GroupLimit, GroupStats, GroupWrite, GroupWriteId, GroupWriteKind};
 pub use shared_list::SharedList;
 pub use subscriptions::{GroupSubscription, Subscriptions, SubscriptionsError};
 pub use topic_hash::{ImageHasher, MetadataHash, TopicHash, TopicHasher};
-pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
 #[cfg(feature = "std")]
 pub use draft_hash::DraftTopicHash;

@@ -30,11 +30,14 @@ use thiserror::Error;
 
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_bytes, put_count,
-    put_short_text,
+    put_short_string,
 };
 
 /// The highest version of subscriptions and assignments.
 pub const HIGHEST_VERSION: i16 = 3;
+
+/// The protocol type of consumers.
+pub(super) const CONSUMER: &str = "consumer";
 
 /// How lists are written, in all versions.
 const ENCODING: Encoding = Encoding { version: 0, is_flexible: false };
@@ -80,7 +83,7 @@ impl From<Malformed> for ProtocolError {
 pub struct TopicPartitions<'a> {
     /// The topic's name.
     pub topic: Text<'a>,
-    /// The partitions' numbers, which may be any.
+    /// The partitions' indexes, which may be any.
     pub partitions: List<'a, i32>,
 }
 
@@ -153,7 +156,7 @@ impl<'a> Subscription<'a> {
         out.extend_from_slice(&self.version.to_be_bytes());
         put_count(self.topics.len(), out);
         for topic in &self.topics {
-            put_short_text(Some(topic.as_bytes()), "a topic", out)?;
+            put_short_string(Some(topic.as_bytes()), "a topic", out)?;
         }
         put_bytes(self.user_data, out);
         if self.version >= 1 {
@@ -163,7 +166,7 @@ impl<'a> Subscription<'a> {
             out.extend_from_slice(&self.generation.to_be_bytes());
         }
         if self.version >= 3 {
-            put_short_text(self.rack_id.map(Text::as_bytes), "a rack id", out)?;
+            put_short_string(self.rack_id.map(Text::as_bytes), "a rack id", out)?;
         }
         Ok(())
     }
@@ -229,7 +232,7 @@ fn put_partitions(
 ) -> Result<(), TextTooLong> {
     put_count(topics.len(), out);
     for topic in topics {
-        put_short_text(Some(topic.topic.as_bytes()), "a topic", out)?;
+        put_short_string(Some(topic.topic.as_bytes()), "a topic", out)?;
         put_count(topic.partitions.len(), out);
         for partition in topic.partitions {
             out.extend_from_slice(&partition.to_be_bytes());

@@ -13,7 +13,7 @@ const PLACES: usize = 1024;
 /// How many combinations of racks are remembered at a time.
 const BLOCKS: usize = 64;
 
-/// How many bytes they may take before all are forgotten.
+/// How many bytes they may take before all are dropped.
 const BLOCK_BYTES: usize = 1 << 14;
 
 /// A broker whose rack was looked up.
@@ -25,7 +25,7 @@ struct Place {
     rack: Option<RackIndex>,
 }
 
-/// The number of a rack.
+/// The key of a rack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RackIndex(u32);
 
@@ -56,7 +56,7 @@ pub(super) struct Racks {
     places: Vec<Place>,
     generation: u32,
     known: Vec<Rack>,
-    /// Numbers of `known` in the order of their names.
+    /// Keys of `known` in the order of their names.
     sorted: Vec<RackIndex>,
     names: String,
     /// For each rack what is fed into the hash: length, code units, length.
@@ -80,7 +80,7 @@ impl Racks {
         }
     }
 
-    /// Forgets every rack, and keeps the memory. O(1).
+    /// Removes every rack, and keeps the memory. O(1).
     pub(super) fn clear(&mut self) {
         self.known.clear();
         self.sorted.clear();
@@ -95,7 +95,7 @@ impl Racks {
         }
     }
 
-    /// The number of a broker's rack: remembered, or asked for.
+    /// The key of a broker's rack: remembered, or asked for.
     #[inline]
     pub(super) fn of_broker<'a>(
         &mut self,
@@ -138,7 +138,7 @@ impl Racks {
         let (name_start, bytes_start) = (self.names.len(), self.bytes.len());
         self.names.push_str(name);
         self.bytes.extend_from_slice(&count(name.encode_utf16().count()).to_le_bytes());
-        put_text(&mut self.bytes, name);
+        put_string(&mut self.bytes, name);
         self.known.push(Rack {
             key: key_of(name),
             name: name_start..self.names.len(),
@@ -240,7 +240,7 @@ fn key_of_racks(racks: &[RackIndex]) -> u64 {
 
 /// Appends the code units of a string and, after them, how many they are: `putString` of hash4j,
 /// Kafka's hash library.
-pub(super) fn put_text(bytes: &mut Vec<u8>, text: &str) {
+pub(super) fn put_string(bytes: &mut Vec<u8>, text: &str) {
     let start = bytes.len();
     if text.is_ascii() {
         bytes.resize(start + text.len() * size_of::<u16>(), 0);

@@ -16,7 +16,7 @@ pub struct NewTopics {
 
 impl NewTopics {
     /// No image yet. A shard that is loaded gets the current image next, and its groups resolve
-    /// their expressions again if they did so against an older one.
+    /// their regexes again if they did so against an older one.
     pub const fn new() -> Self {
         Self { offset: None }
     }
@@ -34,13 +34,13 @@ impl NewTopics {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a kernel's inputs")]
 pub struct GroupRegexes {
-    /// The number of different expressions of all members.
+    /// The number of different regexes of all members.
     pub subscribed: usize,
-    /// The number of expressions with a resolution.
+    /// The number of regexes with a resolution.
     pub resolved: usize,
     /// The offset of the image that the last resolution used, and the time at which it began.
     pub last_resolution: Option<(i64, Timestamp)>,
-    /// Whether the member sent an expression that no other member has.
+    /// Whether the member sent a regex that no other member has.
     pub has_new: bool,
     /// Whether a resolution for this group is under way.
     pub is_running: bool,

@@ -48,7 +48,7 @@ pub struct Subscriptions {
 #[derive(Clone, Debug)]
 struct Group {
     id: Arc<str>,
-    /// Numbers of topics in the order of their names. Invariant: not empty, none twice, and the
+    /// Keys of topics in the order of their names. Invariant: not empty, none twice, and the
     /// group is in each one's set.
     topics: Vec<u32>,
     /// The last update that named the group.
@@ -73,7 +73,7 @@ impl Named for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
-    /// Numbers of the groups that are subscribed to it.
+    /// Keys of the groups that are subscribed to it.
     groups: BTreeSet<u32>,
     known: Known,
 }
@@ -267,7 +267,7 @@ impl Subscriptions {
         self.affected()
     }
 
-    /// Forgets all hashes, and returns all groups. For an image that changed in unknown ways, as
+    /// Removes all hashes, and returns all groups. For an image that changed in unknown ways, as
     /// when it was loaded from a snapshot. O(topics and groups).
     pub fn refresh_all(
         &mut self,
@@ -292,7 +292,7 @@ impl Subscriptions {
         self.affected.iter().map(|&group| self.groups.get(group).map_or("", Named::name))
     }
 
-    /// Forgets a topic's hash, and adds its groups to those that must refresh.
+    /// Removes a topic's hash, and adds its groups to those that must refresh.
     fn change(&mut self, number: u32) {
         let Self { topics, groups, affected, update, .. } = self;
         let Some(topic) = topics.get_mut(number) else { return };
@@ -447,7 +447,7 @@ impl Subscriptions {
         self.wanted = wanted;
     }
 
-    /// Gives the group the topics with these numbers, which are in order.
+    /// Gives the group the topics with these keys, which are in order.
     fn exchange(&mut self, group: &str, wanted: &[u32], unused: Unused) {
         if wanted.is_empty() && self.groups.find(group).is_none() {
             return;

@@ -9,7 +9,7 @@ use twox_hash::xxhash3_64::{DEFAULT_SECRET_LENGTH, RawHasher, SecretBuffer};
 use uuid::Uuid;
 
 use super::name_order::compare_names;
-use super::racks::{RackIndex, Racks, put_text};
+use super::racks::{RackIndex, Racks, put_string};
 use crate::metadata::{MetadataImage, TopicView};
 
 /// The hash of an existing topic: its id, name, partitions and the racks of their replicas, by
@@ -215,7 +215,7 @@ impl TopicHasher {
         (TopicHash::from_i64(hash), brokers)
     }
 
-    /// The same for an image with other racks, which are forgotten again.
+    /// The same for an image with other racks, which are dropped again.
     pub(super) fn hash_with_other_racks(
         &mut self,
         image: &(impl MetadataImage + ?Sized),
@@ -236,7 +236,7 @@ impl TopicHasher {
         self.buffer.push(MAGIC);
         self.buffer.extend_from_slice(&high.to_le_bytes());
         self.buffer.extend_from_slice(&low.to_le_bytes());
-        put_text(&mut self.buffer, topic.name());
+        put_string(&mut self.buffer, topic.name());
         self.buffer.extend_from_slice(&count.to_le_bytes());
     }
 

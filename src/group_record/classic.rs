@@ -6,7 +6,7 @@ use super::error::GroupRecordError;
 use super::read_version;
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_bytes, put_compact_bytes,
-    put_compact_count, put_count, put_short_text, put_uvarint,
+    put_compact_count, put_count, put_short_string, put_uvarint,
 };
 use crate::time::Timestamp;
 
@@ -79,10 +79,10 @@ impl<'a> GroupMetadataValue<'a> {
 
     fn put(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         out.extend_from_slice(&version.to_be_bytes());
-        put_text(version, Some(self.protocol_type), "a protocol type", out)?;
+        put_string(version, Some(self.protocol_type), "a protocol type", out)?;
         out.extend_from_slice(&self.generation.to_be_bytes());
-        put_text(version, self.protocol, "a protocol", out)?;
-        put_text(version, self.leader, "a member id", out)?;
+        put_string(version, self.protocol, "a protocol", out)?;
+        put_string(version, self.leader, "a member id", out)?;
         if version >= 2 {
             let time = self.state_time.map_or(NO_TIME, Timestamp::as_millis);
             out.extend_from_slice(&time.to_be_bytes());
@@ -122,12 +122,12 @@ impl<'a> GroupMetadataValue<'a> {
 
 impl GroupMetadataMember<'_> {
     fn put(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
-        put_text(version, Some(self.member_id), "a member id", out)?;
+        put_string(version, Some(self.member_id), "a member id", out)?;
         if version >= 3 {
-            put_text(version, self.instance_id, "an instance id", out)?;
+            put_string(version, self.instance_id, "an instance id", out)?;
         }
-        put_text(version, Some(self.client_id), "a client id", out)?;
-        put_text(version, Some(self.client_host), "a client's host", out)?;
+        put_string(version, Some(self.client_id), "a client id", out)?;
+        put_string(version, Some(self.client_host), "a client's host", out)?;
         if version >= 1 {
             out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
         }
@@ -183,7 +183,7 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
 }
 
 #[inline]
-fn put_text(
+fn put_string(
     version: i16,
     text: Option<Text<'_>>,
     field: &'static str,
@@ -194,5 +194,5 @@ fn put_text(
         put_compact_bytes(text, out);
         return Ok(());
     }
-    put_short_text(text, field, out)
+    put_short_string(text, field, out)
 }

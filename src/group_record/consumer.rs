@@ -36,7 +36,7 @@ pub struct ConsumerGroupMemberMetadataValue<'a> {
     pub client_host: Text<'a>,
     /// The topics that it subscribes to by name.
     pub topics: List<'a, Text<'a>>,
-    /// The expression that matches more of them.
+    /// The regex that matches more of them.
     pub regex: Option<Text<'a>>,
     /// How long it may take to give partitions up, in milliseconds.
     pub rebalance_timeout_ms: i32,
@@ -72,9 +72,9 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         out.extend_from_slice(&VERSION.to_be_bytes());
         put_nullable(self.instance_id, out);
         put_nullable(self.rack_id, out);
-        put_text(self.client_id, out);
-        put_text(self.client_host, out);
-        put_texts(&self.topics, out);
+        put_string(self.client_id, out);
+        put_string(self.client_host, out);
+        put_strings(&self.topics, out);
         put_nullable(self.regex, out);
         out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
         put_nullable(self.assignor, out);
@@ -122,7 +122,7 @@ impl<'a> ClassicMemberMetadata<'a> {
         out.extend_from_slice(&self.session_timeout_ms.to_be_bytes());
         put_compact_count(Some(self.protocols.len()), out);
         for protocol in &self.protocols {
-            put_text(protocol.name, out);
+            put_string(protocol.name, out);
             put_compact_bytes(Some(protocol.metadata), out);
             put_uvarint(0, out);
         }
@@ -189,7 +189,7 @@ impl ConsumerGroupTargetAssignmentMetadataValue {
 pub struct AssignedPartitions<'a> {
     /// The topic's id.
     pub topic_id: TopicId,
-    /// The partitions' numbers.
+    /// The partitions' indexes.
     pub partitions: List<'a, i32>,
     /// The epochs at which the member got them, in the same order. Empty in a target, and in what
     /// brokers before Kafka 4.3 wrote.
@@ -305,7 +305,7 @@ pub struct ConsumerGroupRegularExpressionValue<'a> {
 impl<'a> ConsumerGroupRegularExpressionValue<'a> {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
-        put_texts(&self.topics, out);
+        put_strings(&self.topics, out);
         out.extend_from_slice(&self.version.to_be_bytes());
         out.extend_from_slice(&self.time.as_millis().to_be_bytes());
         put_uvarint(0, out);
@@ -325,7 +325,7 @@ impl<'a> ConsumerGroupRegularExpressionValue<'a> {
     }
 }
 
-fn put_text(text: Text<'_>, out: &mut Vec<u8>) {
+fn put_string(text: Text<'_>, out: &mut Vec<u8>) {
     put_compact_bytes(Some(text.as_bytes()), out);
 }
 
@@ -333,10 +333,10 @@ fn put_nullable(text: Option<Text<'_>>, out: &mut Vec<u8>) {
     put_compact_bytes(text.map(Text::as_bytes), out);
 }
 
-fn put_texts(texts: &List<'_, Text<'_>>, out: &mut Vec<u8>) {
+fn put_strings(texts: &List<'_, Text<'_>>, out: &mut Vec<u8>) {
     put_compact_count(Some(texts.len()), out);
     for text in texts {
-        put_text(text, out);
+        put_string(text, out);
     }
 }
 

@@ -33,10 +33,10 @@ pub enum GroupRecordError {
     #[error("a number of variable length has more than 32 bits")]
     Overlong,
     /// A length is negative, or there is none where there must be one.
-    #[error("a text or list without length")]
+    #[error("a string or list without length")]
     Length,
     /// A string is not UTF-8.
-    #[error("text that is not UTF-8")]
+    #[error("a string that is not UTF-8")]
     Text,
     /// A tag is not greater than the one before it.
     #[error("tag {tag} out of order")]

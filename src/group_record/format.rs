@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    pub(super) fn compact_text(&mut self) -> Result<&'a str, GroupRecordError> {
+    pub(super) fn compact_string(&mut self) -> Result<&'a str, GroupRecordError> {
         let length = self.length()?.ok_or(GroupRecordError::Length)?;
         self.text(length)
     }

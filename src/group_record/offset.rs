@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::error::GroupRecordError;
 use crate::codec::{
-    Reader, Text, TextTooLong, put_compact_bytes, put_compact_count, put_short_text,
+    Reader, Text, TextTooLong, put_compact_bytes, put_compact_count, put_short_string,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicId;
@@ -32,7 +32,7 @@ pub struct OffsetCommitKey<'a> {
     pub group_id: Text<'a>,
     /// The topic's name.
     pub topic: Text<'a>,
-    /// The partition's number.
+    /// The partition's index.
     pub partition: i32,
 }
 
@@ -53,8 +53,8 @@ impl<'a> OffsetCommitKey<'a> {
 
     /// Appends the key to `out`, without the type.
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
-        put_short_text(Some(self.group_id.as_bytes()), "a group id", out)?;
-        put_short_text(Some(self.topic.as_bytes()), "a topic", out)?;
+        put_short_string(Some(self.group_id.as_bytes()), "a group id", out)?;
+        put_short_string(Some(self.topic.as_bytes()), "a topic", out)?;
         out.extend_from_slice(&self.partition.to_be_bytes());
         Ok(())
     }
@@ -72,7 +72,7 @@ pub struct OffsetCommitValue<'a> {
     pub metadata: Text<'a>,
     /// When the coordinator took the commit.
     pub commit_time: Timestamp,
-    /// When it is forgotten, whatever the group does. Version 1 has it.
+    /// When it is deleted, whatever the group does. Version 1 has it.
     pub expire_time: Option<Timestamp>,
     /// The topic's id; zero if it is not known. Version 4 has it.
     pub topic_id: TopicId,
@@ -121,7 +121,7 @@ impl<'a> OffsetCommitValue<'a> {
         if version >= WITH_LEADER_EPOCH {
             out.extend_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
         }
-        put_short_text(Some(self.metadata.as_bytes()), "metadata", out)
+        put_short_string(Some(self.metadata.as_bytes()), "metadata", out)
             .inspect_err(|_| out.truncate(start))?;
         out.extend_from_slice(&self.commit_time.as_millis().to_be_bytes());
         if version == EXPIRING {

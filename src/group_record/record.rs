@@ -11,7 +11,7 @@ use super::consumer::{
 use super::error::GroupRecordError;
 use super::offset::{self, OffsetCommitKey, OffsetCommitValue};
 use super::value::ConsumerGroupMetadataValue;
-use crate::codec::{Reader, Text, TextTooLong, put_short_text};
+use crate::codec::{Reader, Text, TextTooLong, put_short_string};
 
 /// The types of records, as the first number of a key has them.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
@@ -128,7 +128,7 @@ pub enum GroupRecord<'a> {
     ConsumerGroupRegularExpression {
         /// The group's id.
         group_id: Text<'a>,
-        /// The expression.
+        /// The regex.
         regex: Text<'a>,
         /// What it matches.
         value: Option<ConsumerGroupRegularExpressionValue<'a>>,
@@ -157,9 +157,10 @@ impl<'a> GroupRecord<'a> {
     /// As in Kafka, bytes behind the last field and tagged fields that are not known are skipped.
     ///
     /// # Errors
-    /// [`GroupRecordError`]; `KeyType` for records of other groups, and for what newer brokers
-    /// write. Deviation: a tagged field that is shorter than what it holds is refused, where Kafka
-    /// reads on in what follows.
+    /// [`GroupRecordError`]; `KeyType` for the other records of share groups and of
+    /// [streams groups](super::StreamsGroupRecord), and for what newer brokers write. Deviation: a
+    /// tagged field that is shorter than what it holds is refused, where Kafka reads on in what
+    /// follows.
     pub fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(key);
         let key = &mut reader;
@@ -286,8 +287,8 @@ impl<'a> GroupRecord<'a> {
             Self::StreamsGroupMetadata { .. } => (STREAMS_GROUP_METADATA, None),
         };
         out.extend_from_slice(&key_type.to_be_bytes());
-        put_short_text(Some(self.group_id().as_bytes()), "a group id", out)?;
-        second.map_or(Ok(()), |(text, field)| put_short_text(Some(text.as_bytes()), field, out))
+        put_short_string(Some(self.group_id().as_bytes()), "a group id", out)?;
+        second.map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
     }
 
     /// Appends the value to `out`, in the version that Kafka writes. Returns whether there is one:

@@ -1,8 +1,22 @@
-//! The value of a streams group's record.
+//! The records of streams groups (KIP-1071).
+
+mod member;
+mod record;
+mod topology;
+
+pub use member::{
+    Endpoint, StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue,
+    StreamsGroupTargetAssignmentMemberValue, TaskIds,
+};
+pub use record::{
+    StreamsGroupRecord, StreamsGroupTargetAssignmentMetadataValue, StreamsRecordValue,
+};
+pub use topology::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
 
 use super::error::GroupRecordError;
 use super::format::{Reader, put_head};
-use crate::codec::{put_compact_count, put_compact_text, put_tag, put_uvarint};
+use super::read_version;
+use crate::codec::{self, Flexible, flexible_struct, put_tag, put_uvarint};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -38,7 +52,21 @@ pub struct AssignmentConfig {
     pub value: String,
 }
 
+flexible_struct!(AssignmentConfig: key, value);
+
 impl StreamsGroupMetadataValue {
+    /// The value without tagged fields.
+    pub(crate) const fn new(epoch: i32, metadata_hash: i64) -> Self {
+        Self {
+            epoch,
+            metadata_hash,
+            validated_topology_epoch: NO_EPOCH,
+            last_assignment_configs: None,
+            stored_description_topology_epoch: NO_EPOCH,
+            failed_description_topology_epoch: NO_EPOCH,
+        }
+    }
+
     /// Appends the value's bytes to `out`, its version first.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_head(out, self.epoch);
@@ -46,7 +74,11 @@ impl StreamsGroupMetadataValue {
         let epoch = |epoch: i32| (epoch != NO_EPOCH).then(|| epoch.to_be_bytes().to_vec());
         let fields = [
             epoch(self.validated_topology_epoch),
-            self.last_assignment_configs.as_deref().map(configs),
+            self.last_assignment_configs.as_ref().map(|configs| {
+                let mut field = Vec::new();
+                configs.put(&mut field);
+                field
+            }),
             epoch(self.stored_description_topology_epoch),
             epoch(self.failed_description_topology_epoch),
         ];
@@ -64,14 +96,7 @@ impl StreamsGroupMetadataValue {
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader(bytes);
-        let mut value = Self {
-            epoch: reader.head()?,
-            metadata_hash: i64::from_be_bytes(reader.array()?),
-            validated_topology_epoch: NO_EPOCH,
-            last_assignment_configs: None,
-            stored_description_topology_epoch: NO_EPOCH,
-            failed_description_topology_epoch: NO_EPOCH,
-        };
+        let mut value = Self::new(reader.head()?, i64::from_be_bytes(reader.array()?));
         reader.tags(|tag, field| {
             let epoch = match tag {
                 0 => &mut value.validated_topology_epoch,
@@ -89,26 +114,33 @@ impl StreamsGroupMetadataValue {
         reader.end()?;
         Ok(value)
     }
+
+    /// Reads a value as a coordinator does when it loads its groups: as tolerant as Kafka.
+    fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
+        let mut reader = codec::Reader::new(bytes);
+        read_version(&mut reader, 0)?;
+        let mut value = Self::new(reader.int32("epoch")?, reader.int64("metadata hash")?);
+        reader.tagged_fields(|tag, field| -> Result<(), GroupRecordError> {
+            match tag {
+                0 => value.validated_topology_epoch = Flexible::read(field)?,
+                1 => value.last_assignment_configs = Flexible::read(field)?,
+                2 => value.stored_description_topology_epoch = Flexible::read(field)?,
+                3 => value.failed_description_topology_epoch = Flexible::read(field)?,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(value)
+    }
 }
 
 fn read_configs(field: &mut Reader<'_>) -> Result<Option<Vec<AssignmentConfig>>, GroupRecordError> {
     let Some(count) = field.length()? else { return Ok(None) };
     let mut configs = Vec::new();
     for _ in 0..count {
-        let [key, value] = [field.compact_text()?, field.compact_text()?].map(String::from);
+        let [key, value] = [field.compact_string()?, field.compact_string()?].map(String::from);
         field.tags(|_, _| Ok(false))?;
         configs.push(AssignmentConfig { key, value });
     }
     Ok(Some(configs))
-}
-
-fn configs(configs: &[AssignmentConfig]) -> Vec<u8> {
-    let mut field = Vec::new();
-    put_compact_count(Some(configs.len()), &mut field);
-    for config in configs {
-        put_compact_text(Some(&config.key), &mut field);
-        put_compact_text(Some(&config.value), &mut field);
-        put_uvarint(0, &mut field);
-    }
-    field
 }

@@ -8,6 +8,7 @@ use crate::random::Random;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU32;
+use thiserror::Error;
 
 /// The identity of a replica, and its election and fetch timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,4 +120,68 @@ impl ReplicaConfig {
             max_batches: 10,
         }
     }
+
+    /// Checks that a replica can work with this config. Call it at startup:
+    /// [`Replica::start`](crate::kraft::Replica::start) accepts any values, as Kafka does.
+    ///
+    /// The fetch timeout and the request timeout must exceed `fetch_max_wait_ms`, or each fetch of
+    /// an idle log would time out.
+    ///
+    /// # Errors
+    /// The first [`ReplicaConfigError`] that applies.
+    pub fn validate(&self) -> Result<(), ReplicaConfigError> {
+        let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
+        let above_wait = i64::from(self.fetch_max_wait_ms) + 1;
+        let quorum = &self.quorum;
+        at_least("local_id", quorum.local_id.unwrap_or(0).into(), 0)?;
+        at_least("election_timeout_ms", quorum.election_timeout_ms.into(), 1)?;
+        at_least("fetch_timeout_ms", quorum.fetch_timeout_ms.into(), above_wait)?;
+        at_least("request_timeout_ms", self.request_timeout_ms.into(), above_wait)?;
+        at_least("fetch_max_bytes", self.fetch_max_bytes.into(), 1)?;
+        at_least("fetch_snapshot_max_bytes", self.fetch_snapshot_max_bytes.into(), 1)?;
+        at_least("max_batch_bytes", size(self.max_batch_bytes), SMALLEST_BATCH)?;
+        at_least("max_batches", size(self.max_batches), 1)?;
+        let may_vote = self.can_become_voter && quorum.local_id.is_some();
+        if may_vote && quorum.local_endpoints.get(&self.listener).is_none() {
+            return Err(ReplicaConfigError::NoEndpoint);
+        }
+        if self.auto_join && !may_vote {
+            return Err(ReplicaConfigError::AutoJoin);
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of a batch header and one record with an empty value.
+const SMALLEST_BATCH: i64 = 68;
+
+/// Why [`ReplicaConfig::validate`] or
+/// [`ChangeConfig::validate`](crate::kraft::voter_changes::ChangeConfig::validate) rejects a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ReplicaConfigError {
+    /// A number is too small.
+    #[error("{name} is {value}, but must be at least {min}")]
+    OutOfRange {
+        /// The config's name.
+        name: &'static str,
+        /// The rejected value.
+        value: i64,
+        /// The minimum, given the other values.
+        min: i64,
+    },
+    /// A replica that may become a voter has no endpoint for the listener that replicas use.
+    #[error("local_endpoints lacks the listener by which replicas reach each other")]
+    NoEndpoint,
+    /// `auto_join` is set for a replica that cannot become a voter.
+    #[error("auto_join needs local_id and can_become_voter")]
+    AutoJoin,
+}
+
+pub(super) const fn at_least(
+    name: &'static str,
+    value: i64,
+    min: i64,
+) -> Result<(), ReplicaConfigError> {
+    if value < min { Err(ReplicaConfigError::OutOfRange { name, value, min }) } else { Ok(()) }
 }

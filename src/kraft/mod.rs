@@ -28,7 +28,6 @@
 //! What a host does before it calls [`Replica::start`]:
 //!
 //! ```
-//! # #[cfg(feature = "std")]
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use kafka_coordination::Timestamp;
 //! use kafka_coordination::kraft::format::DynamicVoters;
@@ -61,8 +60,6 @@
 //! assert_eq!(log.voters(), &voters);
 //! # Ok(())
 //! # }
-//! # #[cfg(not(feature = "std"))]
-//! # fn main() {}
 //! ```
 
 pub mod format;
@@ -84,7 +81,7 @@ mod replica;
 mod timer;
 
 pub use crate::request_id::RequestId;
-pub use config::{QuorumConfig, ReplicaConfig};
+pub use config::{QuorumConfig, ReplicaConfig, ReplicaConfigError};
 pub use effect::{Correlation, Persist, ReadRecords, ReadSnapshot, ReplicaEffect, Reply};
 pub use election_state::{ElectionState, NegativeNodeId};
 pub use epoch::ReplicaRole;
@@ -92,7 +89,9 @@ pub use leader::{DescribeVersion, NodeDescription, QuorumDescription, ReplicaDes
 pub use quorum::{StartError, TransitionError};
 #[cfg(feature = "std")]
 pub use quorum_state_file::QuorumStateError;
-pub use replica::{Fatal, Replica, ReplicaAppendError, ResignError, StartReplicaError, Storage};
+pub use replica::{
+    Fatal, Replica, ReplicaAppendError, ReplicaStats, ResignError, StartReplicaError, Storage,
+};
 pub use voter_changes::{ChangeError, CurrentLeader, UpgradeError, UpgradeMode};
 
 #[doc(hidden)]

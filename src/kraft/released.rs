@@ -31,7 +31,6 @@ pub use crate::kraft::inside::{
 };
 #[doc(hidden)]
 #[deprecated(note = "moved to `kraft::log`")]
-#[cfg(feature = "std")]
 pub use crate::kraft::log::{
     BatchError, ControlBatch, MetadataBatch as Batch, MetadataBatches as Batches,
     MetadataSnapshotError as SnapshotError, SnapshotReader, encode_control_batch,

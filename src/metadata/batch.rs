@@ -30,7 +30,6 @@ impl<'a> Batch<'a> {
     pub(super) fn split(bytes: &mut &'a [u8], offset: i64) -> Result<Self, LoadError> {
         let invalid = |source| LoadError::Batch { offset, source };
         let (batch, rest) = RecordBatch::read_first(bytes).map_err(invalid)?;
-        #[cfg(feature = "std")]
         batch.check_checksum().map_err(invalid)?;
         let (count, last_offset_delta) = (batch.header().count, batch.header().last_offset_delta);
         if count - 1 != last_offset_delta {

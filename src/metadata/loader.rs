@@ -19,11 +19,9 @@ use tracing::{error, info};
 /// | `LoadSnapshot` | [`load_snapshot`](Self::load_snapshot), then [`publish`](Self::publish) |
 ///
 /// A batch is one decision of the controller, and takes effect as a whole. So does a metadata
-/// transaction (KIP-868), which may span batches. With the feature `std` the loader verifies the
-/// checksums of batches; without it the host must.
+/// transaction (KIP-868), which may span batches. The loader verifies the checksums of batches.
 ///
-#[cfg_attr(feature = "std", doc = "```")]
-#[cfg_attr(not(feature = "std"), doc = "```text")]
+/// ```
 /// use kafka_coordination::kraft::log::encode_data_batch;
 /// use kafka_coordination::metadata::MetadataLoader;
 /// use kafka_coordination::metadata::record::{MetadataRecord, PartitionRecord, TopicRecord};
@@ -148,6 +146,29 @@ impl MetadataLoader {
         self.advance(Position { offset: end_offset - 1, epoch, ends_batch: true });
         self.stats.snapshots += 1;
         Ok(self.report(faults))
+    }
+
+    /// Loads records that are in no log, for a single broker that is its own controller. They count
+    /// as one batch that ends at `offset`, or at [`next_offset`](Self::next_offset) if that is
+    /// higher. Returns the records that had to be skipped. O(log *n*) for each record.
+    ///
+    /// Groups store the offsets of images, so offsets must keep rising across restarts. A timestamp
+    /// does that.
+    pub fn load_records<'a>(
+        &mut self,
+        offset: i64,
+        records: impl IntoIterator<Item = MetadataRecord<'a>>,
+    ) -> Vec<Fault> {
+        let offset = offset.max(self.stats.next_offset);
+        let faults = records.into_iter().filter_map(|record| {
+            let error = self.replay(&record, offset).err()?;
+            Some(Fault { offset, record_type: record.record_type(), error })
+        });
+        let faults = faults.collect();
+        let epoch = self.position.map_or(0, |position| position.epoch);
+        self.advance(Position { offset, epoch, ends_batch: true });
+        self.stats.batches += 1;
+        self.report(faults)
     }
 
     /// Publishes what was loaded since the last call, if anything was. O(1).

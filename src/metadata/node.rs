@@ -260,3 +260,14 @@ fn features<'a>(entries: List<'a, FeatureEntry<'a>>) -> Arc<[SupportedFeature]> 
     }));
     by_name.into_iter().map(|(name, levels)| SupportedFeature { name, levels }).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::SecurityProtocol;
+
+    #[test]
+    fn only_known_security_protocols_can_be_represented() {
+        let known = (i16::MIN..=i16::MAX).filter_map(SecurityProtocol::from_id);
+        assert!(known.map(SecurityProtocol::id).eq(0..=3));
+    }
+}

@@ -12,6 +12,20 @@ pub struct ReplicationConfig {
     /// `replica.fetch.backoff.ms`: how long a follower leaves a partition out of its requests after
     /// an error. At least 0; 1,000 by default.
     pub replica_fetch_backoff_ms: i64,
+    /// `replica.fetch.max.bytes`: how much a follower requests of one partition. At least 0; 1 MiB
+    /// by default.
+    pub replica_fetch_max_bytes: i32,
+    /// `replica.fetch.response.max.bytes`: how much it requests in all. At least 0; 10 MiB by
+    /// default.
+    pub replica_fetch_response_max_bytes: i32,
+    /// `replica.fetch.min.bytes`: how many bytes its request waits for. At least 0; 1 by default.
+    pub replica_fetch_min_bytes: i32,
+    /// `replica.fetch.wait.max.ms`: how long its request waits. Keep it well below the lag time. At
+    /// least 0; 500 by default.
+    pub replica_fetch_wait_max_ms: i32,
+    /// `min.insync.replicas`, for topics for which the metadata has none. At least 1, which is the
+    /// default.
+    pub min_insync_replicas: u32,
     /// `replica.selector.class`: which replica a consumer is sent to.
     pub replica_selector: ReplicaSelector,
     /// How many `acks=all` writes and `DeleteRecords` requests may wait for replication at once.
@@ -51,6 +65,11 @@ impl Default for ReplicationConfig {
         Self {
             replica_lag_time_max_ms: 30_000,
             replica_fetch_backoff_ms: 1_000,
+            replica_fetch_max_bytes: 1 << 20,
+            replica_fetch_response_max_bytes: 10 << 20,
+            replica_fetch_min_bytes: 1,
+            replica_fetch_wait_max_ms: 500,
+            min_insync_replicas: 1,
             replica_selector: ReplicaSelector::Leader,
             max_delayed_operations: 1_000_000,
         }
@@ -67,6 +86,11 @@ impl ReplicationConfig {
         let configs = [
             ("replica_lag_time_max_ms", self.replica_lag_time_max_ms, 2),
             ("replica_fetch_backoff_ms", self.replica_fetch_backoff_ms, 0),
+            ("replica_fetch_max_bytes", self.replica_fetch_max_bytes.into(), 0),
+            ("replica_fetch_response_max_bytes", self.replica_fetch_response_max_bytes.into(), 0),
+            ("replica_fetch_min_bytes", self.replica_fetch_min_bytes.into(), 0),
+            ("replica_fetch_wait_max_ms", self.replica_fetch_wait_max_ms.into(), 0),
+            ("min_insync_replicas", self.min_insync_replicas.into(), 1),
             ("max_delayed_operations", i64::from(self.max_delayed_operations), 1),
         ];
         let invalid = configs.into_iter().find(|(_, value, min)| value < min);

@@ -253,8 +253,9 @@ impl Partition {
         self.set_fetch_state(FetchState::BackingOff(deadline), cx);
     }
 
-    /// Whether the response to `fetch` applies to this partition.
-    pub(super) fn awaits(&self, fetch: &PendingFetch) -> bool {
+    /// Whether the response to `fetch` applies to this partition: the request contains it, and it
+    /// has not changed since.
+    pub fn awaits(&self, fetch: &PendingFetch) -> bool {
         self.leader_id == Some(fetch.leader_id)
             && self.follower().is_some_and(|follower| follower.is_request_current)
     }
@@ -264,7 +265,7 @@ impl Partition {
         self.leader_epoch == leader_epoch && self.is_in(FetchState::Busy)
     }
 
-    fn is_ready(&self) -> bool {
+    pub(super) fn is_ready(&self) -> bool {
         self.is_in(FetchState::Ready)
     }
 

@@ -53,6 +53,8 @@ pub struct LogUpdate {
     leader_epoch: i32,
     operation: LogOperation,
     append: Option<Append>,
+    /// -1 unless it is [set](Self::with_leader_start_offset).
+    leader_start_offset: i64,
 }
 
 /// What a [`LogUpdate`] does to the log.
@@ -83,6 +85,7 @@ pub enum LogOperation {
 /// What follows from the appended batches, and from the rest of their response.
 #[derive(Debug)]
 struct Append {
+    base_offset: i64,
     end_offset: i64,
     new_epochs: Vec<EpochEntry>,
     response: FetchedPartition,
@@ -92,6 +95,11 @@ impl LogUpdate {
     /// The partition.
     pub const fn key(&self) -> PartitionKey {
         self.key
+    }
+
+    /// The leader epoch in which the update was decided. It must not be executed in another.
+    pub const fn leader_epoch(&self) -> i32 {
+        self.leader_epoch
     }
 
     /// What to do to the log.
@@ -105,9 +113,22 @@ impl LogUpdate {
         self.append.as_ref().map_or(&[], |append| &append.new_epochs)
     }
 
+    /// Adds the log start offset of the leader's diverging response. If the update truncates the
+    /// log to or below it, the log then also starts at its new end.
+    ///
+    /// A leader knows no epochs below its start, so the follower's records there may never have
+    /// been committed. The follower may join the ISR with its next fetch, and be elected with them.
+    ///
+    /// Deviation: Kafka's follower keeps those records until it processes the next response.
+    pub const fn with_leader_start_offset(mut self, offset: i64) -> Self {
+        self.leader_start_offset = offset;
+        self
+    }
+
     pub(super) const fn truncation_to_high_watermark(partition: &Partition) -> Self {
         let operation = LogOperation::Truncate { end_offset: partition.log.high_watermark() };
-        Self { key: partition.key, leader_epoch: partition.leader_epoch, operation, append: None }
+        let Partition { key, leader_epoch, .. } = *partition;
+        Self { key, leader_epoch, operation, append: None, leader_start_offset: -1 }
     }
 }
 
@@ -257,7 +278,7 @@ impl ReplicaManager {
     ///
     /// [`LogWriteError::Superseded`].
     pub fn log_updated(&mut self, update: LogUpdate) -> Result<(), LogWriteError> {
-        let LogUpdate { key, leader_epoch, operation, append } = update;
+        let LogUpdate { key, leader_epoch, operation, append, leader_start_offset } = update;
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).filter(|it| it.leader_epoch == leader_epoch);
         let partition = partition.ok_or(LogWriteError::Superseded)?;
@@ -274,7 +295,17 @@ impl ReplicaManager {
         partition.change(&mut cx.effects, |log, changes| {
             match operation {
                 LogOperation::Append { .. } => {}
-                LogOperation::Truncate { end_offset } => log.truncate(end_offset, changes),
+                LogOperation::Truncate { end_offset } => {
+                    log.truncate(end_offset, changes);
+                    if end_offset <= leader_start_offset {
+                        log.set_high_watermark(end_offset, changes);
+                        let advanced = log.advance_start(end_offset, changes);
+                        debug_assert!(advanced.is_ok(), "the high watermark is there");
+                        // The diverged epoch now has no records. A later leader that still has
+                        // earlier ones would truncate the log below its high watermark for it.
+                        log.truncate(end_offset, changes);
+                    }
+                }
                 LogOperation::TruncateFully { start_offset, .. } => {
                     log.truncate_fully(start_offset, changes);
                 }
@@ -292,6 +323,49 @@ impl ReplicaManager {
             partition.follow_offsets(&append.response, cx);
         }
         Ok(())
+    }
+
+    /// Reports that the host has executed a log update, but has appended only the batches below
+    /// `end_offset`, or none, as when it lacks space. The partition backs off, and then fetches the
+    /// rest again.
+    ///
+    /// # Errors
+    ///
+    /// [`LogWriteError::Superseded`].
+    pub fn log_partly_updated(
+        &mut self,
+        mut update: LogUpdate,
+        end_offset: i64,
+        now: Monotonic,
+    ) -> Result<(), LogWriteError> {
+        let key = update.key;
+        update.append.take_if(|append| end_offset <= append.base_offset);
+        if let Some(append) = &mut update.append {
+            append.end_offset = append.end_offset.min(end_offset);
+            append.new_epochs.retain(|entry| entry.start_offset < end_offset);
+        }
+        self.log_updated(update)?;
+        if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
+            partition.back_off(&mut self.cx, now);
+        }
+        Ok(())
+    }
+
+    /// Reports that the host cannot execute a log update now, and has left the log unchanged. The
+    /// partition backs off, and its next fetch leads to the update again.
+    pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
+        let partition = self.partitions.get_mut(update.key);
+        match partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
+            // Without epochs no fetch would show that the log diverges.
+            Some(partition)
+                if partition.log.epochs().latest().is_none()
+                    && matches!(update.operation, LogOperation::Truncate { .. }) =>
+            {
+                self.log_update_failed(update);
+            }
+            Some(partition) => partition.back_off(&mut self.cx, now),
+            None => {}
+        }
     }
 
     /// Reports that a log update failed and left the log unchanged. The partition is not fetched
@@ -350,7 +424,8 @@ impl Partition {
         cx: &mut Context,
     ) -> LogUpdate {
         self.set_fetch_state(FetchState::Busy, cx);
-        LogUpdate { key: self.key, leader_epoch: self.leader_epoch, operation, append }
+        let Self { key, leader_epoch, .. } = *self;
+        LogUpdate { key, leader_epoch, operation, append, leader_start_offset: -1 }
     }
 
     fn list_offsets(&mut self, target: ListOffsetsTarget, cx: &mut Context) {
@@ -423,5 +498,6 @@ fn plan_append(
     } else {
         return Err(BatchError::Invalid("the first batch starts below the log end offset"));
     };
-    Ok(Some((operation, Append { end_offset: last_offset + 1, new_epochs, response: *response })))
+    let (base_offset, end_offset) = (start_offset, last_offset + 1);
+    Ok(Some((operation, Append { base_offset, end_offset, new_epochs, response: *response })))
 }

@@ -110,6 +110,21 @@ impl ReplicaManager {
         self.cx.broker_epoch = broker_epoch;
     }
 
+    /// This broker's id.
+    pub const fn broker_id(&self) -> i32 {
+        self.cx.broker_id
+    }
+
+    /// This broker's epoch; -1 until it is [set](Self::set_broker_epoch).
+    pub const fn broker_epoch(&self) -> i64 {
+        self.cx.broker_epoch
+    }
+
+    /// The config.
+    pub const fn config(&self) -> &ReplicationConfig {
+        &self.cx.config
+    }
+
     /// Applies a change of a broker, this one included. `None` means that it is not registered.
     /// O(watched partitions): idle ones do not depend on brokers.
     pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {

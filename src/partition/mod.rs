@@ -15,6 +15,8 @@
 //!
 //! # What a host calls
 //!
+//! `broker::Replication` makes these calls for a host whose logs are `broker::PartitionLog`s.
+//!
 //! | event | methods of [`ReplicaManager`] |
 //! | --- | --- |
 //! | startup | [`new`](ReplicaManager::new), [`open`](ReplicaManager::open) with the files of [`checkpoint`], [`set_broker_epoch`](ReplicaManager::set_broker_epoch) |
@@ -34,7 +36,6 @@
 //! # Example
 //!
 //! An `acks=all` write is acknowledged once the follower has fetched past it.
-//! `examples/replication.rs` runs both sides, with fetch sessions and a failover.
 //!
 //! ```
 //! use kafka_coordination::partition::{

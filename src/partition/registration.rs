@@ -185,7 +185,7 @@ impl Partition {
                 for follower in &mut leader.followers {
                     follower.start_epoch(keeps_positions, end_offset, now);
                 }
-                // Before any record, so that followers can be told where the previous epoch ends.
+                // Before any record, so that followers can learn where the previous epoch ends.
                 let entry = EpochEntry { epoch: self.leader_epoch, start_offset: end_offset };
                 self.change(&mut cx.effects, |log, changes| log.start_epoch(entry, changes));
             }

@@ -46,6 +46,11 @@ impl RemoteReplica {
         self.log_end_offset
     }
 
+    /// The broker epoch of its last fetch, or -1.
+    pub const fn broker_epoch(&self) -> i64 {
+        self.broker_epoch
+    }
+
     /// Whether it is in the ISR that the controller has confirmed.
     pub const fn is_in_isr(&self) -> bool {
         self.is_in_isr

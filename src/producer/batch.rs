@@ -2,9 +2,9 @@
 
 use core::cmp::Ordering;
 
-use crate::codec::{BatchHeader, HEADER, Reader, Record, RecordBatch, RecordBatchError};
-#[cfg(feature = "std")]
-use crate::codec::{Fixed, seal};
+use crate::codec::{
+    BatchHeader, Fixed, HEADER, Reader, Record, RecordBatch, RecordBatchError, seal,
+};
 use crate::time::Timestamp;
 
 /// The origin of the append.
@@ -278,7 +278,6 @@ fn versioned<'a>(
 
 /// The bytes of a marker's record: its length, attributes, timestamp and offset deltas, a key of 4
 /// bytes and a value of 6, each behind its length, and no headers.
-#[cfg(feature = "std")]
 const MARKER_RECORD: usize = 17;
 
 /// Returns the control batch that ends a transaction of that producer, equal to what Kafka's
@@ -298,8 +297,6 @@ const MARKER_RECORD: usize = 17;
 /// assert_eq!(batch.content, Content::Marker(marker));
 /// # Ok::<(), RecordBatchError>(())
 /// ```
-#[cfg(feature = "std")]
-#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 pub fn encode_marker(
     base_offset: i64,
     partition_leader_epoch: i32,

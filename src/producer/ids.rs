@@ -51,7 +51,7 @@ impl ProducerIdBlock {
     }
 
     /// The id at which the next block is requested, after nine tenths of this one.
-    fn asks_ahead_at(&self) -> i64 {
+    fn prefetch_at(&self) -> i64 {
         let length = i128::from(self.end) - i128::from(self.first);
         self.first + i64::try_from(length * 9 / 10).unwrap_or_default()
     }
@@ -94,7 +94,7 @@ pub struct ProducerIds {
     /// The host is to request it now.
     must_request: bool,
     /// No block is requested before this time.
-    rests_until: Option<Monotonic>,
+    backoff_until: Option<Monotonic>,
 }
 
 impl ProducerIds {
@@ -106,7 +106,7 @@ impl ProducerIds {
             next: None,
             is_asking: false,
             must_request: false,
-            rests_until: None,
+            backoff_until: None,
         }
     }
 
@@ -128,15 +128,15 @@ impl ProducerIds {
         };
         let id = self.next_id;
         self.next_id += 1;
-        if id == block.asks_ahead_at() {
+        if id == block.prefetch_at() {
             self.ask(now);
         }
         Ok(id)
     }
 
     fn ask(&mut self, now: Monotonic) {
-        let rests = self.rests_until.is_some_and(|until| now < until);
-        if !self.is_asking && self.next.is_none() && !rests {
+        let is_backing_off = self.backoff_until.is_some_and(|until| now < until);
+        if !self.is_asking && self.next.is_none() && !is_backing_off {
             (self.is_asking, self.must_request) = (true, true);
         }
     }
@@ -156,13 +156,13 @@ impl ProducerIds {
             return;
         }
         self.next = Some(block);
-        self.rests_until = None;
+        self.backoff_until = None;
     }
 
     /// An error came in place of a block, or the connection was lost. The next request waits for 50
     /// ms.
     pub const fn refused(&mut self, now: Monotonic) {
-        self.rests_until = Some(now.saturating_add(PAUSE_MS));
+        self.backoff_until = Some(now.saturating_add(PAUSE_MS));
         self.is_asking = false;
     }
 

@@ -15,19 +15,19 @@ use foldhash::fast::FixedState;
 /// order of their hashes, so that a table grows by copying from front to back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    places: Vec<Place>,
+    places: Vec<Position>,
     len: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C, align(8))]
-struct Place {
+struct Position {
     hash: u32,
     number: u32,
 }
 
 /// A place without a number.
-const FREE: Place = Place { hash: 0, number: u32::MAX };
+const FREE: Position = Position { hash: 0, number: u32::MAX };
 
 /// The fewest places of an index that is not empty.
 const LEAST: usize = 8;
@@ -60,12 +60,12 @@ impl Index {
     /// The first number with this hash that `is_it`.
     #[inline]
     pub(super) fn find(&self, hash: u32, is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        self.place_of(hash, is_it).map(|(_, number)| number)
+        self.position_of(hash, is_it).map(|(_, number)| number)
     }
 
     /// The first number with this hash that `is_it`, and its place.
     #[inline(always)]
-    fn place_of(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<(usize, u32)> {
+    fn position_of(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<(usize, u32)> {
         let mut at = self.home(hash);
         // Ends, as a quarter of the places is free.
         loop {
@@ -86,7 +86,7 @@ impl Index {
         if 4 * self.len >= 3 * self.places.len() {
             self.grow();
         }
-        self.put(Place { hash, number });
+        self.put(Position { hash, number });
         self.len += 1;
     }
 
@@ -101,7 +101,7 @@ impl Index {
     }
 
     #[inline]
-    fn put(&mut self, place: Place) {
+    fn put(&mut self, place: Position) {
         let mut at = self.home(place.hash);
         while let Some(other) = self.places.get_mut(at) {
             if other.number == FREE.number {
@@ -114,14 +114,14 @@ impl Index {
 
     /// Gives a thing another number.
     pub(super) fn renumber(&mut self, hash: u32, from: u32, to: u32) {
-        if let Some((at, _)) = self.place_of(hash, |number| number == from) {
-            self.set(at, Place { hash, number: to });
+        if let Some((at, _)) = self.position_of(hash, |number| number == from) {
+            self.set(at, Position { hash, number: to });
         }
     }
 
     /// Removes a number, if it is there.
     pub(super) fn remove(&mut self, hash: u32, number: u32) {
-        let Some((mut gap, _)) = self.place_of(hash, |it| it == number) else { return };
+        let Some((mut gap, _)) = self.position_of(hash, |it| it == number) else { return };
         self.len -= 1;
         let mut at = self.after(gap);
         while let Some(&place) = self.places.get(at).filter(|place| place.number != FREE.number) {
@@ -135,7 +135,7 @@ impl Index {
         self.set(gap, FREE);
     }
 
-    fn set(&mut self, at: usize, place: Place) {
+    fn set(&mut self, at: usize, place: Position) {
         if let Some(it) = self.places.get_mut(at) {
             *it = place;
         }

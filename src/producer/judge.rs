@@ -59,9 +59,10 @@ pub enum Verify {
     Off,
 }
 
-/// What [`judge`] goes by, beside the batch and the producer's entry.
+/// The append context in which [`judge`] validates a batch against its producer's entry.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the arguments of one function")]
+#[doc(alias = "AppendContext")]
 pub struct Circumstances<'a> {
     /// The origin of the append.
     pub origin: Origin,
@@ -91,7 +92,7 @@ impl Circumstances<'_> {
     }
 }
 
-/// Decides on a batch, given what is known of its producer ([`ProducerEntry::UNKNOWN`] if nothing):
+/// Validates a batch against its producer's entry ([`ProducerEntry::UNKNOWN`] if it has none):
 /// Kafka's `ProducerAppendInfo`, as a function of plain values. O(1).
 ///
 /// | check, in this order | client | coordinator | replication | raft leader |
@@ -114,6 +115,7 @@ impl Circumstances<'_> {
 /// [`TooManyProducers`](ProducerAppendError::TooManyProducers) and
 /// [`Superseded`](ProducerAppendError::Superseded).
 #[inline]
+#[doc(alias = "validate")]
 pub fn judge(
     entry: &ProducerEntry,
     batch: &ProducerBatch,

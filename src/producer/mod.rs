@@ -47,7 +47,8 @@
 //!     }
 //!     // The log writes the batch here. If it fails, return: dropping `append` changes nothing.
 //!     states.commit(append, now).map_err(|_| ProducerAppendError::Superseded)?;
-//!     // A transaction that the batch ended holds the last stable offset until it is confirmed.
+//!     // A transaction that the batch ended holds the last stable offset until it is confirmed
+//!     // here, and then until `on_high_watermark` reports that its marker is replicated.
 //!     while let Some((transaction, _last_stable_offset)) = states.next_completed() {
 //!         if transaction.is_aborted {
 //!             // The log writes both to its transaction index here.
@@ -228,19 +229,15 @@ mod table;
 mod transactions;
 mod verification;
 
-#[cfg(feature = "std")]
-pub use crate::codec::encode_records;
 pub use crate::codec::{
     BatchHeader, Compression, Record, RecordBatch, RecordBatchError, Records, TimestampType,
+    encode_records,
 };
 pub use crate::transaction_version::TransactionVersion;
 pub use append::{Append, HeldAppend};
-#[cfg(feature = "std")]
-#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
-pub use batch::encode_marker;
 pub use batch::{
     Content, EndMarker, MAX_SEQUENCE, MarkerKind, NO_SEQUENCE, Origin, Position, ProducerBatch,
-    compare, decrement, follows, increment, last_sequence,
+    compare, decrement, encode_marker, follows, increment, last_sequence,
 };
 pub use config::{ExpiryTime, ProducerConfig, ProducerConfigError};
 pub use entry::{
@@ -254,11 +251,9 @@ pub use judge::{
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };
-#[cfg(feature = "std")]
-#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
-pub use snapshot::{ProducerSnapshotError, Snapshot, encode_snapshot};
 pub use snapshot::{
-    SnapshotEntry, deleted_snapshot_file_name, snapshot_file_name, snapshot_offset,
+    ProducerSnapshotError, Snapshot, SnapshotEntry, deleted_snapshot_file_name, encode_snapshot,
+    snapshot_file_name, snapshot_offset,
 };
 pub use states::{CommitError, ProducerStates};
 pub use stats::ProducerStats;
@@ -289,7 +284,6 @@ pub use judge::ProducerVerdict as Verdict;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerLoadError`")]
 pub use recovery::ProducerLoadError as LoadError;
-#[cfg(feature = "std")]
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerSnapshotError`")]
 pub use snapshot::ProducerSnapshotError as SnapshotError;

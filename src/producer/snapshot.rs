@@ -3,13 +3,15 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
+
+use thiserror::Error;
 
 use super::batch::NO_SEQUENCE;
 use super::entry::{BatchWindow, CachedBatch, NO_OFFSET, ProducerEntry};
+use super::states::ProducerStates;
+use crate::codec::{Fixed, Reader, crc32c};
 use crate::time::Timestamp;
-
-#[cfg(feature = "std")]
-pub use bytes::{ProducerSnapshotError, Snapshot, encode_snapshot};
 
 const SUFFIX: &str = ".snapshot";
 
@@ -100,213 +102,196 @@ impl From<&SnapshotEntry> for ProducerEntry {
     }
 }
 
-#[cfg(feature = "std")]
-mod bytes {
-    use alloc::vec::Vec;
+/// The only version.
+const VERSION: i16 = 1;
 
-    use thiserror::Error;
+/// The bytes of version, checksum and count.
+const HEADER: usize = 10;
 
-    use super::super::states::ProducerStates;
-    use super::SnapshotEntry;
-    use crate::codec::{Fixed, Reader};
+/// Where the bytes start that the checksum covers.
+const CHECKED_FROM: usize = 6;
 
-    /// The only version.
-    const VERSION: i16 = 1;
+/// The bytes of a producer.
+const ENTRY: usize = 46;
 
-    /// The bytes of version, checksum and count.
-    const HEADER: usize = 10;
-
-    /// Where the bytes start that the checksum covers.
-    const CHECKED_FROM: usize = 6;
-
-    /// The bytes of a producer.
-    const ENTRY: usize = 46;
-
-    /// Why bytes are not a snapshot. The host deletes the file and tries an older one.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-    #[allow(missing_docs, reason = "the message of each variant says what its fields are")]
-    #[non_exhaustive]
-    pub enum ProducerSnapshotError {
-        /// The snapshot is shorter than a header, or than its number of producers takes.
-        #[error("{actual} bytes, of at least {expected}")]
-        Truncated { expected: u64, actual: usize },
-        /// Bytes follow the last producer.
-        ///
-        /// Deviation: Kafka accepts them if the checksum covers them.
-        #[error("{actual} bytes, of {expected}")]
-        Trailing { expected: u64, actual: usize },
-        /// The version is not 1.
-        #[error("version {version}")]
-        Version { version: i16 },
-        /// The number of producers is negative.
-        #[error("{count} producers")]
-        Count { count: i32 },
-        /// The checksum is wrong.
-        #[error("checksum {expected:08x}, but the bytes have {actual:08x}")]
-        Checksum { expected: u32, actual: u32 },
-        /// A number of a producer is below the one that stands for "none".
-        ///
-        /// Deviation: Kafka accepts it if the checksum is right.
-        #[error("{field} of producer {producer_id} is {value}")]
-        Field { producer_id: i64, field: &'static str, value: i64 },
-    }
-
-    /// The checked bytes of a snapshot.
+/// Why bytes are not a snapshot. The host deletes the file and tries an older one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[non_exhaustive]
+pub enum ProducerSnapshotError {
+    /// The snapshot is shorter than a header, or than its number of producers takes.
+    #[error("{actual} bytes, of at least {expected}")]
+    Truncated { expected: u64, actual: usize },
+    /// Bytes follow the last producer.
     ///
-    /// ```
-    /// use kafka_coordination::producer::{ProducerSnapshotError, Snapshot};
+    /// Deviation: Kafka accepts them if the checksum covers them.
+    #[error("{actual} bytes, of {expected}")]
+    Trailing { expected: u64, actual: usize },
+    /// The version is not 1.
+    #[error("version {version}")]
+    Version { version: i16 },
+    /// The number of producers is negative.
+    #[error("{count} producers")]
+    Count { count: i32 },
+    /// The checksum is wrong.
+    #[error("checksum {expected:08x}, but the bytes have {actual:08x}")]
+    Checksum { expected: u32, actual: u32 },
+    /// A number of a producer is below the one that stands for "none".
     ///
-    /// let bytes = [0, 1, 0x48, 0x67, 0x4b, 0xc7, 0, 0, 0, 0];
-    /// assert_eq!(Snapshot::parse(&bytes)?.len(), 0);
-    /// assert!(Snapshot::parse(&bytes[..9]).is_err());
-    /// # Ok::<(), ProducerSnapshotError>(())
-    /// ```
-    #[derive(Clone, Copy, Debug)]
-    pub struct Snapshot<'a> {
-        entries: &'a [[u8; ENTRY]],
+    /// Deviation: Kafka accepts it if the checksum is right.
+    #[error("{field} of producer {producer_id} is {value}")]
+    Field { producer_id: i64, field: &'static str, value: i64 },
+}
+
+/// The checked bytes of a snapshot.
+///
+/// ```
+/// use kafka_coordination::producer::{ProducerSnapshotError, Snapshot};
+///
+/// let bytes = [0, 1, 0x48, 0x67, 0x4b, 0xc7, 0, 0, 0, 0];
+/// assert_eq!(Snapshot::parse(&bytes)?.len(), 0);
+/// assert!(Snapshot::parse(&bytes[..9]).is_err());
+/// # Ok::<(), ProducerSnapshotError>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Snapshot<'a> {
+    entries: &'a [[u8; ENTRY]],
+}
+
+impl<'a> Snapshot<'a> {
+    /// Checks the bytes of a snapshot file. Copies and allocates nothing. O(bytes).
+    ///
+    /// [`ProducerStates::load_snapshot`] finds producers that contradict one another.
+    ///
+    /// # Errors
+    /// [`ProducerSnapshotError`].
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, ProducerSnapshotError> {
+        let actual = bytes.len();
+        let truncated = ProducerSnapshotError::Truncated { expected: HEADER as u64, actual };
+        let (header, body) = bytes.split_first_chunk::<HEADER>().ok_or(truncated)?;
+        let mut header = Reader::new(header);
+        let version = header.int16("version").unwrap_or_default();
+        if version != VERSION {
+            return Err(ProducerSnapshotError::Version { version });
+        }
+        let checksum = header.int32("checksum").unwrap_or_default().cast_unsigned();
+        let count = header.int32("count").unwrap_or_default();
+        let producers = u64::try_from(count).map_err(|_| ProducerSnapshotError::Count { count })?;
+        let expected = HEADER as u64 + producers * ENTRY as u64;
+        if (actual as u64) < expected {
+            return Err(ProducerSnapshotError::Truncated { expected, actual });
+        }
+        let (entries, rest) = body.as_chunks::<ENTRY>();
+        if actual as u64 > expected || !rest.is_empty() {
+            return Err(ProducerSnapshotError::Trailing { expected, actual });
+        }
+        let actual = crc32c(&[bytes.get(CHECKED_FROM..).unwrap_or_default()]);
+        if actual != checksum {
+            return Err(ProducerSnapshotError::Checksum { expected: checksum, actual });
+        }
+        let snapshot = Self { entries };
+        snapshot.iter().try_for_each(|entry| check(&entry))?;
+        Ok(snapshot)
     }
 
-    impl<'a> Snapshot<'a> {
-        /// Checks the bytes of a snapshot file. Copies and allocates nothing. O(bytes).
-        ///
-        /// [`ProducerStates::load_snapshot`] finds producers that contradict one another.
-        ///
-        /// # Errors
-        /// [`ProducerSnapshotError`].
-        pub fn parse(bytes: &'a [u8]) -> Result<Self, ProducerSnapshotError> {
-            let actual = bytes.len();
-            let truncated = ProducerSnapshotError::Truncated { expected: HEADER as u64, actual };
-            let (header, body) = bytes.split_first_chunk::<HEADER>().ok_or(truncated)?;
-            let mut header = Reader::new(header);
-            let version = header.int16("version").unwrap_or_default();
-            if version != VERSION {
-                return Err(ProducerSnapshotError::Version { version });
-            }
-            let checksum = header.int32("checksum").unwrap_or_default().cast_unsigned();
-            let count = header.int32("count").unwrap_or_default();
-            let producers =
-                u64::try_from(count).map_err(|_| ProducerSnapshotError::Count { count })?;
-            let expected = HEADER as u64 + producers * ENTRY as u64;
-            if (actual as u64) < expected {
-                return Err(ProducerSnapshotError::Truncated { expected, actual });
-            }
-            let (entries, rest) = body.as_chunks::<ENTRY>();
-            if actual as u64 > expected || !rest.is_empty() {
-                return Err(ProducerSnapshotError::Trailing { expected, actual });
-            }
-            let actual = crc32c::crc32c(bytes.get(CHECKED_FROM..).unwrap_or_default());
-            if actual != checksum {
-                return Err(ProducerSnapshotError::Checksum { expected: checksum, actual });
-            }
-            let snapshot = Self { entries };
-            snapshot.iter().try_for_each(|entry| check(&entry))?;
-            Ok(snapshot)
-        }
-
-        /// The number of producers.
-        pub const fn len(&self) -> usize {
-            self.entries.len()
-        }
-
-        /// Whether there are none.
-        pub const fn is_empty(&self) -> bool {
-            self.entries.is_empty()
-        }
-
-        /// The producers in the order of the bytes.
-        pub fn iter(&self) -> impl ExactSizeIterator<Item = SnapshotEntry> + use<'a> {
-            self.entries.iter().map(read)
-        }
+    /// The number of producers.
+    pub const fn len(&self) -> usize {
+        self.entries.len()
     }
 
-    fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
-        let SnapshotEntry { producer_id, .. } = *entry;
-        // Each number with the least that it may be.
-        let fields = [
-            ("producer id", producer_id, 0),
-            ("epoch", entry.producer_epoch.into(), -1),
-            ("last sequence", entry.last_sequence.into(), -1),
-            ("last offset", entry.last_offset, -1),
-            ("offset delta", entry.offset_delta.into(), 0),
-            ("transaction first offset", entry.current_txn_first_offset, -1),
-        ];
-        match fields.into_iter().find(|&(_, value, least)| value < least) {
-            Some((field, value, _)) => {
-                Err(ProducerSnapshotError::Field { producer_id, field, value })
-            }
-            None => Ok(()),
-        }
+    /// Whether there are none.
+    pub const fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
-    /// Appends to `out` the bytes of a snapshot of these producers, in their order: of the first
-    /// 2147483647, as the format can count no more.
-    pub fn encode_snapshot(
-        entries: impl ExactSizeIterator<Item = SnapshotEntry>,
-        out: &mut Vec<u8>,
-    ) {
-        let start = out.len();
-        out.reserve_exact(HEADER + entries.len() * ENTRY);
-        out.extend_from_slice(&VERSION.to_be_bytes());
-        out.extend_from_slice(&[0; HEADER - 2]);
-        let mut count = 0_i32;
-        for entry in entries.take(i32::MAX as usize) {
-            out.extend_from_slice(&write(&entry));
-            count += 1;
-        }
-        if let Some(place) = out.get_mut(start + CHECKED_FROM..start + HEADER) {
-            place.copy_from_slice(&count.to_be_bytes());
-        }
-        let checksum = crc32c::crc32c(out.get(start + CHECKED_FROM..).unwrap_or_default());
-        if let Some(place) = out.get_mut(start + 2..start + CHECKED_FROM) {
-            place.copy_from_slice(&checksum.to_be_bytes());
-        }
+    /// The producers in the order of the bytes.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = SnapshotEntry> + use<'a> {
+        self.entries.iter().map(read)
     }
+}
 
-    impl ProducerStates {
-        /// Appends to `out` the bytes of a snapshot of all producers, by ascending id: those that
-        /// Kafka writes for these producers in that order. O(n) if they came in that order, else
-        /// O(n log n).
-        ///
-        /// The host writes them to a file with the [name](super::snapshot_file_name) of the offset
-        /// that is [due](Self::snapshot_due), and then calls
-        /// [`snapshot_written`](Self::snapshot_written). The log's lock is not needed for the file.
-        pub fn encode_snapshot(&self, out: &mut Vec<u8>) {
-            let slots = self.table.sorted();
-            let entries = slots.iter().map(|&slot| {
-                let producer_id = self.table.id(slot).unwrap_or_default();
-                SnapshotEntry::new(producer_id, self.entry(Some(slot)))
-            });
-            encode_snapshot(entries, out);
-        }
+fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
+    let SnapshotEntry { producer_id, .. } = *entry;
+    // Each number with the least that it may be.
+    let fields = [
+        ("producer id", producer_id, 0),
+        ("epoch", entry.producer_epoch.into(), -1),
+        ("last sequence", entry.last_sequence.into(), -1),
+        ("last offset", entry.last_offset, -1),
+        ("offset delta", entry.offset_delta.into(), 0),
+        ("transaction first offset", entry.current_txn_first_offset, -1),
+    ];
+    match fields.into_iter().find(|&(_, value, least)| value < least) {
+        Some((field, value, _)) => Err(ProducerSnapshotError::Field { producer_id, field, value }),
+        None => Ok(()),
     }
+}
 
-    #[inline]
-    fn write(entry: &SnapshotEntry) -> [u8; ENTRY] {
-        Fixed::new()
-            .put(entry.producer_id.to_be_bytes())
-            .put(entry.producer_epoch.to_be_bytes())
-            .put(entry.last_sequence.to_be_bytes())
-            .put(entry.last_offset.to_be_bytes())
-            .put(entry.offset_delta.to_be_bytes())
-            .put(entry.timestamp.to_be_bytes())
-            .put(entry.coordinator_epoch.to_be_bytes())
-            .put(entry.current_txn_first_offset.to_be_bytes())
-            .bytes()
+/// Appends to `out` the bytes of a snapshot of these producers, in their order: of the first
+/// 2147483647, as the format can count no more.
+pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.reserve_exact(HEADER + entries.len() * ENTRY);
+    out.extend_from_slice(&VERSION.to_be_bytes());
+    out.extend_from_slice(&[0; HEADER - 2]);
+    let mut count = 0_i32;
+    for entry in entries.take(i32::MAX as usize) {
+        out.extend_from_slice(&write(&entry));
+        count += 1;
     }
+    if let Some(place) = out.get_mut(start + CHECKED_FROM..start + HEADER) {
+        place.copy_from_slice(&count.to_be_bytes());
+    }
+    let checksum = crc32c(&[out.get(start + CHECKED_FROM..).unwrap_or_default()]);
+    if let Some(place) = out.get_mut(start + 2..start + CHECKED_FROM) {
+        place.copy_from_slice(&checksum.to_be_bytes());
+    }
+}
 
-    /// Reads a producer. The bytes are as many as its fields take.
-    #[inline]
-    fn read(bytes: &[u8; ENTRY]) -> SnapshotEntry {
-        let mut fields = Reader::new(bytes);
-        SnapshotEntry {
-            producer_id: fields.int64("producer id").unwrap_or_default(),
-            producer_epoch: fields.int16("epoch").unwrap_or_default(),
-            last_sequence: fields.int32("last sequence").unwrap_or_default(),
-            last_offset: fields.int64("last offset").unwrap_or_default(),
-            offset_delta: fields.int32("offset delta").unwrap_or_default(),
-            timestamp: fields.int64("timestamp").unwrap_or_default(),
-            coordinator_epoch: fields.int32("coordinator epoch").unwrap_or_default(),
-            current_txn_first_offset: fields.int64("transaction first offset").unwrap_or_default(),
-        }
+impl ProducerStates {
+    /// Appends to `out` the bytes of a snapshot of all producers, by ascending id: those that
+    /// Kafka writes for these producers in that order. O(n) if they came in that order, else
+    /// O(n log n).
+    ///
+    /// The host writes them to a file with the [name](snapshot_file_name) of the offset
+    /// that is [due](Self::snapshot_due), and then calls
+    /// [`snapshot_written`](Self::snapshot_written). The log's lock is not needed for the file.
+    pub fn encode_snapshot(&self, out: &mut Vec<u8>) {
+        let slots = self.table.sorted();
+        let entries = slots.iter().map(|&slot| {
+            let producer_id = self.table.id(slot).unwrap_or_default();
+            SnapshotEntry::new(producer_id, self.entry(Some(slot)))
+        });
+        encode_snapshot(entries, out);
+    }
+}
+
+#[inline]
+fn write(entry: &SnapshotEntry) -> [u8; ENTRY] {
+    Fixed::new()
+        .put(entry.producer_id.to_be_bytes())
+        .put(entry.producer_epoch.to_be_bytes())
+        .put(entry.last_sequence.to_be_bytes())
+        .put(entry.last_offset.to_be_bytes())
+        .put(entry.offset_delta.to_be_bytes())
+        .put(entry.timestamp.to_be_bytes())
+        .put(entry.coordinator_epoch.to_be_bytes())
+        .put(entry.current_txn_first_offset.to_be_bytes())
+        .bytes()
+}
+
+/// Reads a producer. The bytes are as many as its fields take.
+#[inline]
+fn read(bytes: &[u8; ENTRY]) -> SnapshotEntry {
+    let mut fields = Reader::new(bytes);
+    SnapshotEntry {
+        producer_id: fields.int64("producer id").unwrap_or_default(),
+        producer_epoch: fields.int16("epoch").unwrap_or_default(),
+        last_sequence: fields.int32("last sequence").unwrap_or_default(),
+        last_offset: fields.int64("last offset").unwrap_or_default(),
+        offset_delta: fields.int32("offset delta").unwrap_or_default(),
+        timestamp: fields.int64("timestamp").unwrap_or_default(),
+        coordinator_epoch: fields.int32("coordinator epoch").unwrap_or_default(),
+        current_txn_first_offset: fields.int64("transaction first offset").unwrap_or_default(),
     }
 }

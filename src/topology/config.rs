@@ -111,6 +111,24 @@ impl TopologyConfig {
         self
     }
 
+    /// Checks that no value would be raised or capped to fit another. Call it at startup.
+    ///
+    /// # Errors
+    /// [`TopologyConfigError::OutOfRange`] for a lifetime or call timeout of 0, a call timeout below
+    /// the lifetime, and a longest backoff window below the first.
+    pub fn validate(&self) -> Result<(), TopologyConfigError> {
+        let at_least = |name, value: u32, min: u32| {
+            (value >= min).then_some(()).ok_or(TopologyConfigError::OutOfRange { name, value, min })
+        };
+        if let Plugin::Present(Fencing::Lifetime { lifetime_ms }) = self.plugin {
+            at_least("lifetime_ms", lifetime_ms, 1)?;
+        }
+        if let Some(timeout_ms) = self.call_timeout_ms {
+            at_least("call_timeout_ms", timeout_ms, self.quarantine_ms().max(1))?;
+        }
+        at_least("backoff.max_ms", self.backoff.max_ms, self.backoff.initial_ms)
+    }
+
     /// How long a call may take, in milliseconds.
     pub(super) fn timeout_ms(&self) -> u32 {
         let timeout_ms = match self.plugin {
@@ -131,9 +149,26 @@ impl TopologyConfig {
         }
     }
 
-    pub(super) const fn has_plugin(&self) -> bool {
+    /// Whether there is a plugin.
+    pub const fn has_plugin(&self) -> bool {
         matches!(self.plugin, Plugin::Present(_))
     }
+}
+
+/// Why [`TopologyConfig::validate`] rejects a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TopologyConfigError {
+    /// A number is too small.
+    #[error("{name} is {value}, but must be at least {min}")]
+    OutOfRange {
+        /// The config's name.
+        name: &'static str,
+        /// The rejected value.
+        value: u32,
+        /// The minimum, given the other values.
+        min: u32,
+    },
 }
 
 /// The lengths of windows. The defaults are Kafka's constants.

@@ -213,7 +213,9 @@ mod config;
 mod plugin;
 mod stored_epoch;
 
-pub use config::{BackoffConfig, BackoffConfigError, Fencing, Plugin, TopologyConfig};
+pub use config::{
+    BackoffConfig, BackoffConfigError, Fencing, Plugin, TopologyConfig, TopologyConfigError,
+};
 pub use manager::{TopologyLoadError, TopologyManager};
 
 pub use deletion::{ClassicJoin, Cleanup};
@@ -231,7 +233,9 @@ pub use plugin::SetOutcome;
 pub use push::settle;
 pub use stored_epoch::{Caller, Mark, after_delete, after_refusal, after_set, mark};
 
-pub use state::{CallState, ShardState, TopologyCounters, TopologyState, TopologyStateError};
+pub use state::{
+    CallState, ShardState, TopologyCounters, TopologyState, TopologyStateError, TopologyStats,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `TopologyEffect`")]

@@ -138,6 +138,11 @@ impl TopologyEffect {
 pub struct OperationId(pub(super) u64);
 
 impl OperationId {
+    /// The operation with this [number](Self::number).
+    pub const fn from_number(number: u64) -> Self {
+        Self(number)
+    }
+
     /// The number of the operation, counted from 0.
     pub const fn number(self) -> u64 {
         self.0

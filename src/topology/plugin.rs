@@ -205,6 +205,10 @@ pub(super) struct Calls {
 }
 
 impl Calls {
+    pub(super) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
     pub(super) fn insert(&mut self, token: Token, call: PendingCall) {
         self.ends.insert((call.ends, token));
         self.calls.insert(token, call);

@@ -50,6 +50,22 @@ pub struct TopologyState {
     pub counters: TopologyCounters,
 }
 
+/// The metrics of a [`TopologyManager`]: what it holds now, and its counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopologyStats {
+    /// The pushes, deletions, conversions and cleanups in progress.
+    pub operations: u64,
+    /// The plugin calls whose result is awaited.
+    pub plugin_calls: u64,
+    /// The backoff windows of pushes and conversions, elapsed or not.
+    pub backoff_windows: u64,
+    /// The groups that the next cleanup checks.
+    pub cleanup_candidates: u64,
+    /// Kafka's counters.
+    pub counters: TopologyCounters,
+}
+
 /// Kafka's metrics `streams-group-topology-description-*`, counted from the creation of the
 /// manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -219,6 +235,17 @@ impl TopologyManager {
     /// What has happened since the creation of the manager: Kafka's metrics.
     pub const fn counters(&self) -> &TopologyCounters {
         &self.counters
+    }
+
+    /// The manager's metrics. O(1).
+    pub fn stats(&self) -> TopologyStats {
+        TopologyStats {
+            operations: self.operation_count() as u64,
+            plugin_calls: self.calls.len() as u64,
+            backoff_windows: self.pushes.len().saturating_add(self.conversions.len()) as u64,
+            cleanup_candidates: self.uncleaned_count() as u64,
+            counters: self.counters,
+        }
     }
 
     /// The whole state. `None` while effects wait to be polled. O(n log n).

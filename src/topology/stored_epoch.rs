@@ -83,10 +83,11 @@ impl StoredEpoch {
     const NONE: i32 = -1;
     const UNCERTAIN: i32 = -2;
 
-    /// Whether a member is asked for the description of the group's `current` topology.
+    /// Whether the description of the group's `current` topology is required from a member.
     ///
     /// That is the case for every other stored epoch, also for a higher one, because the plugin is
     /// only asked for the current epoch.
+    #[doc(alias = "is_description_required")]
     pub fn wants_push(self, current: TopologyEpoch) -> bool {
         self != Self::Held(current)
     }

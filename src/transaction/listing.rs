@@ -97,7 +97,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// Kafka's sweeps, one by one, and what is in memory only.
+/// Kafka's periodic tasks, one by one, and what is in memory only.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Inspect<'c>(&'c mut TransactionCoordinator);

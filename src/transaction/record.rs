@@ -8,8 +8,8 @@ use super::entry::{
     TransactionValues, is_same, sort_partitions,
 };
 use crate::codec::{
-    HEADER as BATCH_HEADER, Malformed, Reader, put_compact_count, put_compact_text, put_count,
-    put_tag, put_text, put_uvarint,
+    HEADER as BATCH_HEADER, Malformed, Reader, put_compact_count, put_compact_string, put_count,
+    put_string, put_tag, put_uvarint,
 };
 use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
@@ -74,7 +74,7 @@ impl From<Malformed> for TransactionRecordError {
 /// Appends the key of an id's records to `out`.
 pub fn encode_transaction_key(transactional_id: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(&KEY_VERSION.to_be_bytes());
-    put_text(Some(transactional_id.as_bytes()), out);
+    put_string(Some(transactional_id.as_bytes()), out);
 }
 
 /// The transactional id that a key names.
@@ -87,7 +87,7 @@ pub fn decode_transaction_key(key: &[u8]) -> Result<&str, TransactionRecordError
     if version != KEY_VERSION {
         return Err(TransactionRecordError::Version { part: "key", version });
     }
-    Ok(reader.text("transactional id")?)
+    Ok(reader.string("transactional id")?)
 }
 
 /// Appends to `out` the value of the record for a change of an entry. O(partitions).
@@ -173,9 +173,9 @@ fn put_partitions<const FLEXIBLE: bool>(
     while let Some(topic) = first_topic(kept, added) {
         topics += 1;
         if FLEXIBLE {
-            put_compact_text(Some(topic), out);
+            put_compact_string(Some(topic), out);
         } else {
-            put_text(Some(topic.as_bytes()), out);
+            put_string(Some(topic.as_bytes()), out);
         }
         let (kept, added) = (split_topic(&mut kept, topic), split_topic(&mut added, topic));
         put_length::<FLEXIBLE>(kept.len() + added.len(), out);
@@ -326,7 +326,7 @@ fn read_partitions(
     };
     for _ in 0..topics {
         let field = "topic";
-        let topic = if is_flexible { reader.compact_text(field) } else { reader.text(field) };
+        let topic = if is_flexible { reader.compact_string(field) } else { reader.string(field) };
         let topic = topic_name(topic?);
         let field = "partitions of a topic";
         for _ in 0..count(reader, 4, field)?.ok_or_else(|| null(field))? {

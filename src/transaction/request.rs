@@ -51,7 +51,7 @@ pub struct InitProducerId<'a> {
     pub enable_two_phase_commit: bool,
     /// Whether to keep a prepared transaction. Such a request is refused, as in Kafka 4.4.
     pub keep_prepared: bool,
-    /// The producer that the client believes to be. `None` if both its id and its epoch are -1.
+    /// The producer that the client presents. `None` if both its id and its epoch are -1.
     pub expected: Option<ProducerKey>,
 }
 

@@ -124,15 +124,15 @@ impl Deadlines {
 
 /// Ids by the time of their last change, in steps of some minutes.
 ///
-/// An id moves to its step when a sweep checks it, not whenever it is used. Until then it is in an
+/// An id moves to its step when an expiration pass checks it, not whenever it is used. Until then it is in an
 /// earlier one.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
     /// A step has 2^`width` milliseconds.
     width: u32,
     steps: BTreeMap<i32, Vec<u32>>,
-    /// The steps that the running sweep still has to check.
-    sweep: VecDeque<(i32, vec::IntoIter<u32>)>,
+    /// The steps that the running pass still has to check.
+    pending: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
 
 impl ExpirationOrder {
@@ -140,7 +140,7 @@ impl ExpirationOrder {
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Steps of four seconds are the shortest whose indexes have 32 bits.
         let width = (expiration_ms / 256).max(1).ilog2().max(12);
-        Self { width, steps: BTreeMap::new(), sweep: VecDeque::new() }
+        Self { width, steps: BTreeMap::new(), pending: VecDeque::new() }
     }
 
     fn step(&self, time: Timestamp) -> i32 {
@@ -161,25 +161,25 @@ impl ExpirationOrder {
         }
     }
 
-    /// Starts a sweep over all steps up to that of `time`, unless one is running.
-    fn start_sweep(&mut self, time: Timestamp) {
+    /// Starts a pass over all steps up to that of `time`, unless one is running.
+    fn start_expiration(&mut self, time: Timestamp) {
         let last = self.step(time);
-        if self.sweep.is_empty() {
+        if self.pending.is_empty() {
             while let Some(first) = self.steps.first_entry().filter(|first| *first.key() <= last) {
                 let (step, ids) = first.remove_entry();
-                self.sweep.push_back((step, ids.into_iter()));
+                self.pending.push_back((step, ids.into_iter()));
             }
         }
     }
 
-    /// The next id of the sweep, with the step in which it was.
-    fn next_in_sweep(&mut self) -> Option<(i32, u32)> {
+    /// The next id of the pass, with the step in which it was.
+    fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
-            let (step, ids) = self.sweep.front_mut()?;
+            let (step, ids) = self.pending.front_mut()?;
             if let Some(id) = ids.next() {
                 return Some((*step, id));
             }
-            self.sweep.pop_front();
+            self.pending.pop_front();
         }
     }
 }
@@ -249,13 +249,13 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes tombstones for the next chunk of unused ids. Returns whether the sweep is finished.
+    /// Writes tombstones for the next chunk of unused ids. Returns whether the pass is finished.
     pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
         let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER);
-        self.used.start_sweep(limit);
+        self.used.start_expiration(limit);
         for _ in 0..EXPIRATION_CHUNK {
-            let Some((step, id)) = self.used.next_in_sweep() else { break };
+            let Some((step, id)) = self.used.next_to_check() else { break };
             let Some(metadata) = self.ids.get_mut(id).filter(|it| it.used == step) else {
                 continue;
             };
@@ -277,6 +277,6 @@ impl TransactionCoordinator {
         if !expired.is_empty() {
             self.write_tombstones(expired, env);
         }
-        self.used.sweep.is_empty()
+        self.used.pending.is_empty()
     }
 }

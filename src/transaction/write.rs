@@ -215,7 +215,7 @@ impl TransactionCoordinator {
                     self.remove_id(id);
                 }
             }
-            // The next sweep tries again.
+            // The next expiration pass tries again.
             (Some(Content::Tombstones(ids)), Err(code)) => {
                 warn!(ids = ids.len(), %code, "tombstones of transactional ids refused");
                 for id in ids {

@@ -2,6 +2,7 @@
 
 use super::encode::malformed;
 use super::fields::settle;
+use super::streams::StreamsApi;
 use super::{WireError, guard};
 use bytes::Bytes;
 use core::fmt::Display;
@@ -134,7 +135,7 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 
 /// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
 /// it. The decoded request and most responses grow with this number, so a host can budget its
-/// memory by it.
+/// memory by it. It also takes the requests of [streams groups](super::streams).
 ///
 /// O(fields and elements of the request). Allocates nothing.
 ///
@@ -153,7 +154,9 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 /// ```
 pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
     let Preamble { api_key, api_version, .. } = Preamble::read(request)?;
-    Ok(guard::check_request(request, api_key, api_version)?.elements())
+    let is_streams = StreamsApi::from_key(api_key).is_some();
+    let check = if is_streams { guard::check_streams_request } else { guard::check_request };
+    Ok(check(request, api_key, api_version)?.elements())
 }
 
 /// Decodes a response to a fetch request of this version, header and body, under the same checks

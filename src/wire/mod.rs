@@ -2,11 +2,14 @@
 //!
 //! [`decode_request`] decodes the requests of the APIs that [`request_versions`] has: about half of
 //! Kafka's, among them those of producers, consumers, groups, transactions, topics and the quorum.
-//! It has none for SASL, quotas, share groups or streams groups. For these APIs it accepts what
-//! Apache Kafka 4.4.0 accepts, without letting the client choose how much memory that takes.
+//! It has none for SASL, quotas or share groups, and streams groups are in [`streams`]. It accepts
+//! what Apache Kafka 4.4.0 accepts, without letting the client choose how much memory that takes.
 //! [`encode_response`] encodes the response at the request's version. [`decode_response`] and
 //! [`encode_request`] are the client's side.
 //! [`fields`] has what the types of `kafka-protocol` lack.
+//!
+//! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
+//! The crates [`kafka_protocol`] and [`bytes`] are re-exported, in the versions that `wire` uses.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
 //! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With
@@ -17,6 +20,7 @@
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 pub mod cluster;
+pub mod dispatch;
 pub mod fetch;
 pub mod fields;
 pub mod group;
@@ -26,12 +30,15 @@ pub mod kraft;
 pub mod partition;
 #[doc(hidden)]
 pub mod producer;
+pub mod streams;
 pub mod transaction;
 
 mod decode;
 mod encode;
 mod error;
 mod guard;
+
+pub use {bytes, kafka_protocol};
 
 pub use decode::{
     MAX_AMPLIFICATION, Preamble, decode_fetch_response, decode_request, decode_response,

@@ -1,4 +1,4 @@
-//! Members of a classic group that only say that they are alive, and a group that rebalances.
+//! Heartbeats and rebalances of a classic group.
 
 use crate::allocations;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use kafka_coordination::group::{
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 
-/// Calls a coordinator whose log takes all at once. Returns the last answer.
+/// Calls a coordinator whose log commits every write immediately. Returns the last response.
 fn call(
     groups: &mut GroupCoordinator,
     now: i64,
@@ -29,7 +29,7 @@ fn call(
                 groups.appended(write.id(), Ok(0), env);
                 groups.committed(i64::MAX, env);
             }
-            GroupEffect::Answer { answer, .. } => last = Some(answer),
+            GroupEffect::Answer { answer: response, .. } => last = Some(response),
             GroupEffect::Resolve { .. } => {}
         }
     }
@@ -70,8 +70,9 @@ fn a_heartbeat_allocates_nothing() {
     call(&mut groups, 0, |it, env| it.sync(RequestId(2), &sync, env));
     let mut beat = |now, instance_id| {
         let heartbeat = Heartbeat { group_id: "g", member_id, instance_id, generation: 1 };
-        let answer = call(&mut groups, now, |it, env| it.heartbeat(RequestId(3), &heartbeat, env));
-        assert!(matches!(answer, Some(GroupAnswer::Heartbeat(Ok(())))));
+        let response =
+            call(&mut groups, now, |it, env| it.heartbeat(RequestId(3), &heartbeat, env));
+        assert!(matches!(response, Some(GroupAnswer::Heartbeat(Ok(())))));
     };
     beat(1, None);
     let count = allocations(|| {

@@ -1,4 +1,4 @@
-//! Members of a consumer group that only say that they are alive.
+//! Steady-state heartbeats of a consumer group.
 
 use crate::allocations;
 use kafka_coordination::group::{
@@ -33,8 +33,9 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
                     groups.committed(i64::MAX, env);
                 }
                 GroupEffect::Answer {
-                    answer: GroupAnswer::ConsumerHeartbeat(Ok(answer)), ..
-                } => epoch = Some(answer.member_epoch),
+                    answer: GroupAnswer::ConsumerHeartbeat(Ok(response)),
+                    ..
+                } => epoch = Some(response.member_epoch),
                 effect => assert!(matches!(effect, GroupEffect::Resolve { .. }), "{effect:?}"),
             }
         }
@@ -60,7 +61,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
     let partitions: &[i32] = &[0];
     let owned = [(orders, partitions)];
     let full = ConsumerHeartbeat { member_epoch: epoch.unwrap(), owned: Some(&owned), ..full };
-    let lean = ConsumerHeartbeat {
+    let minimal = ConsumerHeartbeat {
         rebalance_timeout_ms: -1,
         rack_id: None,
         topics: None,
@@ -69,10 +70,11 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         owned: None,
         ..full
     };
-    for heartbeat in [lean, full] {
+    for heartbeat in [minimal, full] {
         let mut beat = |now| {
-            let answer = call(now, &|it, env| it.consumer_heartbeat(RequestId(2), &heartbeat, env));
-            assert_eq!(answer, epoch);
+            let response =
+                call(now, &|it, env| it.consumer_heartbeat(RequestId(2), &heartbeat, env));
+            assert_eq!(response, epoch);
         };
         beat(1);
         assert_eq!(allocations(|| (2..1_000).for_each(&mut beat)), 0);

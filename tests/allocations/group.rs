@@ -1,4 +1,4 @@
-//! Groups whose subscriptions stay, in a cluster that changes.
+//! Groups with constant subscriptions, in a cluster that changes.
 
 use crate::allocations;
 use kafka_coordination::group::{
@@ -14,7 +14,8 @@ fn name(topic: u32) -> String {
     format!("topic {topic:03}")
 }
 
-/// Topics of 20 partitions on brokers in three racks; the first has so many that they are hashed in parts.
+/// Topics of 20 partitions on brokers in three racks; the first has so many that they are hashed in
+/// parts.
 fn cluster() -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for (broker, rack) in (0..BROKERS).zip(["a", "b", "c"].into_iter().cycle()) {
@@ -45,8 +46,9 @@ fn a_group_that_refreshes_allocates_nothing() {
             // The same subscription, in order and not.
             subscriptions.subscribe("group", &names);
             subscriptions.subscribe("group", names.iter().rev());
-            let woken = subscriptions.on_metadata_update(["topic 000", "topic 007"], &[], &image);
-            woken.for_each(|_| group.request_refresh());
+            let refreshed =
+                subscriptions.on_metadata_update(["topic 000", "topic 007"], &[], &image);
+            refreshed.for_each(|_| group.request_refresh());
             assert!(group.has_expired(now));
             let hash = subscriptions.metadata_hash("group", &image);
             let update = group.decide_refresh(hash, GroupChange::Unchanged, now).unwrap();
@@ -77,7 +79,7 @@ fn a_hasher_allocates_nothing_once_its_buffers_are_sized() {
     assert_eq!(allocations(round), 0);
 }
 
-/// What a group costs that has ten topics of its own and shares them with nine others.
+/// The memory of a group with ten topics, which it shares with nine other groups.
 #[test]
 fn a_subscription_takes_no_more_than_40_bytes() {
     for groups in [1_000_u32, 10_000] {
@@ -97,7 +99,7 @@ fn a_subscription_takes_no_more_than_40_bytes() {
 }
 
 #[test]
-fn what_an_update_reads_grows_with_the_change() {
+fn an_update_reads_in_proportion_to_the_change() {
     let image = cluster();
     assert_eq!(image.topic_count(), 100);
     for groups in [10, 10_000] {
@@ -106,10 +108,10 @@ fn what_an_update_reads_grows_with_the_change() {
             subscriptions.subscribe(&format!("group {group}"), [name(group % TOPICS)]);
         }
         subscriptions.on_metadata_update(["topic 001"], &[], &image).count();
-        let mut woken = 0;
+        let mut refreshed = 0;
         let count = allocations(|| {
-            woken = subscriptions.on_metadata_update(["topic 001"], &[], &image).len();
+            refreshed = subscriptions.on_metadata_update(["topic 001"], &[], &image).len();
         });
-        assert_eq!((woken, count), ((groups as usize).div_ceil(100), 0));
+        assert_eq!((refreshed, count), ((groups as usize).div_ceil(100), 0));
     }
 }

@@ -23,7 +23,7 @@ fn voters(number: i32) -> VoterSet {
     (0..number).map(voter).collect()
 }
 
-/// A leader of so many voters that has written and committed records, and the voters.
+/// A leader that has written and committed records, and its voters.
 fn leader(number: i32) -> (Leader, VoterSet) {
     let voters = voters(number);
     let election = Election {
@@ -41,7 +41,7 @@ fn leader(number: i32) -> (Leader, VoterSet) {
     (leader, voters)
 }
 
-/// A record is written and flushed, and everyone fetches it, ten observers too.
+/// A record is written and flushed, and all voters and ten observers fetch it.
 fn round(leader: &mut Leader, voters: &VoterSet, end: i64) {
     leader.appended(end, voters).unwrap();
     leader.flushed(end).unwrap();
@@ -67,7 +67,8 @@ fn a_commit_allocates_nothing() {
     }
 }
 
-/// More than a leader remembers, in turn: none of them drives out another one, which would have to be remembered anew.
+/// More observers than a leader tracks fetch in turn. None evicts another, which would then have to
+/// be inserted again.
 #[test]
 fn observers_that_fetch_again_and_again_allocate_nothing() {
     let (mut leader, _) = leader(3);

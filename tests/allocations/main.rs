@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test program, which fails by panicking")]
 
+mod broker;
 mod classic_group;
 mod consumer_group;
 mod group;
@@ -21,6 +22,13 @@ mod producer;
 #[path = "../support/random.rs"]
 mod random;
 mod replica;
+#[path = "../support/steady.rs"]
+#[allow(clippy::indexing_slicing, reason = "a test program, which fails by panicking")]
+mod steady;
+mod streams_group;
+#[path = "../support/streams_group.rs"]
+#[allow(dead_code, clippy::expect_used, reason = "each test program uses a part of it")]
+mod streams_host;
 mod topology;
 mod transaction;
 

@@ -9,7 +9,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 const NOW: Monotonic = Monotonic::from_millis(0);
 const TIME: Timestamp = Timestamp::from_millis(1_000);
 
-/// Commits 20 partitions to a log with this answer.
+/// Commits 20 partitions to a log that returns this result.
 fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
     let part = |partition| OffsetToCommit {
         topic: "orders",
@@ -46,14 +46,14 @@ fn warm() -> Offsets {
 }
 
 #[test]
-fn a_commit_allocates_its_records_alone() {
+fn a_commit_allocates_only_its_records() {
     let mut offsets = warm();
     let count = allocations(|| (0..100).for_each(|_| commit(&mut offsets, 9, "", Ok(0))));
     assert_eq!(count, 100);
 }
 
 #[test]
-fn what_writes_nothing_allocates_nothing() {
+fn calls_that_write_nothing_allocate_nothing() {
     let mut offsets = warm();
     let count = allocations(|| {
         for _ in 0..100 {

@@ -42,7 +42,8 @@ fn commit_marker(producer_id: i64, offset: i64) -> ProducerBatch {
     ProducerBatch { content, ..data(producer_id, 0, offset, true) }
 }
 
-/// Appends batches as one append of a replica, or of a client if it is one of data.
+/// Appends batches in one append: from a client if it is a single data batch, otherwise from
+/// replication.
 fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
     let origin = match batches {
         [batch] if !batch.is_marker() => Origin::Client,
@@ -60,7 +61,7 @@ fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
 }
 
 #[test]
-fn batches_in_order_and_again_allocate_nothing() {
+fn batches_in_sequence_and_duplicates_allocate_nothing() {
     for producers in SIZES {
         let mut states = known(producers);
         let count = allocations(|| {
@@ -126,7 +127,7 @@ fn appends_of_many_batches_allocate_nothing_once_the_lists_are_sized() {
 }
 
 #[test]
-fn an_expiry_of_nobody_allocates_nothing() {
+fn an_expiry_that_removes_no_producer_allocates_nothing() {
     for producers in SIZES {
         let mut states = known(producers);
         let count = allocations(|| assert_eq!(states.expire(NOW), 0));
@@ -164,10 +165,10 @@ fn a_producer_takes_no_more_than_200_bytes() {
     }
 }
 
-/// At the limit, and with all others in transactions, each new producer takes the place of the one before: what is kept of their
-/// ages is not made anew for each.
+/// At the limit, with all other producers in transactions, each new producer evicts the previous
+/// one. The eviction order is not rebuilt each time.
 #[test]
-fn a_new_producer_at_the_limit_costs_no_look_at_all_others() {
+fn a_new_producer_at_the_limit_does_not_scan_the_others() {
     let max = 10_000;
     let config = ProducerConfig::default().with_verification(Verify::Off);
     let mut states = ProducerStates::new(config.with_producers_max(max).unwrap());

@@ -1,4 +1,4 @@
-//! A leader of which peers ask much: what each costs is its own.
+//! A leader under many requests: the cost of each does not depend on the others.
 
 use crate::host::{Host, header, key};
 use crate::random::Least;
@@ -7,8 +7,8 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaEffect;
 use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark, Response};
 
-/// What an answer may take, with its place among the effects.
-const BYTES_AN_ANSWER: u64 = 2_000;
+/// The memory allowed for a response, including its slot in the effect queue.
+const BYTES_PER_RESPONSE: u64 = 2_000;
 
 /// A replica fetches and waits.
 fn wait(host: &mut Host, id: i32, max_wait_ms: i32) {
@@ -23,11 +23,11 @@ fn wait(host: &mut Host, id: i32, max_wait_ms: i32) {
     };
     let (request_id, now) = (host.request_id(), host.now);
     host.replica.handle_fetch(request_id, &header(), &request, log_end.offset, &mut Least, now);
-    host.carry_out();
+    host.execute_effects();
 }
 
 #[test]
-fn a_fetch_that_waits_in_vain_costs_the_same_however_many_wait() {
+fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
     const EXPIRED: u64 = 50;
     for waiting in [100, 10_000] {
         let mut host = Host::only_leader();
@@ -39,16 +39,16 @@ fn a_fetch_that_waits_in_vain_costs_the_same_however_many_wait() {
         assert!(host.effects.is_empty(), "{:?}", host.effects);
         let memory = measure(|| (0..EXPIRED).for_each(|_| host.after(1)));
         assert_eq!(host.replies().len(), 50);
-        assert!(memory.bytes_total < EXPIRED * BYTES_AN_ANSWER, "{waiting} waiting: {memory:?}");
+        assert!(memory.bytes_total < EXPIRED * BYTES_PER_RESPONSE, "{waiting} waiting: {memory:?}");
     }
 }
 
 #[test]
-fn who_cannot_be_reached_and_wants_to_be_a_voter_leaves_nothing_behind() {
+fn adding_an_unreachable_voter_leaks_no_memory() {
     let mut host = Host::only_leader();
     let mut ask = |ids: core::ops::Range<i32>| {
         for id in ids {
-            host.ask_for_voter(id);
+            host.request_add_voter(id);
             let (correlation, ..) = host.only_sent();
             host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
             host.after(100);

@@ -1,4 +1,4 @@
-//! Groups of which nothing is under way.
+//! Groups without an operation in progress.
 
 use crate::allocations;
 use core::num::NonZeroU32;
@@ -18,7 +18,7 @@ impl Random for Least {
     }
 }
 
-/// Every group is there, with this belief and no members.
+/// Every group exists, with these stored topology epochs and no members.
 struct All(Belief);
 
 impl Groups for All {
@@ -51,7 +51,7 @@ fn manager() -> TopologyManager {
     manager
 }
 
-const fn heartbeat(group_id: &str, belief: Belief) -> Heartbeat<'_> {
+const fn heartbeat(group_id: &str, stored_epochs: Belief) -> Heartbeat<'_> {
     Heartbeat {
         group_id,
         version: 1,
@@ -59,7 +59,7 @@ const fn heartbeat(group_id: &str, belief: Belief) -> Heartbeat<'_> {
         error: ErrorCode::None,
         statuses: &[],
         current: TopologyEpoch::new(EPOCH),
-        belief,
+        belief: stored_epochs,
     }
 }
 
@@ -70,10 +70,10 @@ fn ids(groups: usize) -> Vec<String> {
 #[test]
 fn heartbeats_allocate_nothing_but_the_first_window_of_a_group() {
     let (mut manager, ids, all) = (manager(), ids(1_000), All(Belief::NEW));
-    let mut beat = |belief, ms| {
+    let mut beat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
-                manager.heartbeat(&heartbeat(id, belief), &all, &mut Least, at(ms));
+                manager.heartbeat(&heartbeat(id, stored_epochs), &all, &mut Least, at(ms));
             }
         })
     };
@@ -81,11 +81,11 @@ fn heartbeats_allocate_nothing_but_the_first_window_of_a_group() {
     assert_eq!(beat(stored, 0), 0, "of groups that have what they need");
     assert!(beat(Belief::NEW, 0) > 0);
     assert_eq!(beat(Belief::NEW, 1), 0, "in their windows");
-    assert_eq!(beat(Belief::NEW, 100_000), 0, "asked again");
+    assert_eq!(beat(Belief::NEW, 100_000), 0, "requested again");
 }
 
 #[test]
-fn groups_that_have_what_they_need_take_no_memory() {
+fn groups_with_a_stored_description_take_no_memory() {
     let (mut manager, ids) = (manager(), ids(1_000));
     let stored = Belief::from_record(EPOCH, -1).unwrap();
     let group = |life| StreamsGroup { current: TopologyEpoch::new(EPOCH), belief: stored, life };
@@ -105,8 +105,8 @@ fn a_window_takes_no_more_than_100_bytes() {
         let memory = allocation_counter::measure(|| {
             let mut manager = manager();
             for id in &ids {
-                let asked = heartbeat(id, Belief::NEW);
-                manager.heartbeat(&asked, &All(Belief::NEW), &mut Least, at(0));
+                let requested = heartbeat(id, Belief::NEW);
+                manager.heartbeat(&requested, &All(Belief::NEW), &mut Least, at(0));
             }
             core::mem::forget(manager);
         });
@@ -116,10 +116,14 @@ fn a_window_takes_no_more_than_100_bytes() {
 }
 
 #[test]
-fn a_cleanup_looks_at_groups_that_want_it_alone() {
+fn a_cleanup_visits_only_eligible_groups() {
     let mut manager = manager();
     let stored = Belief::from_record(EPOCH, -1).unwrap();
-    let group = |life, belief| StreamsGroup { current: TopologyEpoch::new(EPOCH), belief, life };
+    let group = |life, stored_epochs| StreamsGroup {
+        current: TopologyEpoch::new(EPOCH),
+        belief: stored_epochs,
+        life,
+    };
     for id in ids(10_000) {
         manager.observe(&id, Some(&group(Life::Live, stored)));
         manager.observe(&id, Some(&group(Life::Empty, Belief::NEW)));
@@ -130,7 +134,7 @@ fn a_cleanup_looks_at_groups_that_want_it_alone() {
 }
 
 #[test]
-fn nothing_is_kept_of_the_groups_of_a_deletion_that_is_through() {
+fn a_completed_deletion_leaks_no_memory() {
     let (mut manager, all) = (manager(), All(Belief::from_record(-2, -1).unwrap()));
     let mut delete = |round: usize| {
         manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &all, at(0));
@@ -147,7 +151,7 @@ fn nothing_is_kept_of_the_groups_of_a_deletion_that_is_through() {
             }
         }
     };
-    // Tables have their size then.
+    // The tables have reached their final size by then.
     (0..10).for_each(&mut delete);
     let memory = allocation_counter::measure(|| (10..60).for_each(&mut delete));
     assert_eq!(memory.bytes_current, 0);

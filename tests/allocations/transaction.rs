@@ -17,7 +17,8 @@ fn call(
     call_at(coordinator, Monotonic::from_millis(5), call)
 }
 
-/// Calls a coordinator whose log and partitions succeed at once. Returns the producer that it answers.
+/// Calls a coordinator whose writes and markers succeed immediately. Returns the producer in the
+/// response.
 fn call_at(
     coordinator: &mut TransactionCoordinator,
     now: Monotonic,
@@ -42,7 +43,7 @@ fn call_at(
                 let marked = (partition.topic.as_str(), partition.partition, outcome);
                 coordinator.marked(mark, [marked], env);
             }
-            TransactionEffect::Answer { answer, .. } => match answer {
+            TransactionEffect::Answer { answer: response, .. } => match response {
                 TransactionAnswer::InitProducerId(result) => producer = result.ok(),
                 TransactionAnswer::EndTransaction(result) => producer = result.unwrap(),
                 TransactionAnswer::AddPartitions(result) => result.unwrap(),
@@ -88,7 +89,7 @@ fn start_with(
     call(coordinator, |it, env| it.init_producer_id(RequestId(0), &init, env)).unwrap()
 }
 
-/// Transactions of several ids, a second apart, so that their deadlines come and are set anew.
+/// Transactions of several ids, a second apart, so that their timers fire and are rescheduled.
 #[test]
 fn a_transaction_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
@@ -118,7 +119,7 @@ fn a_transaction_allocates_nothing() {
 }
 
 #[test]
-fn a_look_for_unused_ids_allocates_nothing() {
+fn the_check_for_expired_ids_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     call(&mut coordinator, TransactionCoordinator::loaded);
     start(&mut coordinator, "payments-0");
@@ -132,9 +133,9 @@ fn a_look_for_unused_ids_allocates_nothing() {
     assert_eq!(count, 0);
 }
 
-/// Each transaction has to end before the one before it would have had to.
+/// Each transaction has an earlier deadline than the previous one.
 #[test]
-fn a_time_out_that_gets_shorter_takes_no_memory() {
+fn a_timeout_that_gets_shorter_takes_no_memory() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");
     let now = Monotonic::from_millis(5);
@@ -148,8 +149,8 @@ fn a_time_out_that_gets_shorter_takes_no_memory() {
     assert!(memory.bytes_current < 8_000, "{memory:?}");
 }
 
-/// The memory of so many ids, in bytes an id: when their producers have started, and when each has had a transaction, whose
-/// deadline has not come.
+/// The bytes per transactional id: after `InitProducerId`, and after one transaction whose timeout
+/// has not elapsed.
 fn bytes_an_id(count: i64) -> [u64; 2] {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");

@@ -54,34 +54,18 @@ pub(crate) struct SentMarker {
 
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// A client's request, with its correlation id.
-    Request(u64, Request),
-    Response(u64, Response),
-    Admit(u64, Request, Admission),
-    Admitted(u64, Request, Admission, ErrorCode),
+    Request(Request),
+    Response(Response),
+    Admit(Request, Admission),
+    Admitted(Request, Admission, ErrorCode),
     Marker(SentMarker),
     Marked(SentMarker, MarkOutcome),
 }
 
-impl Message {
-    /// What the sender learns if this message is lost.
-    pub(crate) fn lost(self) -> Option<Self> {
-        match self {
-            Self::Request(..) | Self::Response(..) => None,
-            Self::Admit(id, request, admission) | Self::Admitted(id, request, admission, _) => {
-                Some(Self::Admitted(id, request, admission, ErrorCode::NetworkException))
-            }
-            Self::Marker(marker) | Self::Marked(marker, _) => {
-                Some(Self::Marked(marker, MarkOutcome::Lost))
-            }
-        }
-    }
-}
-
 /// What waits for a response.
 enum Waiter {
-    Client(u64),
-    Admission(u64, Request, Admission),
+    Client,
+    Admission(Request, Admission),
     Marker(SentMarker),
 }
 
@@ -89,10 +73,8 @@ impl Waiter {
     fn respond(self, response: Response) -> Message {
         let code = response.err().unwrap_or(ErrorCode::None);
         match self {
-            Self::Client(id) => Message::Response(id, response),
-            Self::Admission(id, request, admission) => {
-                Message::Admitted(id, request, admission, code)
-            }
+            Self::Client => Message::Response(response),
+            Self::Admission(request, admission) => Message::Admitted(request, admission, code),
             Self::Marker(marker) => Message::Marked(marker, MarkOutcome::Answered(code)),
         }
     }
@@ -105,8 +87,6 @@ pub(crate) struct Cluster {
     pub(crate) network: Vec<Message>,
     pub(crate) clock: ManualClock,
     pub(crate) version: TransactionVersion,
-    /// A planted fault: the output's leader responds before a batch is committed.
-    pub(crate) responds_early: bool,
     groups: GroupShard,
     transactions: TransactionShard,
     waiters: HashMap<RequestId, Waiter>,
@@ -125,7 +105,6 @@ impl Cluster {
             network: Vec::new(),
             clock: ManualClock::new(NOW),
             version,
-            responds_early: false,
             groups: GroupShard::new(GroupConfig::default(), 0),
             transactions: TransactionShard::new(TransactionConfig::default(), 0),
             waiters: HashMap::new(),
@@ -188,27 +167,27 @@ impl Cluster {
 
     pub(crate) fn deliver(&mut self, message: Message) {
         match message {
-            Message::Request(id, request) => self.serve(id, request),
+            Message::Request(request) => self.serve(request),
             Message::Response(..) => panic!("responses go to the client"),
-            Message::Admit(id, request, admission) => {
+            Message::Admit(request, admission) => {
                 self.counter += 1;
                 let key = RequestId(self.counter);
                 let code =
                     self.with_transactions(|shard, _, env| shard.admit(key, ID, &admission, env));
                 match code {
                     Some(code) => {
-                        self.network.push(Message::Admitted(id, request, admission, code));
+                        self.network.push(Message::Admitted(request, admission, code));
                     }
                     None => {
-                        drop(self.waiters.insert(key, Waiter::Admission(id, request, admission)));
+                        drop(self.waiters.insert(key, Waiter::Admission(request, admission)));
                     }
                 }
             }
-            Message::Admitted(id, request, admission, code) => {
+            Message::Admitted(request, admission, code) => {
                 let topic = if matches!(request, Request::Produce(_)) { OUTPUT } else { OFFSETS };
                 match self.replica(topic).log.admit(admission, code) {
-                    Ok(admitted) => self.write(id, &request, Some(admitted)),
-                    Err(error) => self.network.push(Message::Response(id, Err(error.code()))),
+                    Ok(admitted) => self.write(&request, Some(admitted)),
+                    Err(error) => self.network.push(Message::Response(Err(error.code()))),
                 }
             }
             Message::Marker(it) if it.topic == OFFSETS => {
@@ -231,24 +210,24 @@ impl Cluster {
         self.poll();
     }
 
-    fn serve(&mut self, id: u64, request: Request) {
+    fn serve(&mut self, request: Request) {
         let ((produce, offset_commit), client_version) = (self.api_versions(), self.version);
         let admission = match &request {
             Request::Produce(bytes) => self.output.log.admission(&valid(bytes, produce), NOW),
             &Request::CommitOffset(producer, _) => {
                 self.offsets.log.offset_commit_admission(producer, offset_commit, NOW)
             }
-            _ => return self.coordinate(id, &request, client_version),
+            _ => return self.coordinate(&request, client_version),
         };
         match admission {
-            Ok(Some(admission)) => self.network.push(Message::Admit(id, request, admission)),
-            Ok(None) => self.write(id, &request, None),
-            Err(error) => self.network.push(Message::Response(id, Err(error.code()))),
+            Ok(Some(admission)) => self.network.push(Message::Admit(request, admission)),
+            Ok(None) => self.write(&request, None),
+            Err(error) => self.network.push(Message::Response(Err(error.code()))),
         }
     }
 
-    fn coordinate(&mut self, id: u64, request: &Request, client_version: TransactionVersion) {
-        let (key, transactional_id) = (self.wait(Waiter::Client(id)), ID);
+    fn coordinate(&mut self, request: &Request, client_version: TransactionVersion) {
+        let (key, transactional_id) = (self.wait(Waiter::Client), ID);
         match *request {
             Request::Init => {
                 let init = InitProducerId {
@@ -293,15 +272,15 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn write(&mut self, id: u64, request: &Request, admitted: Option<Admitted>) {
+    pub(crate) fn write(&mut self, request: &Request, admitted: Option<Admitted>) {
         let (produce, version) = self.api_versions();
         match *request {
             Request::Produce(ref bytes) => {
                 let appended = self.output.append(&valid(bytes, produce), admitted);
-                self.await_commit(appended.map(|it| it.offsets.end), Waiter::Client(id));
+                self.await_commit(appended.map(|it| it.offsets.end), Waiter::Client);
             }
             Request::CommitOffset(producer, offset) => {
-                let key = self.wait(Waiter::Client(id));
+                let key = self.wait(Waiter::Client);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch: -1 };
                 let offsets = &[OffsetToCommit {
                     topic: "input",
@@ -322,7 +301,7 @@ impl Cluster {
 
     fn await_commit(&mut self, end_offset: Result<i64, LogError>, waiter: Waiter) {
         match end_offset {
-            Ok(end) => self.purgatory.push((if self.responds_early { 0 } else { end }, waiter)),
+            Ok(end) => self.purgatory.push((end, waiter)),
             Err(error) => self.network.push(waiter.respond(Err(error.code()))),
         }
     }
@@ -404,7 +383,7 @@ impl Cluster {
             }
             self.poll();
             match self.network.pop() {
-                Some(Message::Response(_, response)) => last = Some(response),
+                Some(Message::Response(response)) => last = Some(response),
                 Some(message) => self.deliver(message),
                 None => return last,
             }
@@ -413,7 +392,7 @@ impl Cluster {
 
     /// Serves one request without any failure.
     pub(crate) fn call(&mut self, request: Request) -> Response {
-        self.network.push(Message::Request(0, request));
+        self.network.push(Message::Request(request));
         self.settle().unwrap()
     }
 }

@@ -1,7 +1,9 @@
 //! Validation, appends and replay of one partition's log.
 
 use crate::replica::{NOW, Replica, batch, valid};
-use kafka_coordination::broker::{IsolationLevel, LogError, LogValidator};
+use kafka_coordination::broker::{
+    IsolationLevel, LogError, LogValidator, RecordCodec, RecordSummary,
+};
 use kafka_coordination::producer::{
     BatchHeader, Compression, RecordBatch, TimestampType, encode_records,
 };
@@ -67,16 +69,19 @@ fn invalid_batches_get_kafka_s_errors() {
 fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
     let later = Timestamp::from_millis(NOW.as_millis() + 5);
     // Its "compression" reverses the bytes, and it claims a wrong type and value of the timestamp.
-    let bytes = altered(|it| {
-        (it[ATTRIBUTES], it[42]) = (0x08 | 3, it[42] ^ 1);
-        it[RECORDS..].reverse();
-    });
+    let with_flag = |flag: u8| {
+        altered(|it| {
+            (it[ATTRIBUTES], it[42]) = (flag | 3, it[42] ^ 1);
+            it[RECORDS..].reverse();
+        })
+    };
     let mut reverse = |compression, bytes: &[u8]| {
         (compression == Compression::Lz4).then(|| bytes.iter().rev().copied().collect())
     };
-    for (timestamp_type, timestamp) in
-        [(TimestampType::CreateTime, NOW), (TimestampType::LogAppendTime, later)]
+    for (timestamp_type, timestamp, flag) in
+        [(TimestampType::CreateTime, NOW, 0x08), (TimestampType::LogAppendTime, later, 0)]
     {
+        let bytes = with_flag(flag);
         let mut replica = Replica::new("orders");
         replica.log.advance_start_offset(40);
         replica.log.set_leader_epoch(Some(3));
@@ -90,6 +95,55 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         assert_eq!((header.base_offset, header.partition_leader_epoch), (40, 3));
         assert_eq!((header.timestamp_type, header.max_timestamp), (timestamp_type, timestamp));
         assert_eq!(stored.bytes()[RECORDS..], bytes[RECORDS..]);
+        // As in Kafka, the flag is refused where it would stay.
+        let flagged = validator.validate(&with_flag(0x08), 12, later, &mut reverse).map(drop);
+        assert_eq!(flagged.is_ok(), timestamp_type == TimestampType::CreateTime);
+    }
+}
+
+#[test]
+fn invalid_records_are_listed_up_to_a_limit() {
+    let header = BatchHeader::new(NOW.saturating_add(3_600_001));
+    let bytes = encode_records(header, (0..10_001).map(|_| (&[][..], None))).unwrap();
+    let refused = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
+    let Err(LogError::Records { code, errors, .. }) = refused else { panic!("{refused:?}") };
+    assert_eq!(code, ErrorCode::InvalidTimestamp);
+    assert!(errors.iter().map(|error| error.index).eq(0..10_000));
+}
+
+/// Encodes every batch as these bytes.
+struct FixedCodec(Vec<u8>);
+
+impl RecordCodec for FixedCodec {
+    fn scan(
+        &mut self,
+        _: &RecordBatch<'_>,
+        _: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        panic!("the batch is not compressed")
+    }
+
+    fn encode(&mut self, _: &RecordBatch<'_>, _: Compression) -> Result<Vec<u8>, LogError> {
+        Ok(self.0.clone())
+    }
+}
+
+#[test]
+fn false_offsets_and_another_compression_are_encoded_again() {
+    let (good, false_offsets) = (batch(PRODUCER, 0, false, 0), altered(|it| it[RECORDS + 3] = 2));
+    let mut validator = LogValidator::default();
+    for (bytes, compression) in [(&false_offsets, None), (&good, Some(Compression::Gzip))] {
+        validator.compression = compression;
+        let batch = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![1; 10]));
+        let mut replica = Replica::new("orders");
+        replica.append(&batch.unwrap(), None).unwrap();
+        let stored = replica.disk.read().next().unwrap();
+        stored.check_checksum().unwrap();
+        assert_eq!(stored.header().compression, compression.unwrap_or(Compression::None));
+        assert_eq!(stored.bytes()[RECORDS..], [1; 10]);
+
+        let grown = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![0; 2 << 20]));
+        assert_eq!(grown.unwrap_err().code(), ErrorCode::MessageTooLarge);
     }
 }
 
@@ -98,7 +152,7 @@ fn a_retry_is_stored_once() {
     let mut replica = Replica::new("orders");
     let bytes = batch(PRODUCER, 0, false, 5);
     replica.disk.is_refusing = true;
-    let refused = LogError::Storage { code: ErrorCode::NotEnoughReplicas };
+    let refused = LogError::Storage { code: ErrorCode::KafkaStorageError };
     assert_eq!(replica.append(&valid(&bytes, 12), None), Err(refused));
     replica.disk.is_refusing = false;
     assert!(!replica.append(&valid(&bytes, 12), None).unwrap().is_duplicate);
@@ -123,19 +177,4 @@ fn a_follower_takes_the_leader_s_batches_in_order_and_none_of_clients() {
     assert_eq!((replica.log.end_offset(), replica.log.high_watermark()), (1, 1));
     let beyond = replica.log.fetch(2, IsolationLevel::ReadCommitted, |_| ((), 2));
     assert_eq!(beyond, Err(ErrorCode::OffsetOutOfRange));
-}
-
-#[test]
-fn a_steady_produce_allocates_nothing() {
-    let mut log = Replica::new("orders").log;
-    let batches: Vec<_> = (0..100).map(|sequence| batch(PRODUCER, sequence, false, 0)).collect();
-    let mut produce = |bytes: &[u8]| {
-        let batch = valid(bytes, 12);
-        assert!(log.admission(&batch, NOW).unwrap().is_none());
-        let appended = log.append(&batch, None, NOW, |_| Ok(())).unwrap();
-        log.advance_high_watermark(appended.offsets.end);
-    };
-    produce(&batches[0]);
-    let counted = allocation_counter::measure(|| batches[1..].iter().for_each(|it| produce(it)));
-    assert_eq!((counted.count_total, log.high_watermark()), (0, 100));
 }

@@ -2,7 +2,9 @@
 //!
 //! - [`log`]: one partition's log.
 //! - [`wiring`]: each mistake that would lose exactly-once is refused, or cannot be made.
-//! - [`exactly_once`]: a consume-transform-produce loop on a [`cluster`] in which everything fails.
+//! - [`topology`], [`internal_topics`]: what streams groups need beside their coordinator.
+//!
+//! `tests/cluster_simulation` runs the layer through faults.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,10 +16,13 @@
     reason = "a test fails by panicking, and its numbers are small"
 )]
 
+extern crate alloc;
+
 mod cluster;
-mod exactly_once;
+mod internal_topics;
 mod log;
 mod replica;
 #[path = "../support/seed.rs"]
 mod seed;
+mod topology;
 mod wiring;

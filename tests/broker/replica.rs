@@ -3,9 +3,7 @@
 use kafka_coordination::broker::{
     Admitted, Appended, IsolationLevel, LogBatch, LogError, LogValidator, PartitionLog, ValidBatch,
 };
-use kafka_coordination::producer::{
-    BatchHeader, Content, MarkerKind, ProducerConfig, RecordBatch, encode_records,
-};
+use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
 
@@ -41,7 +39,7 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn store(&mut self, batch: &LogBatch<'_>) -> Result<(), ErrorCode> {
         if self.is_refusing {
-            return Err(ErrorCode::NotEnoughReplicas);
+            return Err(ErrorCode::KafkaStorageError);
         }
         self.batches.push(batch.parts().concat());
         Ok(())
@@ -105,12 +103,5 @@ impl Replica {
             }
         }
         values
-    }
-
-    pub(crate) fn aborts(&self) -> usize {
-        let contents = self.disk.read().map(|batch| batch.producer_batch().unwrap().content);
-        contents
-            .filter(|it| matches!(it, Content::Marker(end) if end.kind == MarkerKind::Abort))
-            .count()
     }
 }

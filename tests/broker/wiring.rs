@@ -7,6 +7,7 @@
 //! | the guard is used without a coordinator | the `compile_fail` example of `Admission` |
 //! | offsets or records are written unverified | [`a_write_without_consent_is_refused`] |
 //! | pending offsets are replayed as plain ones, or written so | has one `replay`, and encodes the batches: [`aborted_offsets_stay_aborted_after_a_load`] |
+//! | `TxnOffsetCommit` is served as a plain commit | the host never sees the request: `offsets_of_a_transaction_count_only_if_it_commits` in `tests/wire/dispatch` |
 //! | a fetch lacks aborted transactions, or reads open ones | has one `fetch`: [`consumers_see_committed_transactions_only`] |
 //! | the last stable offset misses the high watermark | has one call for both: the same test |
 //! | a marker bypasses the group coordinator | [`only_the_group_shard_writes_its_markers`] |
@@ -54,7 +55,7 @@ fn consent_is_void_once_its_transaction_has_ended() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
         cluster.call(Request::AddPartitions(producer)).unwrap();
-        cluster.deliver(Message::Request(0, write));
+        cluster.deliver(Message::Request(write));
         let admit = cluster.network.pop().unwrap();
         cluster.deliver(admit);
         let consent = cluster.network.pop().unwrap();
@@ -83,7 +84,7 @@ fn consent_is_for_one_partition_and_leader_epoch() {
 fn a_write_without_consent_is_refused() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
-        cluster.write(0, &write, None);
+        cluster.write(&write, None);
         assert_eq!(cluster.settle(), Some(Err(ErrorCode::InvalidTxnState)));
     }
     assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(0)));
@@ -145,7 +146,7 @@ fn consumers_see_committed_transactions_only() {
 fn only_the_group_shard_writes_its_markers() {
     let (mut cluster, producer) = start();
     transform(&mut cluster, producer, 0);
-    cluster.deliver(Message::Request(0, Request::End(producer, true)));
+    cluster.deliver(Message::Request(Request::End(producer, true)));
     cluster.state.replicate();
     cluster.poll();
     let Some(Message::Marker(sent)) = cluster.network.last() else { panic!() };
@@ -158,8 +159,24 @@ fn only_the_group_shard_writes_its_markers() {
 #[test]
 fn a_follower_s_high_watermark_acknowledges_nothing() {
     let (mut cluster, producer) = start();
-    cluster.deliver(Message::Request(0, Request::AddPartitions(producer)));
+    cluster.deliver(Message::Request(Request::AddPartitions(producer)));
     cluster.state.log.set_leader_epoch(None);
     cluster.state.replicate();
     assert_eq!(cluster.settle(), Some(Err(ErrorCode::NotCoordinator)));
+}
+
+#[test]
+fn a_transaction_completes_after_a_full_disk_has_refused_its_last_record() {
+    let (mut cluster, producer) = start();
+    transform(&mut cluster, producer, 0);
+    cluster.deliver(Message::Request(Request::End(producer, true)));
+    cluster.state.disk.is_refusing = true;
+    assert_eq!(cluster.settle(), Some(Ok(Reply::Done)));
+    let next = Request::AddPartitions(producer);
+    assert_eq!(cluster.call(next.clone()), Err(ErrorCode::ConcurrentTransactions));
+
+    cluster.state.disk.is_refusing = false;
+    cluster.clock.advance(1_000);
+    cluster.settle();
+    assert_eq!(cluster.call(next), Ok(Reply::Done));
 }

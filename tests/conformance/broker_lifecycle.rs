@@ -1,10 +1,10 @@
 //! A broker's lifecycle, and its messages to the controller.
 
-use crate::fields::{Fields, each_answered_step, same};
+use crate::fields::{Fields, each_step_with_result, same};
 use crate::metadata_image::{ids, without_defaults};
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
-use crate::value::{error_code, optional_text};
+use crate::value::{error_code, optional_string};
 use bytes::Bytes;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, Heartbeat, HeartbeatResponse,
@@ -23,16 +23,16 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "broker_lifecycle", documentation: &[], replay };
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
-    match vector.text("kind")? {
+    match vector.string("kind")? {
         "scenario" => scenario(vector)?,
         "message" => message(vector)?,
         _ => {
             let principal = Principal {
-                principal_type: vector.text("type")?,
-                name: vector.text("principal")?,
+                principal_type: vector.string("type")?,
+                name: vector.string("principal")?,
                 is_token_authenticated: vector.boolean("token_authenticated")?,
             };
-            same("bytes", &vector.text("bytes")?, &hex(&principal.encode()).as_str())?;
+            same("bytes", &vector.string("bytes")?, &hex(&principal.encode()).as_str())?;
         }
     }
     Ok(if vector.find("known_window").is_some() { Outcome::Deviated } else { Outcome::AsKafka })
@@ -67,7 +67,7 @@ fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
     let mut lifecycle = BrokerLifecycle::start(config, start).map_err(|error| error.to_string())?;
     lifecycle.published(-1, 33);
     let (mut request, mut epoch) = (RequestId(u64::MAX), None);
-    each_answered_step(scenario, |op, step, _| {
+    each_step_with_result(scenario, |op, step, _| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
         run(&mut lifecycle, op, step, request, now)?;
         lifecycle.handle_timeout(now);
@@ -134,7 +134,7 @@ fn run(
             let error = if op == "failed" {
                 ErrorCode::RequestTimedOut
             } else {
-                error_code(step.text("error")?)?
+                error_code(step.string("error")?)?
             };
             // The one that does not match the request in flight is ignored.
             lifecycle.handle_registration_response(request, Err(error), now);
@@ -189,15 +189,15 @@ fn decoded<T>(call: Result<Call<T>, WireError>, body: &[u8]) -> Result<T, String
 
 fn message(vector: &Fields<'_>) -> Result<(), String> {
     let (version, it) = (vector.integer("version")?, vector.object("fields")?);
-    let bytes = bytes_of(vector.text("bytes")?)?;
+    let bytes = bytes_of(vector.string("bytes")?)?;
     let mut connection = ControllerConnection::new("");
     let apis =
         [58, 62, 63].map(|key| ApiVersion::default().with_api_key(key).with_max_version(version));
     connection.set_versions(ApiVersionsResponse::default().with_api_keys(apis.into()));
     let error =
         it.integer("error_code").ok().and_then(ErrorCode::from_code).filter(|it| !it.is_none());
-    let data = |key| bytes_of(it.text(key)?).map(Bytes::from);
-    match vector.text("message")? {
+    let data = |key| bytes_of(it.string(key)?).map(Bytes::from);
+    match vector.string("message")? {
         "BrokerRegistrationRequest" => {
             same("bytes", &bytes, &body(connection.register(&registered(&it)?))?)
         }
@@ -252,7 +252,7 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
 fn registered(it: &Fields<'_>) -> Result<Registration, String> {
     let mut registration = Registration::new(
         it.integer("broker_id")?,
-        it.text("cluster_id")?,
+        it.string("cluster_id")?,
         &mut SeededRandom::new(1),
     );
     registration.incarnation_id = directory(it.value("incarnation_id")?)?.into();
@@ -261,8 +261,8 @@ fn registered(it: &Fields<'_>) -> Result<Registration, String> {
         let protocol =
             SecurityProtocol::from_id(it.integer("security_protocol")?).ok_or("no protocol")?;
         let listener = AdvertisedListener::new(
-            it.text("name")?,
-            it.text("host")?,
+            it.string("name")?,
+            it.string("host")?,
             it.integer("port")?,
             protocol,
         );
@@ -272,9 +272,9 @@ fn registered(it: &Fields<'_>) -> Result<Registration, String> {
     for feature in it.list("features")? {
         let it = Fields::of(feature)?;
         let levels = it.integer("min_supported_version")?..=it.integer("max_supported_version")?;
-        registration.features.push(SupportedFeature { name: it.text("name")?.into(), levels });
+        registration.features.push(SupportedFeature { name: it.string("name")?.into(), levels });
     }
-    registration.rack = optional_text(it.value("rack")?)?.map(Into::into);
+    registration.rack = optional_string(it.value("rack")?)?.map(Into::into);
     registration.directories = directories(it, "log_dirs")?;
     registration.previous_epoch = Some(it.integer("previous_broker_epoch")?).filter(|&it| it >= 0);
     Ok(registration)

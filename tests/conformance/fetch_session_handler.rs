@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, each_step, integer, same};
 use crate::runner::{Outcome, Subject};
-use crate::value::{TopicIds, columns, error_code, optional_text, params};
+use crate::value::{TopicIds, columns, error_code, optional_string, params};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetcherSession, ForgottenPartition,
@@ -53,12 +53,12 @@ fn build(
     step: &Fields<'_>,
     expect: &Fields<'_>,
 ) -> Result<(), String> {
-    let mut wish = session.wish();
+    let mut partition_request = session.wish();
     for tuple in step.list("add")? {
         let ((id, name, partition), params) = parameters(ids, tuple)?;
-        wish.add(id, &name, &PartitionRequest { partition, params });
+        partition_request.add(id, &name, &PartitionRequest { partition, params });
     }
-    let plan = wish.build();
+    let plan = partition_request.build();
 
     let expected = metadata(expect, "session_id", "session_epoch")?;
     same("metadata", &expected, &plan.metadata())?;
@@ -80,7 +80,8 @@ fn build(
 
     let mut expected = BTreeMap::new();
     for (alias, name) in expect.object("session_topic_names")?.entries() {
-        expected.insert(ids.by_alias(alias)?, optional_text(name)?.unwrap_or_default().to_owned());
+        expected
+            .insert(ids.by_alias(alias)?, optional_string(name)?.unwrap_or_default().to_owned());
     }
     let listed: Vec<_> = plan.topic_names().collect();
     let actual: BTreeMap<_, _> = listed.iter().map(|(id, name)| (*id, name.to_string())).collect();
@@ -95,7 +96,7 @@ fn respond(
 ) -> Result<bool, String> {
     let head = ResponseHead {
         version: step.integer("version")?,
-        error: error_code(step.text("error")?)?,
+        error: error_code(step.string("error")?)?,
         session_id: step.integer("session_id")?,
         throttle_time_ms: step.integer("throttle_time_ms")?,
     };
@@ -104,7 +105,7 @@ fn respond(
         let partitions = partitions.as_array().ok_or("partitions are not a list")?;
         Ok(AnsweredTopic {
             id: ids.id(id)?,
-            name: optional_text(name)?.unwrap_or_default(),
+            name: optional_string(name)?.unwrap_or_default(),
             partitions: partitions.iter().map(integer).collect::<Result<Vec<i32>, String>>()?,
         })
     })?;
@@ -152,13 +153,13 @@ fn identity_from(
     topic: &Value,
     partition: &Value,
 ) -> Result<Identity, String> {
-    let name = optional_text(topic)?.ok_or("a topic without a name")?;
+    let name = optional_string(topic)?.ok_or("a topic without a name")?;
     Ok((ids.id(id)?, name.to_owned(), integer(partition)?))
 }
 
 fn topic_partition(tuple: &Value) -> Result<(String, i32), String> {
     let [topic, partition] = columns(tuple)?;
-    let name = optional_text(topic)?.ok_or("a topic without a name")?;
+    let name = optional_string(topic)?.ok_or("a topic without a name")?;
     Ok((name.to_owned(), integer(partition)?))
 }
 

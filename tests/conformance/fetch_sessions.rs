@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, each_step, integer, same};
 use crate::runner::{Outcome, Subject};
-use crate::value::{TopicIds, columns, optional_text, params};
+use crate::value::{TopicIds, columns, optional_string, params};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, ChangeTracking, ContextKind, FetchCache, FetchContext, FetchMetadata,
     FetchParams, FetchRequest, FetcherKind, ForgottenTopic, PartitionRead, PartitionRequest,
@@ -43,7 +43,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 /// A partition with its topic's id and name.
 type Identity = (TopicId, Option<String>, i32);
 
-/// What a session must be like: epoch, last use, partitions with what was reported of each.
+/// The expected session: epoch, last use, and partitions with their last reported values.
 #[derive(Clone, Debug, PartialEq)]
 struct Details {
     epoch: i32,
@@ -59,7 +59,7 @@ struct Replay<'a> {
     /// Label and id of each session so far.
     labels: BTreeMap<String, i32>,
     contexts: BTreeMap<String, FetchContext>,
-    /// What the cache must be like: sessions, partitions and evictions, and the live sessions.
+    /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.
     totals: (u64, u64, u64),
     live: BTreeMap<String, Details>,
     outcome: Outcome,
@@ -112,7 +112,7 @@ impl<'a> Replay<'a> {
             }
             "begin" => {
                 let context = self.begin(step, expect, now()?)?;
-                self.contexts.insert(step.text("context")?.to_owned(), context);
+                self.contexts.insert(step.string("context")?.to_owned(), context);
             }
             "finish" => {
                 let context = self.take_context(step)?;
@@ -130,7 +130,7 @@ impl<'a> Replay<'a> {
     }
 
     fn take_context(&mut self, step: &Fields<'_>) -> Result<FetchContext, String> {
-        let label = step.text("context")?;
+        let label = step.string("context")?;
         self.contexts.remove(label).ok_or_else(|| format!("no context {label}"))
     }
 
@@ -148,23 +148,23 @@ impl<'a> Replay<'a> {
         now: Monotonic,
     ) -> Result<FetchContext, String> {
         let version = step.integer("version")?;
-        let wanted = step.list("partitions")?.iter().map(|tuple| {
+        let requested = step.list("partitions")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
             let (id, name, partition) = self.identity(&tuple[..3])?;
             Ok((id, name, PartitionRequest { partition, params: params(tuple)? }))
         });
-        let wanted = wanted.collect::<Result<Vec<_>, String>>()?;
+        let requested = requested.collect::<Result<Vec<_>, String>>()?;
         let forgotten =
             step.list("forgotten")?.iter().map(|tuple| self.identity(columns::<3>(tuple)?));
         let forgotten = forgotten.collect::<Result<Vec<_>, String>>()?;
         let names = step.object("topic_names")?;
         let names = names.entries().map(|(alias, name)| {
-            let name = name.as_str().ok_or("a name that is not text")?;
+            let name = name.as_str().ok_or("a name that is not a string")?;
             Ok((self.topic_ids.by_alias(alias)?, TopicName::from(name)))
         });
         let names = names.collect::<Result<BTreeMap<_, _>, String>>()?;
-        // One topic element a partition: how a request groups them is not of the vectors.
-        let topics: Vec<_> = wanted
+        // One topic element per partition: the vectors do not record how a request groups them.
+        let topics: Vec<_> = requested
             .iter()
             .map(|(id, name, partition)| RequestTopic {
                 id: *id,
@@ -204,8 +204,8 @@ impl<'a> Replay<'a> {
             ContextKind::Error => "error",
             _ => "?",
         };
-        same("context", &expect.text("context")?, &kind)?;
-        same("error", &expect.text("error")?, &context.error().name())?;
+        same("context", &expect.string("context")?, &kind)?;
+        same("error", &expect.string("error")?, &context.error().name())?;
         let expected = expect.list("enumerated")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
             Ok((self.identity(&tuple[..3])?, params(tuple)?))
@@ -224,7 +224,7 @@ impl<'a> Replay<'a> {
 
     fn identity(&self, tuple: &[Value]) -> Result<Identity, String> {
         let [id, name, partition] = tuple else { return Err(String::from("not an identity")) };
-        Ok((self.topic_ids.id(id)?, optional_text(name)?.map(str::to_owned), integer(partition)?))
+        Ok((self.topic_ids.id(id)?, optional_string(name)?.map(str::to_owned), integer(partition)?))
     }
 
     fn finish(
@@ -241,7 +241,7 @@ impl<'a> Replay<'a> {
             let (id, name, partition) = self.identity(&tuple[..3])?;
             let name_or_none = name.as_deref().unwrap_or_default();
             let slot = self.cache.slots(&context).find(id, name_or_none, partition);
-            // A partition that was not enumerated has no slot: it cannot even be handed in.
+            // A partition that was not enumerated has no slot, so it cannot be reported.
             let Some(slot) = slot else { continue };
             identities.push((id, name, partition));
             let (high_watermark, log_start) = (integer(&tuple[4])?, integer(&tuple[6])?);
@@ -253,19 +253,19 @@ impl<'a> Replay<'a> {
         }
         let size = self.cache.response_size(&context, &reads);
         same("response size", &expect.integer::<i64>("response_size")?.cast_unsigned(), &size)?;
-        let answer = match step.integer("throttle_time_ms")? {
+        let result = match step.integer("throttle_time_ms")? {
             0 => self.cache.finish(context, &mut reads, &mut self.random, now),
             throttle => self.cache.throttle(context, throttle),
         };
         let response = expect.object("response")?;
-        same("response error", &response.text("error")?, &answer.error.name())?;
+        same("response error", &response.string("error")?, &result.error.name())?;
         let throttle: i32 = response.integer("throttle_time_ms")?;
-        same("throttle time", &throttle, &answer.throttle_time_ms)?;
+        same("throttle time", &throttle, &result.throttle_time_ms)?;
         let session = match response.value("session")? {
-            Value::String(label) => *self.labels.entry(label.clone()).or_insert(answer.session_id),
+            Value::String(label) => *self.labels.entry(label.clone()).or_insert(result.session_id),
             number => integer(number)?,
         };
-        same("response session", &session, &answer.session_id)?;
+        same("response session", &session, &result.session_id)?;
         let expected = response.list("partitions")?.iter();
         let expected = expected.map(|tuple| self.identity(columns::<3>(tuple)?));
         let expected: Vec<Identity> = expected.collect::<Result<_, String>>()?;
@@ -298,7 +298,7 @@ impl<'a> Replay<'a> {
         same("sessions", &self.live, &details)
     }
 
-    /// What another cache has that enters the state of this one.
+    /// The state of another cache after it has imported the state of this one.
     fn rebuilt(&self, state: &CacheState) -> Result<CacheState, String> {
         let config = CacheConfig::default()
             .with_shards((i32::MAX / self.session_id_range).cast_unsigned())
@@ -327,7 +327,7 @@ impl<'a> Replay<'a> {
         }
         for tuple in state.list("changed")? {
             let [label, epoch, size, last_used_ms, partitions] = columns::<5>(tuple)?;
-            let label = label.as_str().ok_or("a label that is not text")?;
+            let label = label.as_str().ok_or("a label that is not a string")?;
             let partitions = match partitions {
                 Value::Array(list) => {
                     let list = list.iter().map(|tuple| {

@@ -1,4 +1,4 @@
-//! Reads the fields of a JSON object and minds that none is left unread.
+//! Reads the fields of a JSON object and checks that none is left unread.
 
 use serde_json::{Map, Value};
 use std::cell::RefCell;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
-/// A JSON object that remembers which of its fields were asked for.
+/// A JSON object that tracks which of its fields were read.
 pub(crate) struct Fields<'a> {
     object: &'a Map<String, Value>,
     read: RefCell<BTreeSet<&'a str>>,
@@ -44,10 +44,10 @@ impl<'a> Fields<'a> {
         Ok(list)
     }
 
-    /// The field `key` as text.
-    pub(crate) fn text(&self, key: &str) -> Result<&'a str, String> {
+    /// The field `key` as a string.
+    pub(crate) fn string(&self, key: &str) -> Result<&'a str, String> {
         let value = self.value(key)?;
-        value.as_str().ok_or_else(|| format!("{key} is not text: {value}"))
+        value.as_str().ok_or_else(|| format!("{key} is not a string: {value}"))
     }
 
     /// The field `key` as a Boolean.
@@ -73,7 +73,7 @@ impl<'a> Fields<'a> {
         object.iter().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// Fails if a field was never asked for: then the replay leaves something out.
+    /// Fails if a field was never read, since the replay would then ignore it.
     pub(crate) fn all_read(&self) -> Result<(), String> {
         let read = self.read.borrow();
         let mut unread = self.object.keys().filter(|key| !read.contains(key.as_str()));
@@ -81,11 +81,11 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// An integer, written as a number or, if it is large, as decimal text.
+/// An integer, written as a number or, if it is large, as a decimal string.
 pub(crate) fn integer<T: TryFrom<i64>>(value: &Value) -> Result<T, String> {
     let number = match value {
         Value::Number(number) => number.as_i64(),
-        Value::String(text) => text.parse().ok(),
+        Value::String(string) => string.parse().ok(),
         _ => None,
     };
     number
@@ -105,19 +105,20 @@ pub(crate) fn same<T: PartialEq + Debug>(
     Err(format!("{what}\n  expected {expected:?}\n  actual   {actual:?}"))
 }
 
-/// Runs `replay` on each step of a scenario; says in which step it failed and fails on fields that it does not read.
+/// Runs `replay` on each step of a scenario. An error names the step, and an unread field is an
+/// error.
 pub(crate) fn each_step(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
-    each_answered_step(scenario, |op, step, expect| {
+    each_step_with_result(scenario, |op, step, expect| {
         step.value("expect")?;
         replay(op, step, expect)
     })
 }
 
-/// As [`each_step`], for steps some of which have no answer to expect.
-pub(crate) fn each_answered_step(
+/// Like [`each_step`], where some steps have no expected result.
+pub(crate) fn each_step_with_result(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
@@ -126,7 +127,7 @@ pub(crate) fn each_answered_step(
         let mut run = || {
             let step = Fields::of(step)?;
             let expect = Fields::of(step.find("expect").unwrap_or(&nothing))?;
-            replay(step.text("op")?, &step, &expect)?;
+            replay(step.string("op")?, &step, &expect)?;
             step.all_read()?;
             expect.all_read()
         };

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_assignors", documentation: &[], replay };
 
-/// The partitions of one topic, by the topic's place.
+/// The partitions of one topic, by the topic's index.
 type Part = (u32, Vec<i32>);
 
-/// A member before it can borrow.
+/// The owned data of a member.
 struct Member<'a> {
     id: &'a str,
     instance_id: Option<&'a str>,
@@ -27,7 +27,8 @@ struct Member<'a> {
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let topics = scenario.list("topics")?.iter().map(|topic| {
         let topic = Fields::of(topic)?;
-        let id = u128::from_str_radix(topic.text("id")?, 16).map_err(|error| error.to_string())?;
+        let id =
+            u128::from_str_radix(topic.string("id")?, 16).map_err(|error| error.to_string())?;
         let partitions: i64 = topic.integer("partitions")?;
         Ok(TopicSpec { id: TopicId::from_u128(id), partitions: u32::try_from(partitions).ok() })
     });
@@ -36,7 +37,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let member = Fields::of(member)?;
         let topics = member.list("topics")?.iter().map(integer);
         Ok(Member {
-            id: member.text("id")?,
+            id: member.string("id")?,
             instance_id: member.value("instance")?.as_str(),
             topics: topics.collect::<Result<_, _>>()?,
             owned: parts(member.value("owned")?)?,
@@ -59,7 +60,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let subscriptions =
         if scenario.boolean("homogeneous")? { Subscriptions::Same } else { Subscriptions::Mixed };
     let group = GroupSpec { topics: &topics, members: &members, subscriptions };
-    let assignor: &dyn Assignor = match scenario.text("assignor")? {
+    let assignor: &dyn Assignor = match scenario.string("assignor")? {
         "uniform" => &UniformAssignor,
         "range" => &RangeAssignor,
         name => return Err(format!("unknown assignor {name}")),
@@ -75,9 +76,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     for (id, part) in expect.object("members")?.entries() {
         expected.insert(id, parts(part)?);
     }
-    let actual = members.iter().enumerate().map(|(place, member)| {
+    let actual = members.iter().enumerate().map(|(index, member)| {
         let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
-        for &(topic, partition) in assignment.of_member(place) {
+        for &(topic, partition) in assignment.of_member(index) {
             topics.entry(topic).or_default().push(partition);
         }
         (member.id, topics.into_iter().collect())

@@ -1,7 +1,8 @@
-//! Replays `group_classic`: `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`, with timers, a log that may refuse or wait, and loads.
+//! Replays `group_classic`: `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`, with timers, a
+//! log that may refuse or wait, and loads.
 
 use crate::fields::{Fields, same};
-use crate::group_driver::{Driver, Nulls, answer_value};
+use crate::group_driver::{Driver, Nulls, response_value};
 use crate::group_records;
 use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
 use crate::runner::{Outcome, Subject};
@@ -22,22 +23,22 @@ struct Replay {
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let settings = scenario.object("config")?;
-        let timeout_ms: i32 = settings.integer("offsets.commit.timeout.ms")?;
+        let configs = scenario.object("config")?;
+        let timeout_ms: i32 = configs.integer("offsets.commit.timeout.ms")?;
         let config = GroupConfig::default()
             .with_hash_seed(7)
-            // Sweeps are steps of their own.
+            // Offset expiration is a step of its own.
             .with_retention_check_interval_ms(i64::MAX)
-            .with_initial_rebalance_delay_ms(settings.integer("group.initial.rebalance.delay.ms")?)
-            .with_group_max_size(settings.integer("group.max.size")?)
+            .with_initial_rebalance_delay_ms(configs.integer("group.initial.rebalance.delay.ms")?)
+            .with_group_max_size(configs.integer("group.max.size")?)
             .with_session_timeouts_ms(
-                settings.integer("group.min.session.timeout.ms")?,
-                settings.integer("group.max.session.timeout.ms")?,
+                configs.integer("group.min.session.timeout.ms")?,
+                configs.integer("group.max.session.timeout.ms")?,
             )
             .with_commit_timeout_ms(timeout_ms);
-        settings.all_read()?;
+        configs.all_read()?;
         scenario.list("known_windows")?;
-        let driver = Driver::new(config, Nulls::Written, answer_value);
+        let driver = Driver::new(config, Nulls::Written, response_value);
         let mut replay = Self { driver, timers: Map::new(), groups: Map::new() };
         let mut outcome = Outcome::AsKafka;
         group_records::check(scenario.value("steps")?, false)?;
@@ -45,7 +46,7 @@ impl Replay {
         for (number, step) in steps.iter().enumerate() {
             let repair = replay.driver.repair_in(&steps[..=number], timeout_ms.into());
             let step = Fields::of(step)?;
-            let op = step.text("op")?;
+            let op = step.string("op")?;
             if step.find("expect_fixed").is_some() {
                 outcome = Outcome::Deviated;
             }
@@ -93,17 +94,17 @@ impl Replay {
     }
 
     fn outputs(&mut self, expect: &Fields<'_>) -> Result<Vec<Output>, String> {
-        let sorted = |mut answers: Vec<Value>| {
-            answers.sort_by_key(|answer| answer["request"].as_str().map(str::to_owned));
-            Value::from(answers)
+        let sorted = |mut responses: Vec<Value>| {
+            responses.sort_by_key(|response| response["request"].as_str().map(str::to_owned));
+            Value::from(responses)
         };
-        let mut answers = expect.list("answers")?.to_vec();
-        answers.iter_mut().for_each(clear_stale_assignments);
+        let mut responses = expect.list("answers")?.to_vec();
+        responses.iter_mut().for_each(clear_stale_assignments);
         let driver = &mut self.driver;
-        assert!(driver.resolutions.is_empty(), "a classic group has no expressions");
+        assert!(driver.resolutions.is_empty(), "a classic group has no regexes");
         let refused = expect.find("refused_records").cloned().unwrap_or_else(|| json!([]));
         let mut outputs = vec![
-            ("answers", sorted(answers), sorted(take(&mut driver.answers))),
+            ("answers", sorted(responses), sorted(take(&mut driver.answers))),
             ("records", expect.value("records")?.clone(), take(&mut driver.records).into()),
             ("refused", refused, take(&mut driver.refused).into()),
         ];
@@ -177,7 +178,7 @@ impl Replay {
     }
 }
 
-/// Applies what has changed; `null` is gone.
+/// Applies a patch; `null` removes an entry.
 pub(crate) fn patch(
     known: &mut Map<String, Value>,
     changes: &Value,

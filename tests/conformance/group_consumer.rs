@@ -24,7 +24,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId, To
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) use config::Dealer;
+pub(crate) use config::StubAssignor;
 use config::{Asked, config_of};
 use one_member::step_of_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
@@ -40,32 +40,34 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Replay::run(scenario)
 }
 
-/// A coordinator's log, and what the scenario expects to be so.
+/// A coordinator's log, and the state that the scenario expects.
 struct Replay {
     config: GroupConfig,
     asked: Asked,
     coordinator: GroupCoordinator,
     image: ClusterImage,
-    log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// What the log has not taken yet, and how many of the records behind it were compared.
+    log: Vec<Record>,
+    /// The records that are not appended yet, and how many of the buffered records were compared.
     held: Option<GroupWrite>,
     compared: usize,
     now: i64,
     requests: u64,
-    /// What the scenario has said of groups and time-outs so far.
+    /// The groups and timeouts that the scenario has described so far.
     groups: BTreeMap<String, Value>,
     deadlines: BTreeMap<String, i64>,
     settings: BTreeMap<String, GroupSettings>,
-    /// What the present step has to answer, if it is no heartbeat.
+    /// The response of the current step, unless it is a heartbeat.
     expected_codes: Option<Vec<i16>>,
-    /// The ids that the coordinator has drawn, each with the one that the scenario has in its place.
+    /// The member ids that the coordinator has generated, each with its counterpart in the
+    /// scenario.
     drawn: BTreeMap<String, String>,
 }
 
-/// The bits that base64 writes as `drawn-me`. Ids that begin with them sort among the others as those of the scenarios do.
+/// The bits that base64 writes as `drawn-me`. Ids that begin with them sort among the others as
+/// those of the scenarios do.
 const DRAWN: u128 = 0x76b6_b09f_e99e << 80;
 
-/// What a step has put out.
+/// The outputs of a step.
 #[derive(Default)]
 struct Seen {
     answers: BTreeMap<u64, GroupAnswer>,
@@ -74,15 +76,15 @@ struct Seen {
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let asked = Asked::default();
-        let config = config_of(&scenario.object("config")?, &asked)?;
+        let requested = Asked::default();
+        let config = config_of(&scenario.object("config")?, &requested)?;
         for field in ["note", "known_windows", "deviation_from_step"] {
             scenario.find(field);
         }
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
-            asked,
+            asked: requested,
             image: ClusterImage::new(),
             log: Vec::new(),
             held: None,
@@ -109,7 +111,7 @@ impl Replay {
                 outcome = Outcome::Deviated;
             }
             let expect = Fields::of(fixed.or(kafkas).unwrap_or(&nothing))?;
-            let op = step.text("op")?;
+            let op = step.string("op")?;
             let result = if is_own_instance {
                 replay.step_on_copy(op, &step, &expect)
             } else {
@@ -144,30 +146,31 @@ impl Replay {
         let (records, seen) = self.look();
 
         let mut outputs = Vec::new();
-        let answer = seen.answers.get(&self.requests);
+        let response = seen.answers.get(&self.requests);
         if let Some(expected) = self.expected_codes.take() {
-            same("errors", &expected, &codes_of(answer.ok_or("no answer")?))?;
+            same("errors", &expected, &codes_of(response.ok_or("no response")?))?;
         }
-        if let Some(GroupAnswer::ConsumerHeartbeat(answer)) = answer {
+        if let Some(GroupAnswer::ConsumerHeartbeat(response)) = response {
             let mut expected = expect.value("response")?.clone();
-            let drawn = answer.as_ref().ok().and_then(|answer| answer.new_member_id.as_deref());
+            let drawn =
+                response.as_ref().ok().and_then(|response| response.new_member_id.as_deref());
             if let Some((drawn, name)) = drawn.zip(expected["member_id"].as_str()) {
                 self.drawn.insert(drawn.to_owned(), name.to_owned());
             }
-            let answer = answer_value(step, answer)?;
+            let response = response_value(step, response)?;
             if let Some(message) = expected.get_mut("error_message") {
                 *message = Value::from(!message.is_null());
             }
-            outputs.push(("response", expected, self.renamed(&answer)));
+            outputs.push(("response", expected, self.renamed(&response)));
         }
         let expected = expect.find("records").and_then(Value::as_array);
         let expected = expected.into_iter().flatten();
         let expected: Vec<Value> =
             expected.map(|record| json!([record["key"], record["value"]])).collect();
         outputs.push(("records", expected.into(), self.renamed(&records.into())));
-        let asked = std::mem::take(&mut *self.asked.lock().expect("nobody has panicked"));
+        let requested = std::mem::take(&mut *self.asked.lock().expect("the lock is not poisoned"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
-        outputs.push(("assignor", assignor, asked.into()));
+        outputs.push(("assignor", assignor, requested.into()));
         let resolve = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
         outputs.push(("resolve", resolve, seen.resolve.into()));
         outputs.push(self.described_groups(expect)?);
@@ -189,17 +192,17 @@ impl Replay {
                     self.held = Some(write);
                     self.compared = 0;
                 }
-                GroupEffect::Answer { request, answer } => {
-                    seen.answers.insert(request.0, answer);
+                GroupEffect::Answer { request, answer: response } => {
+                    seen.answers.insert(request.0, response);
                 }
-                GroupEffect::Resolve { request, group, expressions } => {
+                GroupEffect::Resolve { request, group, expressions: regexes } => {
                     assert_eq!(request.0, self.requests);
-                    seen.resolve.push(json!({"group_id": group, "expressions": expressions}));
+                    seen.resolve.push(json!({"group_id": group, "expressions": regexes}));
                 }
             }
         }
         let waiting = self.coordinator.inspect().waiting_answers();
-        seen.answers.extend(waiting.into_iter().map(|(request, answer)| (request.0, answer)));
+        seen.answers.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
         (records, seen)
     }
 
@@ -208,7 +211,7 @@ impl Replay {
             "image" => self.change_image(step),
             "heartbeat" => self.heartbeat(step),
             "timer" => {
-                let timer = step.text("timer")?;
+                let timer = step.string("timer")?;
                 let deadline = self.actual_deadlines().get(timer).copied();
                 if deadline.is_some_and(|deadline| deadline <= self.now) {
                     self.with(GroupCoordinator::handle_timeout);
@@ -222,17 +225,17 @@ impl Replay {
             "resolved" => self.resolved(step),
             "group_config" => {
                 let config = step.object("config")?;
-                let mut settings = GroupSettings::default();
-                let setting = |key| config.find(key).map(integer).transpose();
-                settings.consumer_session_timeout_ms = setting("consumer.session.timeout.ms")?;
-                settings.consumer_heartbeat_interval_ms =
-                    setting("consumer.heartbeat.interval.ms")?;
-                settings.consumer_assignment_interval_ms =
-                    setting("consumer.assignment.interval.ms")?;
+                let mut configs = GroupSettings::default();
+                let config_value = |key| config.find(key).map(integer).transpose();
+                configs.consumer_session_timeout_ms = config_value("consumer.session.timeout.ms")?;
+                configs.consumer_heartbeat_interval_ms =
+                    config_value("consumer.heartbeat.interval.ms")?;
+                configs.consumer_assignment_interval_ms =
+                    config_value("consumer.assignment.interval.ms")?;
                 config.all_read()?;
-                let group = step.text("group_id")?;
-                self.settings.insert(group.to_owned(), settings);
-                self.coordinator.configure(group, settings);
+                let group = step.string("group_id")?;
+                self.settings.insert(group.to_owned(), configs);
+                self.coordinator.configure(group, configs);
                 Ok(())
             }
             "commit" => {
@@ -249,7 +252,7 @@ impl Replay {
                 Ok(())
             }
             "describe" => {
-                let id = step.text("group_id")?;
+                let id = step.string("group_id")?;
                 let group = match self.coordinator.describe_consumer_group(id, &self.image) {
                     Ok(group) => group_value(id, &group, &self.image),
                     Err(error) => json!({"group_id": id, "error": error.code().code()}),
@@ -257,14 +260,14 @@ impl Replay {
                 same("description", expect.value("group")?, &group)
             }
             "delete_group" => {
-                let id = step.text("group_id")?;
+                let id = step.string("group_id")?;
                 let request = RequestId(self.requests);
                 self.with(|coordinator, env| coordinator.delete_groups(request, &[id], env));
                 self.expected_codes = Some(vec![expect.integer("error")?]);
                 Ok(())
             }
             "remove_members" => {
-                let id = step.text("group_id")?;
+                let id = step.string("group_id")?;
                 let members = step.list("members")?.iter().map(|member| {
                     let member_id = member["member_id"].as_str().unwrap_or_default();
                     LeavingMember { member_id, instance_id: member["instance_id"].as_str() }
@@ -318,58 +321,21 @@ impl Replay {
 
     fn reload(&mut self, step: &Fields<'_>) -> Result<(), String> {
         self.commit();
-        let kept = step.text("log")?;
-        if kept != "full" {
-            let mut last = BTreeMap::new();
-            for (place, (key, _)) in self.log.iter().enumerate() {
-                last.insert(key.clone(), place);
-            }
-            let mut place = 0;
-            self.log.retain(|(key, value)| {
-                place += 1;
-                last[key] == place - 1 && (value.is_some() || kept == "compacted")
-            });
-        }
+        compact_log(&mut self.log, step.string("log")?);
         self.coordinator = GroupCoordinator::new(self.config.clone());
         for (key, value) in &self.log {
             let read = self.coordinator.replay(key, value.as_deref());
             read.map_err(|error| error.to_string())?;
         }
-        for (group, settings) in &self.settings {
-            self.coordinator.configure(group, *settings);
+        for (group, configs) in &self.settings {
+            self.coordinator.configure(group, *configs);
         }
         self.with(GroupCoordinator::loaded);
         Ok(())
     }
 
     fn change_image(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let mut delta = ImageDelta::new(step.integer("version")?);
-        let mut partitions = BTreeMap::new();
-        for change in step.list("changes")? {
-            let change = Fields::of(change)?;
-            match change.text("change")? {
-                "register_broker" => {
-                    delta.register_broker(change.integer("id")?, change.value("rack")?.as_str());
-                }
-                "delete_topic" => {
-                    change.text("name")?;
-                    delta.delete_topic(topic_id(change.text("id")?)?);
-                }
-                kind => {
-                    let (id, name) = (topic_id(change.text("id")?)?, change.text("name")?);
-                    if kind == "create_topic" {
-                        delta.create_topic(id, name);
-                    }
-                    let known = self.image.topic_by_id(id).map_or(0, TopicView::partition_count);
-                    let count: &mut i32 = partitions.entry(id).or_insert(known);
-                    for _ in 0..change.integer::<i32>("partitions")? {
-                        delta.add_partition(id, *count, &[1]);
-                        *count += 1;
-                    }
-                }
-            }
-            change.all_read()?;
-        }
+        let delta = image_delta(step, &self.image)?;
         let changes = self.image.apply(&delta).map_err(|error| error.to_string())?;
         self.with(|coordinator, env| coordinator.image_changed(&changes, env));
         Ok(())
@@ -377,7 +343,7 @@ impl Replay {
 
     fn heartbeat(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let request = step.object("request")?;
-        let text = |key| request.find(key).and_then(Value::as_str);
+        let string = |key| request.find(key).and_then(Value::as_str);
         let names = request.find("subscribed_topic_names").and_then(Value::as_array);
         let names = names.map(|names| names.iter().filter_map(Value::as_str).collect::<Vec<_>>());
         let owned = request.find("topic_partitions").map(partitions_of).transpose()?;
@@ -385,30 +351,30 @@ impl Replay {
             owned.iter().map(|(topic, partitions)| (*topic, &**partitions)).collect::<Vec<_>>()
         });
         let compiles = step.find("expression_compiles").is_none_or(|it| it == true);
-        let expression =
-            text("subscribed_topic_regex").map(|text| TopicExpression { text, compiles });
+        let regex = string("subscribed_topic_regex").map(|text| TopicExpression { text, compiles });
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
-        let member_id = request.text("member_id")?;
+        let member_id = request.string("member_id")?;
         let drawn = self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
-            group_id: request.text("group_id")?,
+            group_id: request.string("group_id")?,
             member_id: drawn.as_deref().unwrap_or(member_id),
             member_epoch: request.integer("member_epoch")?,
-            instance_id: text("instance_id"),
-            rack_id: text("rack_id"),
+            instance_id: string("instance_id"),
+            rack_id: string("rack_id"),
             rebalance_timeout_ms: timeout.unwrap_or(-1),
             topics: names.as_deref(),
-            expression,
-            assignor: text("server_assignor"),
+            expression: regex,
+            assignor: string("server_assignor"),
             owned: owned.as_deref(),
-            client_id: step.text("client_id")?,
+            client_id: step.string("client_id")?,
             client_host: "/10.0.0.1",
             version: step.integer("version")?,
         };
         request.all_read()?;
         let id = RequestId(self.requests);
         self.with(|coordinator, env| {
-            // Kafka repeats a failed resolution at once. Without the wait all else is comparable.
+            // Kafka retries a failed resolution immediately. Without the backoff the rest is
+            // comparable.
             if coordinator.inspect().end_resolution_backoff(heartbeat.group_id, env) {
                 pins::deviate("resolution_backoff");
             }
@@ -418,18 +384,18 @@ impl Replay {
     }
 
     fn resolved(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let group = step.text("group_id")?;
+        let group = step.string("group_id")?;
         if step.find("failed").is_some() {
             self.with(|coordinator, env| coordinator.resolved(group, None, env));
             return Ok(());
         }
         let mut topics = Vec::new();
-        for (expression, names) in step.object("topics")?.entries() {
+        for (regex, names) in step.object("topics")?.entries() {
             let names = names.as_array().ok_or("no list of topics")?;
             let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
-            topics.push((expression, names));
+            topics.push((regex, names));
         }
-        let topics: Vec<_> = topics.iter().map(|(text, names)| (*text, &**names)).collect();
+        let topics: Vec<_> = topics.iter().map(|(string, names)| (*string, &**names)).collect();
         let resolved = ResolvedExpressions {
             image_offset: step.integer("version")?,
             started: Timestamp::from_millis(step.integer("timestamp_ms")?),
@@ -440,10 +406,10 @@ impl Replay {
     }
 
     fn may_commit(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        let (group, member) = (step.text("group_id")?, step.text("member_id")?);
+        let (group, member) = (step.string("group_id")?, step.string("member_id")?);
         let epoch: i32 = step.integer("member_epoch")?;
         let topic =
-            self.image.topic_by_name(step.text("topic")?).map_or(TopicId::ZERO, TopicView::id);
+            self.image.topic_by_name(step.string("topic")?).map_or(TopicId::ZERO, TopicView::id);
         let partition = TopicIdPartition::new(topic, step.integer("partition")?);
         let inspect = self.coordinator.inspect();
         let is_empty = { inspect.consumer_group(group, &self.image) }
@@ -458,21 +424,22 @@ impl Replay {
         same("error", &expect.integer("error")?, &code)
     }
 
-    /// The same with the scenario's ids in place of the drawn ones, as text and in records. Both are of one length.
+    /// Replaces the generated ids with the scenario's, in strings and in records. Both have the
+    /// same length.
     fn renamed(&self, value: &Value) -> Value {
-        let text = self.drawn.iter().fold(value.to_string(), |text, (drawn, name)| {
-            text.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
+        let string = self.drawn.iter().fold(value.to_string(), |string, (drawn, name)| {
+            string.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
         });
-        serde_json::from_str(&text).expect("names do not matter")
+        serde_json::from_str(&string).expect("names do not matter")
     }
 }
 
-fn answer_value(
+fn response_value(
     step: &Fields<'_>,
-    answer: &Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
+    response: &Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
 ) -> Result<Value, String> {
-    let answer = match answer {
-        Ok(answer) => answer,
+    let response = match response {
+        Ok(response) => response,
         Err(error) => {
             let code = error.code();
             let has_message = code != ErrorCode::UnknownServerError;
@@ -480,7 +447,7 @@ fn answer_value(
         }
     };
     let request = step.object("request")?;
-    let member_id = answer.new_member_id.as_deref().unwrap_or(request.text("member_id")?);
+    let member_id = response.new_member_id.as_deref().unwrap_or(request.string("member_id")?);
     let partitions = |owned: &[OwnedPartition]| {
         by_topic(owned.iter().map(|owned| owned.partition), |id| {
             Some(format!("{:032x}", id.as_u128()))
@@ -488,15 +455,15 @@ fn answer_value(
     };
     Ok(json!({
         "member_id": member_id,
-        "member_epoch": answer.member_epoch,
-        "heartbeat_interval_ms": answer.heartbeat_interval_ms,
-        "assignment": answer.assignment.as_deref().map(partitions),
+        "member_epoch": response.member_epoch,
+        "heartbeat_interval_ms": response.heartbeat_interval_ms,
+        "assignment": response.assignment.as_deref().map(partitions),
     }))
 }
 
-fn codes_of(answer: &GroupAnswer) -> Vec<i16> {
+fn codes_of(response: &GroupAnswer) -> Vec<i16> {
     let code = |error: ErrorCode| error.code();
-    match answer {
+    match response {
         GroupAnswer::Delete(groups) => {
             let codes = groups.iter().map(|(_, it)| it.map_or_else(|it| code(it.code()), |()| 0));
             codes.collect()
@@ -506,6 +473,56 @@ fn codes_of(answer: &GroupAnswer) -> Vec<i16> {
                 members.iter().map(|it| it.result.map_or_else(|it| code(it.code()), |()| 0));
             codes.collect()
         }
-        answer => panic!("unexpected {answer:?}"),
+        response => panic!("unexpected {response:?}"),
     }
+}
+
+/// A key and a value; a tombstone has no value.
+pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
+
+/// Drops the records that a `reload` of this kind does not read.
+pub(crate) fn compact_log(log: &mut Vec<Record>, kept: &str) {
+    if kept != "full" {
+        let mut last = BTreeMap::new();
+        for (index, (key, _)) in log.iter().enumerate() {
+            last.insert(key.clone(), index);
+        }
+        let mut index = 0;
+        log.retain(|(key, value)| {
+            index += 1;
+            last[key] == index - 1 && (value.is_some() || kept == "compacted")
+        });
+    }
+}
+
+/// The changes of an `image` step.
+pub(crate) fn image_delta(step: &Fields<'_>, image: &ClusterImage) -> Result<ImageDelta, String> {
+    let mut delta = ImageDelta::new(step.integer("version")?);
+    let mut partitions = BTreeMap::new();
+    for change in step.list("changes")? {
+        let change = Fields::of(change)?;
+        match change.string("change")? {
+            "register_broker" => {
+                delta.register_broker(change.integer("id")?, change.value("rack")?.as_str());
+            }
+            "delete_topic" => {
+                change.string("name")?;
+                delta.delete_topic(topic_id(change.string("id")?)?);
+            }
+            kind => {
+                let (id, name) = (topic_id(change.string("id")?)?, change.string("name")?);
+                if kind == "create_topic" {
+                    delta.create_topic(id, name);
+                }
+                let known = image.topic_by_id(id).map_or(0, TopicView::partition_count);
+                let count: &mut i32 = partitions.entry(id).or_insert(known);
+                for _ in 0..change.integer::<i32>("partitions")? {
+                    delta.add_partition(id, *count, &[1]);
+                    *count += 1;
+                }
+            }
+        }
+        change.all_read()?;
+    }
+    Ok(delta)
 }

@@ -1,8 +1,9 @@
-//! Drives a coordinator of groups with its log and clock, for `group_classic` and `group_moves`: the requests that both folders have.
+//! Drives a coordinator of groups with its log and clock, for `group_classic` and `group_moves`:
+//! the requests that both folders have.
 
 use crate::fields::Fields;
 use crate::transaction_records::{bytes_of, hex};
-use crate::value::{error_code, optional_text};
+use crate::value::{error_code, optional_string};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     FetchedOffset, FetchedOffsets, OffsetsAnswer, OffsetsError,
@@ -28,7 +29,7 @@ enum Log {
     Refuses(ErrorCode),
 }
 
-/// Draws one UUID, sixteen bits at a time.
+/// Generates one UUID, sixteen bits at a time.
 pub(crate) struct Uuid(pub(crate) u128);
 
 impl Random for Uuid {
@@ -46,7 +47,7 @@ pub(crate) enum Nulls {
     LeftOut,
 }
 
-/// A group with its expressions.
+/// A group with its regexes.
 pub(crate) type Resolution = (Box<str>, Vec<Box<str>>);
 
 pub(crate) struct Driver {
@@ -61,7 +62,7 @@ pub(crate) struct Driver {
     pub(crate) now: i64,
     mode: Log,
     nulls: Nulls,
-    /// An answer as the vectors have it.
+    /// A response as the vectors have it.
     answer: fn(RequestId, GroupAnswer) -> Value,
     pub(crate) answers: Vec<Value>,
     pub(crate) records: Vec<Value>,
@@ -74,7 +75,7 @@ impl Driver {
     pub(crate) fn new(
         config: GroupConfig,
         nulls: Nulls,
-        answer: fn(RequestId, GroupAnswer) -> Value,
+        response: fn(RequestId, GroupAnswer) -> Value,
     ) -> Self {
         let mut driver = Self {
             coordinator: GroupCoordinator::new(config.clone()),
@@ -86,7 +87,7 @@ impl Driver {
             now: 1_000_000,
             mode: Log::Commits,
             nulls,
-            answer,
+            answer: response,
             answers: Vec::new(),
             records: Vec::new(),
             refused: Vec::new(),
@@ -96,7 +97,7 @@ impl Driver {
         driver
     }
 
-    /// Takes up what a step says of the log and of randomness.
+    /// Applies a step's log behaviour and random values.
     pub(crate) fn prepare(&mut self, step: &Fields<'_>) -> Result<(), String> {
         self.mode = match step.find("write").and_then(Value::as_str) {
             None => Log::Commits,
@@ -110,7 +111,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Lets the clock go from deadline to deadline, and then to its goal. `order` may change the order of equal deadlines.
+    /// Advances the clock through each deadline up to the target time. `order` may reorder equal
+    /// deadlines.
     pub(crate) fn advance(&mut self, goal: i64, order: impl Fn(&mut GroupCoordinator)) {
         while let Some(due) = self.next_deadline().filter(|&due| due <= goal) {
             self.now = self.now.max(due);
@@ -129,7 +131,8 @@ impl Driver {
         self.coordinator = GroupCoordinator::new(self.config.clone());
     }
 
-    /// Another shard takes over, reads the log and serves. Returns the errors of records that it has left out.
+    /// Another shard takes over and loads the log. Returns the errors of the records that it has
+    /// skipped.
     pub(crate) fn load(&mut self) -> Vec<GroupRecordError> {
         self.begin_load();
         let records = (0..).zip(&self.log).filter_map(|(offset, it)| Some((offset, it.as_ref()?)));
@@ -142,7 +145,7 @@ impl Driver {
         errors
     }
 
-    /// Calls the coordinator, and does what it asks for.
+    /// Calls the coordinator and executes its effects.
     pub(crate) fn with(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
@@ -153,12 +156,12 @@ impl Driver {
         call(&mut self.coordinator, env);
         while let Some(effect) = self.coordinator.poll_effect() {
             let write = match effect {
-                GroupEffect::Answer { request, answer } => {
-                    self.answers.push((self.answer)(request, answer));
+                GroupEffect::Answer { request, answer: response } => {
+                    self.answers.push((self.answer)(request, response));
                     continue;
                 }
-                GroupEffect::Resolve { group, expressions, .. } => {
-                    self.resolutions.push((group, expressions));
+                GroupEffect::Resolve { group, expressions: regexes, .. } => {
+                    self.resolutions.push((group, regexes));
                     continue;
                 }
                 GroupEffect::Append(write) => write,
@@ -183,15 +186,15 @@ impl Driver {
         }
     }
 
-    /// A text that may be null.
-    fn text<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
+    /// A string that may be null.
+    fn string<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
         match self.nulls {
-            Nulls::Written => optional_text(fields.value(key)?),
+            Nulls::Written => optional_string(fields.value(key)?),
             Nulls::LeftOut => Ok(fields.find(key).and_then(Value::as_str)),
         }
     }
 
-    /// Carries out a step, if it is of a kind that both folders have; else returns its request.
+    /// Runs a step of a kind that both folders have. Otherwise returns its request.
     pub(crate) fn operate(
         &mut self,
         op: &str,
@@ -206,9 +209,9 @@ impl Driver {
             "sync" => self.sync(request, step)?,
             "heartbeat" => {
                 let heartbeat = Heartbeat {
-                    group_id: step.text("group_id")?,
-                    member_id: step.text("member_id")?,
-                    instance_id: self.text(step, "group_instance_id")?,
+                    group_id: step.string("group_id")?,
+                    member_id: step.string("member_id")?,
+                    instance_id: self.string(step, "group_instance_id")?,
                     generation: step.integer("generation_id")?,
                 };
                 self.with(|it, env| it.heartbeat(request, &heartbeat, env));
@@ -232,8 +235,8 @@ impl Driver {
             }
             "begin_load" => self.begin_load(),
             "append_record" => {
-                let value = self.text(step, "value")?.map(bytes_of).transpose()?;
-                self.log.push(Some((bytes_of(step.text("key")?)?, value)));
+                let value = self.string(step, "value")?.map(bytes_of).transpose()?;
+                self.log.push(Some((bytes_of(step.string("key")?)?, value)));
             }
             _ => return Ok(Some(request)),
         }
@@ -246,14 +249,14 @@ impl Driver {
             protocols.iter().map(|(name, metadata)| GroupProtocol { name, metadata }).collect();
         let join = JoinGroup {
             version: step.integer("version")?,
-            group_id: step.text("group_id")?,
-            member_id: step.text("member_id")?,
-            instance_id: self.text(step, "group_instance_id")?,
-            client_id: step.text("client_id")?,
+            group_id: step.string("group_id")?,
+            member_id: step.string("member_id")?,
+            instance_id: self.string(step, "group_instance_id")?,
+            client_id: step.string("client_id")?,
             client_host: "/10.0.0.1",
             session_timeout_ms: step.integer("session_timeout_ms")?,
             rebalance_timeout_ms: step.integer("rebalance_timeout_ms")?,
-            protocol_type: step.text("protocol_type")?,
+            protocol_type: step.string("protocol_type")?,
             protocols: &protocols,
         };
         self.with(|it, env| it.join(request, &join, env));
@@ -271,12 +274,12 @@ impl Driver {
             .map(|(member_id, assignment)| MemberAssignment { member_id, assignment })
             .collect();
         let sync = SyncGroup {
-            group_id: step.text("group_id")?,
-            member_id: step.text("member_id")?,
-            instance_id: self.text(step, "group_instance_id")?,
+            group_id: step.string("group_id")?,
+            member_id: step.string("member_id")?,
+            instance_id: self.string(step, "group_instance_id")?,
             generation: step.integer("generation_id")?,
-            protocol_type: self.text(step, "protocol_type")?,
-            protocol: self.text(step, "protocol_name")?,
+            protocol_type: self.string(step, "protocol_type")?,
+            protocol: self.string(step, "protocol_name")?,
             assignments: &assignments,
         };
         self.with(|it, env| it.sync(request, &sync, env));
@@ -287,14 +290,14 @@ impl Driver {
         let members = step.list("members")?.iter().map(|member| {
             let member = Fields::of(member)?;
             let member_id = match self.nulls {
-                Nulls::Written => member.text("member_id")?,
-                Nulls::LeftOut => self.text(&member, "member_id")?.unwrap_or_default(),
+                Nulls::Written => member.string("member_id")?,
+                Nulls::LeftOut => self.string(&member, "member_id")?.unwrap_or_default(),
             };
-            let instance_id = self.text(&member, "group_instance_id")?;
+            let instance_id = self.string(&member, "group_instance_id")?;
             Ok(LeavingMember { member_id, instance_id })
         });
         let members: Vec<_> = members.collect::<Result<_, String>>()?;
-        let leave = LeaveGroup { group_id: step.text("group_id")?, members: &members };
+        let leave = LeaveGroup { group_id: step.string("group_id")?, members: &members };
         self.with(|it, env| it.leave(request, &leave, env));
         Ok(())
     }
@@ -366,8 +369,8 @@ impl Driver {
 }
 
 pub(crate) fn texts<'a>(step: &Fields<'a>, key: &str) -> Result<Vec<&'a str>, String> {
-    let texts = step.list(key)?.iter().map(|text| text.as_str().ok_or("not text"));
-    Ok(texts.collect::<Result<_, _>>()?)
+    let strings = step.list(key)?.iter().map(|string| string.as_str().ok_or("not a string"));
+    Ok(strings.collect::<Result<_, _>>()?)
 }
 
 fn named_bytes<'a>(
@@ -378,7 +381,7 @@ fn named_bytes<'a>(
 ) -> Result<Vec<(&'a str, Bytes)>, String> {
     let pairs = step.list(key)?.iter().map(|pair| {
         let pair = Fields::of(pair)?;
-        Ok((pair.text(name)?, bytes_of(pair.text(bytes)?)?.into()))
+        Ok((pair.string(name)?, bytes_of(pair.string(bytes)?)?.into()))
     });
     pairs.collect()
 }
@@ -387,9 +390,9 @@ fn code_of<T>(result: &Result<T, ClassicGroupError>) -> &'static str {
     result.as_ref().err().map_or(ErrorCode::None, ClassicGroupError::code).name()
 }
 
-/// The answer to a request for the offset of one partition.
-fn offsets_value(request: &str, answer: &OffsetsAnswer) -> Value {
-    match answer {
+/// The response to a request for the offset of one partition.
+fn offsets_value(request: &str, response: &OffsetsAnswer) -> Value {
+    match response {
         OffsetsAnswer::Commit(result) => {
             let code = result.as_ref().err().map_or(ErrorCode::None, OffsetsError::code);
             json!({"request": request, "error": code.name()})
@@ -408,11 +411,11 @@ fn offsets_value(request: &str, answer: &OffsetsAnswer) -> Value {
     }
 }
 
-pub(crate) fn answer_value(request: RequestId, answer: GroupAnswer) -> Value {
+pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value {
     let request = format!("r{}", request.0);
-    match answer {
-        GroupAnswer::Join(answer) => {
-            let members = answer.members.iter().map(|member| {
+    match response {
+        GroupAnswer::Join(response) => {
+            let members = response.members.iter().map(|member| {
                 json!({
                     "member_id": &*member.member_id,
                     "group_instance_id": member.instance_id.as_deref(),
@@ -420,29 +423,29 @@ pub(crate) fn answer_value(request: RequestId, answer: GroupAnswer) -> Value {
                 })
             });
             json!({
-                "request": request, "error": code_of(&answer.result),
-                "generation_id": answer.generation,
-                "protocol_type": answer.protocol_type.as_deref(),
-                "protocol_name": answer.protocol.as_deref(),
-                "leader": answer.leader.as_deref().unwrap_or_default(),
-                "skip_assignment": answer.skip_assignment,
-                "member_id": answer.member_id.as_deref().unwrap_or_default(),
+                "request": request, "error": code_of(&response.result),
+                "generation_id": response.generation,
+                "protocol_type": response.protocol_type.as_deref(),
+                "protocol_name": response.protocol.as_deref(),
+                "leader": response.leader.as_deref().unwrap_or_default(),
+                "skip_assignment": response.skip_assignment,
+                "member_id": response.member_id.as_deref().unwrap_or_default(),
                 "members": members.collect::<Vec<_>>(),
             })
         }
         GroupAnswer::Sync(result) => {
             let error = code_of(&result);
-            let answer = result.ok();
-            let answer = answer.as_ref();
+            let response = result.ok();
+            let response = response.as_ref();
             json!({
                 "request": request, "error": error,
-                "protocol_type": answer.and_then(|it| it.protocol_type.as_deref()),
-                "protocol_name": answer.and_then(|it| it.protocol.as_deref()),
-                "assignment": answer.map_or_else(String::new, |it| hex(&it.assignment)),
+                "protocol_type": response.and_then(|it| it.protocol_type.as_deref()),
+                "protocol_name": response.and_then(|it| it.protocol.as_deref()),
+                "assignment": response.map_or_else(String::new, |it| hex(&it.assignment)),
             })
         }
         GroupAnswer::Heartbeat(result) => json!({"request": request, "error": code_of(&result)}),
-        GroupAnswer::Offsets(answer) => offsets_value(&request, &answer),
+        GroupAnswer::Offsets(response) => offsets_value(&request, &response),
         GroupAnswer::Leave(result) => {
             let error = code_of(&result);
             let members = result.into_iter().flatten().map(|member| {

@@ -5,7 +5,7 @@ use crate::group_shard::{Group, Kind, Member, Shard};
 use crate::image::{Image, Topic, replicas, topic_id};
 use crate::pins;
 use crate::runner::{Outcome, Subject};
-use crate::value::optional_text;
+use crate::value::optional_string;
 use kafka_coordination::group::{GroupChange, GroupUpdate, MetadataHash};
 use kafka_coordination::group_record::{
     AssignmentConfig, ConsumerGroupMetadataValue, ShareGroupMetadataValue,
@@ -43,9 +43,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 struct Replay<'a> {
     shard: Shard,
     windows: BTreeSet<&'a str>,
-    /// Whether a streams group computed an equal hash, which Kafka does not remember: deadlines of streams groups differ.
+    /// Whether a streams group computed an equal hash, which Kafka does not remember: deadlines of
+    /// streams groups differ.
     has_equal_hash: bool,
-    /// What was last shown of each group, of hashes and of the index.
+    /// The last expected state of each group, of the hashes and of the index.
     shown: BTreeMap<String, Value>,
     shown_hashes: Value,
     shown_index: Value,
@@ -67,7 +68,7 @@ impl Replay<'_> {
             "streams_heartbeat" => self.streams_heartbeat(step, expect),
             "consumer_leave" | "share_leave" | "streams_leave" => self.leave(step, expect),
             "complete_regex_resolutions" => {
-                same("error", &expect.text("error")?, &"NONE")?;
+                same("error", &expect.string("error")?, &"NONE")?;
                 let updates = self.shard.resolve()?;
                 let records = updates.iter().map(|(id, update)| self.record(id, update)).collect();
                 Self::records(expect, records)
@@ -135,7 +136,7 @@ impl Replay<'_> {
         step: &Fields<'_>,
         expect: &Fields<'_>,
     ) -> Result<(), String> {
-        let (id, member_id) = (step.text("group_id")?, step.text("member_id")?);
+        let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         step.integer::<i32>("member_epoch")?;
         let known = self.shard.groups.get(id).and_then(|group| group.members.get(member_id));
         let mut member = known.cloned().unwrap_or_default();
@@ -143,7 +144,7 @@ impl Replay<'_> {
             member.names = names.iter().filter_map(Value::as_str).map(str::to_owned).collect();
         }
         if kind == Kind::Consumer {
-            match optional_text(step.value("subscribed_topic_regex")?)? {
+            match optional_string(step.value("subscribed_topic_regex")?)? {
                 None => {}
                 Some("") => member.regex = None,
                 Some(regex) => member.regex = Some(regex.to_owned()),
@@ -173,7 +174,7 @@ impl Replay<'_> {
             let had_expired = expect.value("had_expired")?;
             pins::same("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
         }
-        let is_taken = expect.text("error")? == "NONE";
+        let is_taken = expect.string("error")? == "NONE";
         if !is_taken {
             expect.value("had_expired")?;
             expect.find("member_record_written");
@@ -200,14 +201,14 @@ impl Replay<'_> {
     }
 
     fn streams_heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        let (id, member_id) = (step.text("group_id")?, step.text("member_id")?);
+        let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         step.integer::<i32>("member_epoch")?;
         let topology = topology(step.value("topology")?)?;
         if !self.is_taken(id, expect)? {
             return Ok(());
         }
-        // The causes of a bump that are not metadata are inputs: the member, the topology that was found valid and the
-        // configuration of the assignment.
+        // The causes of a bump that are not metadata are inputs: the member, the topology that was
+        // found valid and the configuration of the assignment.
         let record = expect.list("records")?.first().map(Fields::of).transpose()?;
         let value = record.map(|record| record.object("value")).transpose()?;
         let mut change = expect.boolean("member_record_written")?;
@@ -239,7 +240,7 @@ impl Replay<'_> {
         self.answer(id, update, records, expect)
     }
 
-    /// Notes that a leave meets a weakness of Kafka's.
+    /// Records that a leave triggers a defect of Kafka's.
     fn note_leave(&mut self, id: &str, member: &str) -> Result<(), String> {
         if !pins::has_diverged() && self.shard.hides_a_lost_refresh(id, member) {
             self.meet(LEAVE_AFTER_FAILED_BUMP)?;
@@ -249,7 +250,7 @@ impl Replay<'_> {
     }
 
     fn leave(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        let (id, member_id) = (step.text("group_id")?, step.text("member_id")?);
+        let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         if !self.is_taken(id, expect)? {
             return Ok(());
         }
@@ -276,7 +277,7 @@ impl Replay<'_> {
     }
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let id = step.text("group_id")?;
+        let id = step.string("group_id")?;
         let mut group = Group::new(Kind::Consumer);
         group.epoch = step.integer("group_epoch")?;
         group.hash = MetadataHash::from_i64(integer(step.value("metadata_hash")?)?);
@@ -288,7 +289,7 @@ impl Replay<'_> {
             let names = names.map(str::to_owned).collect();
             group
                 .members
-                .insert(member.text("member_id")?.to_owned(), Member { names, regex: None });
+                .insert(member.string("member_id")?.to_owned(), Member { names, regex: None });
             member.all_read()?;
         }
         self.shard.groups.insert(id.to_owned(), group);
@@ -343,13 +344,13 @@ impl Replay<'_> {
             }
         };
         let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
-            write!(hex, "{byte:02x}").expect("text takes all");
+            write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
             hex
         });
         json!({"type": record_type, "group_id": id, "value": value, "value_bytes": hex})
     }
 
-    /// Compares what is to be seen of the shard after a step.
+    /// Compares the observable state of the shard after a step.
     fn compare(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         let expected = expect.list("changed_groups")?;
         for group in expected {
@@ -381,7 +382,7 @@ fn list(value: &Value) -> Result<Vec<Value>, String> {
     value.as_array().cloned().ok_or_else(|| format!("not a list: {value}"))
 }
 
-/// Takes over what changed since it was last shown.
+/// Applies the step's patch to the expected state.
 fn replace(shown: &mut Value, value: &Value) {
     if !value.is_null() {
         shown.clone_from(value);
@@ -393,7 +394,7 @@ fn apply(
     touched: &mut BTreeSet<String>,
     change: &Fields<'_>,
 ) -> Result<(), String> {
-    let kind = change.text("change")?;
+    let kind = change.string("change")?;
     match kind {
         "register_broker" => return image.register(change),
         "unregister_broker" => {
@@ -402,7 +403,7 @@ fn apply(
         }
         _ => {}
     }
-    let (id, name) = (change.text("id")?, change.text("name")?.to_owned());
+    let (id, name) = (change.string("id")?, change.string("name")?.to_owned());
     touched.insert(id.to_owned());
     if kind == "delete_topic" {
         image.topics.remove(&name);
@@ -465,7 +466,7 @@ fn topology(value: &Value) -> Result<Option<BTreeSet<String>>, String> {
 fn assignment_configs(list: &[Value]) -> Result<Vec<AssignmentConfig>, String> {
     let configs = list.iter().map(|config| {
         let config = Fields::of(config)?;
-        let (key, value) = (config.text("key")?.to_owned(), config.text("value")?.to_owned());
+        let (key, value) = (config.string("key")?.to_owned(), config.string("value")?.to_owned());
         config.all_read()?;
         Ok(AssignmentConfig { key, value })
     });

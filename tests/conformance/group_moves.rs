@@ -1,11 +1,12 @@
-//! Groups that change from the classic to the consumer protocol and back, members of both in one group, and what all groups share.
+//! Groups that migrate between the classic and the consumer protocol, groups with members of both,
+//! and what all group types share.
 
+mod defects;
 mod kafka;
 mod values;
-mod weaknesses;
 
 use crate::fields::{Fields, integer, same};
-use crate::group_consumer::{Dealer, group_value, partitions_of};
+use crate::group_consumer::{StubAssignor, group_value, partitions_of};
 use crate::group_driver::{Driver, Nulls, texts};
 use crate::group_protocol;
 use crate::group_records;
@@ -13,6 +14,7 @@ use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
 use crate::image::topic_id;
 use crate::pins;
 use crate::runner::{Outcome, Subject};
+use defects::Step;
 use kafka::Shard;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch,
@@ -26,10 +28,12 @@ use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId, partition_of}
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::mem::take;
-use values::{classic_value, consumer_member_value, drop_repeats, in_order, lean, mixed_answer};
-use weaknesses::Step;
+use values::{
+    classic_value, consumer_member_value, drop_repeats, in_order, mixed_response, without_defaults,
+};
 
-/// Vectors of a shard with all kinds of groups, of the bytes that consumers exchange, and of the partitions of groups.
+/// Vectors of a shard with all kinds of groups, of the bytes that consumers exchange, and of the
+/// partitions of groups.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_moves", documentation: &[], replay };
 
 /// The default of `offsets.commit.timeout.ms`.
@@ -55,32 +59,32 @@ struct Replay {
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let settings = scenario.object("config")?;
-        let setting = |name: &str| settings.find(name).map(integer::<i32>).transpose();
+        let configs = scenario.object("config")?;
+        let config_value = |name: &str| configs.find(name).map(integer::<i32>).transpose();
         let size = |size: Option<i32>| size.map_or(usize::MAX, |size| size as usize);
-        let policy = match settings.text("group.consumer.migration.policy")? {
+        let policy = match configs.string("group.consumer.migration.policy")? {
             "bidirectional" => MigrationPolicy::Bidirectional,
             "upgrade" => MigrationPolicy::Upgrade,
             "downgrade" => MigrationPolicy::Downgrade,
             "disabled" => MigrationPolicy::Disabled,
             policy => return Err(format!("unknown policy {policy}")),
         };
-        let interval = settings.integer("group.consumer.assignment.interval.ms")?;
+        let interval = configs.integer("group.consumer.assignment.interval.ms")?;
         let config = GroupConfig::default()
             .with_hash_seed(7)
-            // Sweeps are steps of their own.
+            // Offset expiration is a step of its own.
             .with_retention_check_interval_ms(i64::MAX)
-            .with_initial_rebalance_delay_ms(settings.integer("group.initial.rebalance.delay.ms")?)
-            .with_group_max_size(size(setting("group.max.size")?))
-            .with_consumer_group_max_size(size(setting("group.consumer.max.size")?))
+            .with_initial_rebalance_delay_ms(configs.integer("group.initial.rebalance.delay.ms")?)
+            .with_group_max_size(size(config_value("group.max.size")?))
+            .with_consumer_group_max_size(size(config_value("group.consumer.max.size")?))
             .with_consumer_migration_policy(policy)
             .with_consumer_assignment_interval_ms(interval, (0, 15_000))
-            .with_consumer_assignors(vec![Dealer::block()]);
-        settings.all_read()?;
+            .with_consumer_assignors(vec![StubAssignor::block()]);
+        configs.all_read()?;
         for field in ["note", "repaired"] {
             scenario.find(field);
         }
-        let driver = Driver::new(config, Nulls::LeftOut, mixed_answer);
+        let driver = Driver::new(config, Nulls::LeftOut, mixed_response);
         let mut replay = Self { driver, is_ready: true };
         group_records::check(scenario.value("steps")?, false)?;
         let (labels, steps) = (scenario.list("known_windows")?, scenario.list("steps")?);
@@ -101,17 +105,17 @@ impl Replay {
                 pins::deviate(rule);
                 expected[0]["error"] = error.into();
             }
-            compare_or_pin(&outputs, || step.weakness().or(unlabelled)).map_err(failed)?;
+            compare_or_pin(&outputs, || step.defect().or(unlabelled)).map_err(failed)?;
             expect.all_read().map_err(failed)?;
             before = after;
         }
         Ok(Outcome::AsKafka)
     }
 
-    /// Carries out a step. Returns what it expects.
+    /// Runs a step. Returns its expected outputs.
     fn step<'a>(&mut self, step: &'a Value) -> Result<Fields<'a>, String> {
         let step = &Fields::of(step)?;
-        let op = step.text("op")?;
+        let op = step.string("op")?;
         self.driver.prepare(step)?;
         let goal: i64 = step.integer("now_ms")?;
         if op == "advance" {
@@ -143,7 +147,7 @@ impl Replay {
             "consumer_heartbeat" => self.consumer_heartbeat(request, step)?,
             "commit_offset" => {
                 let offset = OffsetToCommit {
-                    topic: step.text("topic")?,
+                    topic: step.string("topic")?,
                     topic_id: TopicId::ZERO,
                     partition: step.integer("partition")?,
                     offset: step.integer("offset")?,
@@ -152,19 +156,19 @@ impl Replay {
                 };
                 let caller = Caller {
                     version: step.integer("version")?,
-                    member_id: step.text("member_id")?,
+                    member_id: step.string("member_id")?,
                     instance_id: None,
                     epoch: step.integer("generation_id_or_member_epoch")?,
                 };
-                let (group_id, offsets) = (step.text("group_id")?, &[offset]);
+                let (group_id, offsets) = (step.string("group_id")?, &[offset]);
                 let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
                 self.driver.with(|it, env| it.commit_offsets(request, &commit, env));
             }
             "fetch_offset" => {
                 let topic_id = TopicId::ZERO;
-                let (topic, partition) = (step.text("topic")?, step.integer("partition")?);
+                let (topic, partition) = (step.string("topic")?, step.integer("partition")?);
                 let fetch = FetchOffsets {
-                    group_id: step.text("group_id")?,
+                    group_id: step.string("group_id")?,
                     member_id: None,
                     epoch: -1,
                     require_stable: false,
@@ -172,7 +176,7 @@ impl Replay {
                 };
                 self.driver.with(|it, env| it.fetch_offsets(request, &fetch, env));
                 if !self.is_ready {
-                    // The vectors do not have the answer of a shard that is not ready.
+                    // The vectors do not have the response of a shard that is not ready.
                     self.driver.answers.pop();
                 }
             }
@@ -187,7 +191,7 @@ impl Replay {
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
         step.find("load_failed");
-        let kept = step.text("log")?;
+        let kept = step.string("log")?;
         if kept != "full" {
             let mut later = BTreeSet::new();
             for record in self.driver.log.iter_mut().rev() {
@@ -203,7 +207,7 @@ impl Replay {
     }
 
     fn change_topic(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
-        let name = step.text("topic")?;
+        let name = step.string("topic")?;
         let mut delta = ImageDelta::new(self.driver.image.offset() + 10);
         let known = self
             .driver
@@ -211,14 +215,14 @@ impl Replay {
             .topic_by_name(name)
             .map(|topic| (topic.id(), topic.partition_count()));
         let (id, first) = match op {
-            "create_topic" => (topic_id(step.text("id")?)?, 0),
+            "create_topic" => (topic_id(step.string("id")?)?, 0),
             _ => known.ok_or("no such topic")?,
         };
         if op == "create_topic" {
             delta.create_topic(id, name);
         }
         if op == "delete_topic" {
-            step.text("id")?;
+            step.string("id")?;
             delta.delete_topic(id);
         } else {
             for partition in first..first + step.integer::<i32>("partitions")? {
@@ -233,28 +237,28 @@ impl Replay {
     }
 
     fn consumer_heartbeat(&mut self, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
-        let text = |key| step.find(key).and_then(Value::as_str);
+        let string = |key| step.find(key).and_then(Value::as_str);
         let names = step.find("subscribed_topic_names").and_then(Value::as_array);
         let names = names.map(|names| names.iter().filter_map(Value::as_str).collect::<Vec<_>>());
         let owned = step.find("topic_partitions").map(partitions_of).transpose()?;
         let owned = owned.as_ref().map(|owned| {
             owned.iter().map(|(topic, partitions)| (*topic, &**partitions)).collect::<Vec<_>>()
         });
-        let expression = text("subscribed_topic_regex")
+        let regex = string("subscribed_topic_regex")
             .map(|text| TopicExpression { text, compiles: regex::Regex::new(text).is_ok() });
         let timeout = step.find("rebalance_timeout_ms").map(integer).transpose()?;
         let heartbeat = ConsumerHeartbeat {
-            group_id: step.text("group_id")?,
-            member_id: step.text("member_id")?,
+            group_id: step.string("group_id")?,
+            member_id: step.string("member_id")?,
             member_epoch: step.integer("member_epoch")?,
-            instance_id: text("instance_id"),
+            instance_id: string("instance_id"),
             rack_id: None,
             rebalance_timeout_ms: timeout.unwrap_or(-1),
             topics: names.as_deref(),
-            expression,
+            expression: regex,
             assignor: None,
             owned: owned.as_deref(),
-            client_id: step.text("client_id")?,
+            client_id: step.string("client_id")?,
             client_host: "/10.0.0.1",
             version: step.integer("version")?,
         };
@@ -268,16 +272,16 @@ impl Replay {
     }
 
     fn resolve(&mut self) {
-        for (group, expressions) in take(&mut self.driver.resolutions) {
-            let found = expressions.iter().map(|expression| {
-                let whole = regex::Regex::new(&format!("^(?:{expression})$")).expect("it compiles");
+        for (group, regexes) in take(&mut self.driver.resolutions) {
+            let found = regexes.iter().map(|regex| {
+                let whole = regex::Regex::new(&format!("^(?:{regex})$")).expect("it compiles");
                 let names = self.driver.image.topics().map(|topic| topic.name().to_owned());
-                (&**expression, names.filter(|name| whole.is_match(name)).collect::<Vec<_>>())
+                (&**regex, names.filter(|name| whole.is_match(name)).collect::<Vec<_>>())
             });
             let found: Vec<_> = found.collect();
             let names = found.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
             let names: Vec<Vec<&str>> = names.collect();
-            let topics = found.iter().zip(&names).map(|((text, _), names)| (*text, &**names));
+            let topics = found.iter().zip(&names).map(|((string, _), names)| (*string, &**names));
             let topics: Vec<_> = topics.collect();
             let (image_offset, started) =
                 (self.driver.image.offset(), Timestamp::from_millis(self.driver.now));
@@ -321,20 +325,20 @@ impl Replay {
 
     /// The outputs of a step, the responses first.
     fn outputs(&mut self, expect: &Fields<'_>, kafka: &Shard) -> [Output; 5] {
-        let sorted = |answers: &[Value]| {
-            let mut answers: Vec<Value> = answers.iter().map(lean).collect();
-            answers.sort_by_key(|answer| answer["request"].as_str().map(str::to_owned));
-            Value::from(answers)
+        let sorted = |responses: &[Value]| {
+            let mut responses: Vec<Value> = responses.iter().map(without_defaults).collect();
+            responses.sort_by_key(|response| response["request"].as_str().map(str::to_owned));
+            Value::from(responses)
         };
         let list = |key| expect.find(key).and_then(Value::as_array).cloned().unwrap_or_default();
-        let mut answers = list("answers");
-        for answer in &mut answers {
-            clear_stale_assignments(answer);
-            if drop_repeats(answer) {
+        let mut responses = list("answers");
+        for response in &mut responses {
+            clear_stale_assignments(response);
+            if drop_repeats(response) {
                 pins::deviate("twice_after_failed_write");
             }
         }
-        // `kafka` has what these say.
+        // These are already applied to `kafka`.
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();
@@ -347,15 +351,19 @@ impl Replay {
         let records = |records| Value::from(in_order(records));
         let driver = &mut self.driver;
         [
-            ("answers", sorted(&answers), sorted(&take(&mut driver.answers))),
+            ("answers", sorted(&responses), sorted(&take(&mut driver.answers))),
             ("records", records(list("records")), records(take(&mut driver.records))),
             ("refused", records(list("refused_records")), records(take(&mut driver.refused))),
-            ("groups", lean(&kafka.groups.clone().into()), lean(&groups.into())),
+            (
+                "groups",
+                without_defaults(&kafka.groups.clone().into()),
+                without_defaults(&groups.into()),
+            ),
             ("timers", kafkas_timers.into(), timers.into()),
         ]
     }
 
-    /// The timers that can do something, and all groups.
+    /// The timers that can have an effect, and all groups.
     fn state(&mut self) -> (Map<String, Value>, Map<String, Value>) {
         let (mut timers, mut groups) = (Map::new(), Map::new());
         if !self.driver.is_here {

@@ -19,7 +19,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         match encode(fields)? {
             None => same("whether it can be written", &true, &cannot_write)?,
             Some((key, value)) => {
-                same("key", &scenario.text("key_bytes")?, &hex(&key).as_str())?;
+                same("key", &scenario.string("key_bytes")?, &hex(&key).as_str())?;
                 let value = value.map_or(Value::Null, |value| json!(hex(&value)));
                 same("value", scenario.value("value_bytes")?, &value)?;
             }
@@ -28,7 +28,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             return Ok(Outcome::AsKafka);
         }
     }
-    let key = bytes_of(scenario.text("key_bytes")?)?;
+    let key = bytes_of(scenario.string("key_bytes")?)?;
     let value = scenario.value("value_bytes")?.as_str().map(bytes_of).transpose()?;
     let record = GroupRecord::decode(&key, value.as_deref());
     let expected = scenario.value("decode")?;
@@ -52,7 +52,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if let Ok(record) = record {
         let mut again = Vec::new();
         record.encode_key(&mut again).map_err(|error| error.to_string())?;
-        // Bytes behind the last field are passed over.
+        // Trailing bytes are ignored.
         same("the key that was read", &hex(&again), &hex(&key[..again.len()]))?;
     }
     Ok(Outcome::AsKafka)
@@ -60,8 +60,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 /// Whether Kafka has read the topic id beyond the size of its tagged field.
 fn has_short_topic_id(value_bytes: &Value, read: &Value) -> bool {
-    let texts = value_bytes.as_str().zip(read["value"]["topic_id"].as_str());
-    let before = texts.and_then(|(bytes, id)| bytes_of(bytes.strip_suffix(id)?).ok());
+    let strings = value_bytes.as_str().zip(read["value"]["topic_id"].as_str());
+    let before = strings.and_then(|(bytes, id)| bytes_of(bytes.strip_suffix(id)?).ok());
     // One tagged field: its tag, and its size.
     read["value"]["version"] == 4
         && matches!(before.as_deref(), Some([.., 1, 0, 0..16]))
@@ -75,10 +75,10 @@ type Record = (Vec<u8>, Option<Vec<u8>>);
 fn encode(fields: &Value) -> Result<Option<Record>, String> {
     let fields = Fields::of(fields)?;
     let key = fields.object("key")?;
-    let is_legacy = key.text("type")? == "LEGACY_OFFSET_COMMIT";
+    let is_legacy = key.string("type")? == "LEGACY_OFFSET_COMMIT";
     let offset_key = OffsetCommitKey {
-        group_id: key.text("group")?.into(),
-        topic: key.text("topic")?.into(),
+        group_id: key.string("group")?.into(),
+        topic: key.string("topic")?.into(),
         partition: key.integer("partition")?,
     };
     let record = if is_legacy {
@@ -100,7 +100,7 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
     let offset = OffsetCommitValue {
         offset: value.integer("offset")?,
         leader_epoch: i32::try_from(number("leader_epoch", -1)).ok().filter(|&epoch| epoch != -1),
-        metadata: value.text("metadata")?.into(),
+        metadata: value.string("metadata")?.into(),
         commit_time: Timestamp::from_millis(value.integer("commit_ms")?),
         expire_time: Some(number("expire_ms", -1))
             .filter(|&ms| ms != -1)
@@ -115,19 +115,19 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
     Ok(written.is_ok().then_some((key_bytes, Some(value_bytes))))
 }
 
-/// A record as the vectors write it; the version stands in its bytes.
+/// A record as the vectors write it; the version is in its bytes.
 fn shown(
     key_type: &str,
     key: &OffsetCommitKey<'_>,
     value: Option<&OffsetCommitValue<'_>>,
     expected: &Value,
 ) -> Value {
-    let text = |text: Text<'_>| text.to_string();
+    let string = |string: Text<'_>| string.to_string();
     let value = value.map(|value| {
         let mut shown = json!({
             "version": expected["value"]["version"],
             "offset": value.offset,
-            "metadata": text(value.metadata),
+            "metadata": string(value.metadata),
             "commit_ms": value.commit_time.as_millis(),
         });
         if key_type == "OFFSET_COMMIT" {
@@ -139,7 +139,7 @@ fn shown(
     });
     json!({
         "key": {
-            "type": key_type, "group": text(key.group_id), "topic": text(key.topic),
+            "type": key_type, "group": string(key.group_id), "topic": string(key.topic),
             "partition": key.partition,
         },
         "value": value,

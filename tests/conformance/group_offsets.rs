@@ -1,7 +1,7 @@
-//! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`, driven through [`Offsets`] by a host that has the groups
-//! of the vectors.
+//! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`, driven through
+//! [`Offsets`] by a host that has the groups of the vectors.
 
-mod answers;
+mod responses;
 mod state;
 
 use crate::fields::{Fields, same};
@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_offsets", documentation: &[], replay: Replay::run };
 
-/// With what the log refuses writes that are taken back. A request that was alone in its write hears another code.
+/// The error of writes that are rolled back. A request that was alone in its write gets another
+/// code.
 const REFUSED: ErrorCode = ErrorCode::MessageTooLarge;
 
 /// A record or marker in the log of the vectors.
@@ -32,7 +33,7 @@ enum Entry {
     Marker { producer_id: i64, commit: bool },
 }
 
-/// A request that waits for its answer.
+/// A request that waits for its response.
 struct Asked<'a> {
     op: &'a str,
     topics: &'a Value,
@@ -42,11 +43,11 @@ struct Asked<'a> {
 struct Group<'a> {
     id: &'a str,
     view: &'a Value,
-    /// Whether the host keeps it, or else the machine.
+    /// Whether the host owns the group. Otherwise the state machine does.
     is_ours: bool,
 }
 
-/// A group as the machine makes it.
+/// A simple group, as the state machine creates it.
 fn simple() -> &'static Value {
     static SIMPLE: std::sync::LazyLock<Value> = std::sync::LazyLock::new(|| {
         json!({
@@ -64,29 +65,30 @@ struct Replay<'a> {
     /// The views as of the high watermark.
     replicated: BTreeMap<&'a str, &'a Value>,
     log: BTreeMap<i64, Entry>,
-    /// The write that is out, with what it has put into the log.
+    /// The write in flight, with the entries that it has appended.
     out: Option<(GroupWriteId, Vec<(i64, Entry)>)>,
-    /// What steps are expected to write, by offset, until it leaves.
+    /// The records that steps are expected to write, by offset, until they are polled.
     to_write: VecDeque<BTreeMap<i64, Entry>>,
-    /// The end of the log as the machine hears of it.
+    /// The log end offset that is reported to the state machine.
     end: i64,
     asked: BTreeMap<u64, Asked<'a>>,
     requests: u64,
     /// The members that have committed, by request.
     members: BTreeMap<u64, &'a str>,
     renewed: Option<String>,
-    /// Committed offsets by group, topic and partition; staged ones with their producer in front.
+    /// Committed offsets by group, topic and partition. Pending transactional offsets are prefixed
+    /// with their producer id.
     committed: BTreeMap<String, &'a Value>,
     staged: BTreeMap<String, &'a Value>,
 }
 
 impl<'a> Replay<'a> {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let settings = scenario.object("config")?;
+        let configs = scenario.object("config")?;
         let config = OffsetsConfig::default()
-            .with_retention_ms(settings.integer::<i64>("offsets.retention.minutes")? * 60_000)
-            .with_metadata_max(settings.integer("offset.metadata.max.bytes")?);
-        settings.all_read()?;
+            .with_retention_ms(configs.integer::<i64>("offsets.retention.minutes")? * 60_000)
+            .with_metadata_max(configs.integer("offset.metadata.max.bytes")?);
+        configs.all_read()?;
         let windows = scenario.list("known_windows")?;
         windows.iter().filter_map(Value::as_str).for_each(pins::deviate);
         let has_windows = !windows.is_empty();
@@ -127,7 +129,7 @@ impl<'a> Replay<'a> {
             inputs.get(name).or(as_kafka).unwrap_or(&Value::Null)
         };
         fields.find("windows");
-        let op = fields.text("op")?;
+        let op = fields.string("op")?;
         let ms = fields.integer("now_ms")?;
         let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms));
         let is_pending = fields.find("pending").is_some();
@@ -145,7 +147,7 @@ impl<'a> Replay<'a> {
             }
             "fetch" => self.fetch(&fields, expected, now, time)?,
             "delete_offsets" => {
-                let group_id = fields.text("group")?;
+                let group_id = fields.string("group")?;
                 let topics = fields.value("topics")?;
                 let partitions: Vec<(&str, i32)> = each_partition(topics)
                     .map(|(topic, partition)| (name(topic), number(partition)))
@@ -157,9 +159,9 @@ impl<'a> Replay<'a> {
                 });
             }
             "delete_groups" => {
-                for (place, group) in fields.list("groups")?.iter().enumerate() {
+                for (index, group) in fields.list("groups")?.iter().enumerate() {
                     let group_id = group.as_str().unwrap_or_default();
-                    let result = json!({"result": expected["results"][place]});
+                    let result = json!({"result": expected["results"][index]});
                     let request = self.ask(op, group, result);
                     let keys = own_keys(self.groups.get(group_id));
                     let keys: Option<Vec<&[u8]>> =
@@ -183,7 +185,7 @@ impl<'a> Replay<'a> {
                 self.machine.delete_topics(&topics, now, time);
             }
             "group" => {
-                let group_id = fields.text("group")?;
+                let group_id = fields.string("group")?;
                 let view = input("view");
                 // The offsets are those of Kafka's log, which may be shorter or longer by now.
                 let shift = input("log_end").as_i64().ok_or("no end of the log")?
@@ -193,7 +195,7 @@ impl<'a> Replay<'a> {
                     self.log.insert(offset + shift, entry);
                 }
                 self.groups.insert(group_id, Group { id: group_id, view, is_ours: true });
-                self.tell_if_empty(group_id);
+                self.report_if_empty(group_id);
             }
             "committed" => {}
             "revert" => self.revert(input("groups"))?,
@@ -208,14 +210,14 @@ impl<'a> Replay<'a> {
         same("session", &renewed, &self.renewed.take())?;
         if !is_pending {
             same("records that are missing", &0, &self.to_write.iter().map(BTreeMap::len).sum())?;
-            same("requests without an answer", &0, &self.asked.len())?;
+            same("requests without a response", &0, &self.asked.len())?;
             self.to_write.clear();
             self.replicated = self.groups.iter().map(|(id, group)| (*id, group.view)).collect();
         }
         fields.all_read()
     }
 
-    /// Looks for groups that have come or gone, and takes up those that the machine has made.
+    /// Detects created and deleted groups, and adds those that the state machine has created.
     fn compare_groups(
         &mut self,
         op: &str,
@@ -232,11 +234,12 @@ impl<'a> Replay<'a> {
             let expected: BTreeSet<String> = texts(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
-        // The machine knows groups of the host, too, once they had offsets.
-        let theirs = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
-        let theirs: BTreeSet<String> = theirs.map(str::to_owned).collect();
-        let strangers = known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();
-        same("groups that nobody knows", &(true, 0), &(theirs.is_subset(&known), strangers))?;
+        // The state machine knows groups of the host, too, once they had offsets.
+        let kafkas = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
+        let kafkas: BTreeSet<String> = kafkas.map(str::to_owned).collect();
+        let unknown_groups =
+            known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();
+        same("unknown groups", &(true, 0), &(kafkas.is_subset(&known), unknown_groups))?;
         Ok(())
     }
 
@@ -291,15 +294,15 @@ impl<'a> Replay<'a> {
         let member_id = fields.find("member").and_then(Value::as_str).unwrap_or_default();
         let instance_id = fields.find("instance").and_then(Value::as_str);
         let (version, epoch) = (fields.integer("version")?, fields.integer("epoch")?);
-        let group_id = fields.text("group")?;
+        let group_id = fields.string("group")?;
         let commit = CommitOffsets {
             group_id,
             caller: Caller { version, member_id, instance_id, epoch },
             retention_ms: fields.find("retention_ms").and_then(Value::as_i64),
             offsets: &offsets,
         };
-        let is_staged = fields.text("op")? == "txn_commit";
-        let producer = if is_staged { Some(producer(fields)?) } else { None };
+        let is_transactional = fields.string("op")? == "txn_commit";
+        let producer = if is_transactional { Some(producer(fields)?) } else { None };
         let request = self.ask("commit", topics, expected.clone());
         self.members.insert(request.0, member_id);
         let Self { machine, groups, .. } = self;
@@ -325,7 +328,7 @@ impl<'a> Replay<'a> {
             partitions.push(OffsetToFetch { topic: name, topic_id, partition });
         }
         let member_id = fields.find("member").and_then(Value::as_str);
-        let group_id = fields.text("group")?;
+        let group_id = fields.string("group")?;
         let fetch = FetchOffsets {
             group_id,
             member_id,
@@ -369,8 +372,8 @@ impl<'a> Replay<'a> {
         let (write, _) = self.out.take().ok_or("no write is out")?;
         self.machine.appended(write, Err(REFUSED));
         self.to_write.clear();
-        for asked in self.asked.values_mut() {
-            asked.expected = json!("an error");
+        for requested in self.asked.values_mut() {
+            requested.expected = json!("an error");
         }
         self.take_groups(groups);
         Ok(())
@@ -381,7 +384,7 @@ impl<'a> Replay<'a> {
         fields: &Fields<'a>,
         input: impl Fn(&str) -> &'a Value,
     ) -> Result<(), String> {
-        // The log has all that was decided, replicated or not.
+        // The log has all records, committed or not.
         self.carry_out(false)?;
         for offset in input("dropped").as_array().into_iter().flatten() {
             self.log.remove(&offset.as_i64().ok_or("not an offset")?);
@@ -427,11 +430,11 @@ impl<'a> Replay<'a> {
             let is_known = known.iter().any(|known| **known == **group_id);
             let is_ours = view != simple() || !is_known;
             self.groups.insert(group_id, Group { id: group_id, view, is_ours });
-            self.tell_if_empty(group_id);
+            self.report_if_empty(group_id);
         }
     }
 
-    fn tell_if_empty(&mut self, group_id: &str) {
+    fn report_if_empty(&mut self, group_id: &str) {
         let Self { machine, groups, .. } = self;
         with_view(view_of(groups, group_id), "", None, |view| {
             if let Some(view) = view {
@@ -440,7 +443,7 @@ impl<'a> Replay<'a> {
         });
     }
 
-    /// Carries out effects, and lets the log answer unless the step leaves that open.
+    /// Executes the effects, and completes the write unless the step leaves it in flight.
     fn carry_out(&mut self, is_pending: bool) -> Result<(), String> {
         loop {
             while let Some(effect) = self.machine.poll_effect() {
@@ -462,7 +465,9 @@ impl<'a> Replay<'a> {
                         same("a write while one is out", &false, &self.out.is_some())?;
                         self.out = Some((write.id(), entries));
                     }
-                    OffsetsEffect::Answer { request, answer } => self.answered(request, answer)?,
+                    OffsetsEffect::Answer { request, answer: response } => {
+                        self.answered(request, response)?;
+                    }
                     OffsetsEffect::RenewSession { request } => {
                         self.renewed = self.members.get(&request.0).map(ToString::to_string);
                     }
@@ -479,24 +484,24 @@ impl<'a> Replay<'a> {
         }
         self.machine.committed(self.end);
         while let Some(effect) = self.machine.poll_effect() {
-            let OffsetsEffect::Answer { request, answer } = effect else {
+            let OffsetsEffect::Answer { request, answer: response } = effect else {
                 return Err(format!("unexpected {effect:?}"));
             };
-            self.answered(request, answer)?;
+            self.answered(request, response)?;
         }
         Ok(())
     }
 
-    /// Finds a record that leaves among those of its step. Returns it with its offset.
+    /// Finds a polled record among those of its step. Returns it with its offset.
     fn left(&mut self, entry: &Entry) -> Result<(i64, Entry), String> {
         while self.to_write.front().is_some_and(BTreeMap::is_empty) {
             self.to_write.pop_front();
         }
         let expected = self.to_write.front_mut().ok_or_else(|| format!("unexpected {entry:?}"))?;
-        let text = format!("{entry:?}");
-        let found = expected.iter().find(|(_, other)| format!("{other:?}") == text);
+        let string = format!("{entry:?}");
+        let found = expected.iter().find(|(_, other)| format!("{other:?}") == string);
         let Some((&offset, _)) = found else {
-            return Err(format!("record\n  expected {expected:?}\n  actual   {text}"));
+            return Err(format!("record\n  expected {expected:?}\n  actual   {string}"));
         };
         expected.remove(&offset).map(|entry| (offset, entry)).ok_or_else(String::new)
     }

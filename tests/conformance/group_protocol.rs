@@ -9,11 +9,11 @@ use kafka_coordination::group::protocol::{
 use kafka_coordination::group_record::{List, Text};
 use serde_json::{Value, json};
 
-/// Replays a line that has bytes and what they say, or null if they cannot be read.
+/// Replays a line that has bytes and their decoded value, or null if they are malformed.
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(scenario.text("bytes")?)?;
+    let bytes = bytes_of(scenario.string("bytes")?)?;
     let mut written = Vec::new();
-    let (actual, encoded, version) = match scenario.text("kind")? {
+    let (actual, encoded, version) = match scenario.string("kind")? {
         "subscription" => match Subscription::decode(&bytes) {
             Err(_) => (Value::Null, Ok(()), 0),
             Ok(subscription) => {
@@ -45,7 +45,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     encoded.map_err(|error| error.to_string())?;
     // Null has more than one length, and bytes may follow.
     if !written.is_empty() && version <= HIGHEST_VERSION {
-        let again = match scenario.text("kind")? {
+        let again = match scenario.string("kind")? {
             "subscription" => Subscription::decode(&written) == Subscription::decode(&bytes),
             _ => Assignment::decode(&written) == Assignment::decode(&bytes),
         };
@@ -54,8 +54,8 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-fn texts(texts: List<'_, Text<'_>>) -> Vec<String> {
-    texts.iter().map(|text| text.to_string()).collect()
+fn texts(strings: List<'_, Text<'_>>) -> Vec<String> {
+    strings.iter().map(|string| string.to_string()).collect()
 }
 
 fn partitions(topics: &List<'_, TopicPartitions<'_>>) -> Vec<Value> {

@@ -1,4 +1,5 @@
-//! All records that stand in the vectors of groups: what Kafka has written is read and written again, byte for byte.
+//! All records in the vectors of groups: each record of Kafka's is decoded and encoded again, byte
+//! for byte.
 
 use crate::fields::same;
 use crate::transaction_records::{bytes_of, hex};
@@ -56,7 +57,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
         }
         _ => record.encode_value(&mut written),
     };
-    // What others have written may have bytes that Kafka passes over.
+    // Records from other writers may have trailing bytes that Kafka ignores.
     if is_written.map_err(|error| error.to_string())? && is_expected {
         same("value", &value.as_str(), &Some(hex(&written).as_str()))?;
     }

@@ -1,4 +1,5 @@
-//! A shard of a group coordinator that embeds the crate: members and what they ask for, as far as the vectors need them.
+//! A shard of a group coordinator that embeds the crate: members and their subscriptions, as far as
+//! the vectors need them.
 
 use crate::image::Image;
 use kafka_coordination::group::{
@@ -11,7 +12,7 @@ use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The session time-out of every member.
+/// The session timeout of every member.
 const SESSION_MS: i64 = 2_147_483_647;
 
 /// What kind of group it is.
@@ -22,7 +23,7 @@ pub(crate) enum Kind {
     Streams,
 }
 
-/// A member, by what it asks for.
+/// A member's subscription.
 #[derive(Clone, Default)]
 pub(crate) struct Member {
     pub(crate) names: BTreeSet<String>,
@@ -77,7 +78,8 @@ impl Group {
         counts
     }
 
-    /// For each topic how many members ask for it by name, and how many regular expressions match it.
+    /// For each topic, how many members subscribe by name and how many regular expressions match
+    /// it.
     fn counts(&self) -> BTreeMap<&str, (u32, u32)> {
         let mut counts: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
         for name in self.members.values().flat_map(|member| &member.names) {
@@ -108,7 +110,7 @@ pub(crate) struct Shard {
     pub(crate) now: i64,
     pub(crate) image: Image,
     pub(crate) subscriptions: Subscriptions,
-    /// By group, what the crate decides on.
+    /// The crate's state for each group.
     pub(crate) metadata: BTreeMap<String, GroupMetadata>,
     pub(crate) groups: BTreeMap<String, Group>,
     committed: BTreeMap<String, Group>,
@@ -150,7 +152,7 @@ impl Shard {
         assert_eq!(none.len(), 0, "nothing changed");
     }
 
-    /// Takes the image over, and answers which groups must refresh.
+    /// Installs the image. Returns the groups that must refresh.
     pub(crate) fn update(
         &mut self,
         image: Image,
@@ -202,7 +204,7 @@ impl Shard {
         self.load_image();
     }
 
-    /// Takes over what the log holds of a group.
+    /// Replays the persisted state of a group.
     pub(crate) fn load(&mut self, id: &str) {
         let group = &self.groups[id];
         self.metadata.insert(id.to_owned(), GroupMetadata::new(group.epoch, group.hash));
@@ -230,7 +232,7 @@ impl Shard {
         overdue
     }
 
-    /// The metadata hash of a group, which must be the one that is computed without the crate's memory.
+    /// The metadata hash of a group, which must equal the one computed without the crate's cache.
     fn hash(&mut self, id: &str) -> Result<MetadataHash, String> {
         let hash = self.subscriptions.metadata_hash(id, &self.image);
         let group = &self.groups[id];
@@ -240,7 +242,8 @@ impl Shard {
         Ok(hash)
     }
 
-    /// A heartbeat of a member of a consumer or share group; answers the update that it made, if it refreshed.
+    /// A heartbeat of a member of a consumer or share group; returns the update that it made, if it
+    /// refreshed.
     pub(crate) fn heartbeat(
         &mut self,
         kind: Kind,
@@ -283,7 +286,7 @@ impl Shard {
         Ok(update)
     }
 
-    /// A heartbeat of a member of a streams group, after it was taken in.
+    /// A heartbeat of a member of a streams group, after it has joined.
     pub(crate) fn streams_heartbeat(
         &mut self,
         id: &str,
@@ -340,7 +343,8 @@ impl Shard {
         }
     }
 
-    /// Whether a leave, which carries a streams group's hash on, reaches the epoch of a refresh that was lost.
+    /// Whether a leave, which keeps a streams group's hash, reaches the epoch of a refresh that was
+    /// rolled back.
     pub(crate) fn hides_a_lost_refresh(&self, id: &str, member: &str) -> bool {
         let group = self.groups.get(id).filter(|group| group.kind == Kind::Streams);
         let is_member = group.is_some_and(|group| group.members.contains_key(member));
@@ -350,7 +354,7 @@ impl Shard {
         deadline.is_some_and(|deadline| epoch + 1 == deadline.epoch)
     }
 
-    /// A member leaves, or its session is over; answers the update, if there is such a member.
+    /// A member leaves, or its session is over; returns the update, if there is such a member.
     pub(crate) fn leave(&mut self, id: &str, member: &str) -> Result<Option<GroupUpdate>, String> {
         self.sessions.remove(&(id.to_owned(), member.to_owned()));
         let Some(group) = self.groups.get_mut(id) else { return Ok(None) };
@@ -368,7 +372,7 @@ impl Shard {
         Ok(Some(update))
     }
 
-    /// Completes every resolution on the current image; answers the updates by group.
+    /// Completes every resolution on the current image; returns the updates by group.
     pub(crate) fn resolve(&mut self) -> Result<Vec<(String, GroupUpdate)>, String> {
         let mut updates = Vec::new();
         for (id, regexes) in std::mem::take(&mut self.resolving) {
@@ -475,7 +479,8 @@ impl Shard {
         Value::Object(hashes.collect())
     }
 
-    /// Whether some topic that is in both images has a replica on one of these brokers, other than these topics.
+    /// Whether some topic that is in both images has a replica on one of these brokers, other than
+    /// these topics.
     pub(crate) fn has_topic_on(&self, next: &Image, racks: &[i32], but: &BTreeSet<String>) -> bool {
         let mut names = next.topics.keys().filter(|name| !but.contains(*name));
         names.any(|name| {
@@ -486,8 +491,8 @@ impl Shard {
     }
 }
 
-/// Whether a regular expression of the vectors matches a whole name: alternatives of letters and dots, each of which may
-/// be followed by a star, a plus or a question mark.
+/// Whether a regular expression of the vectors matches a whole name: alternatives of letters and
+/// dots, each of which may be followed by a star, a plus or a question mark.
 fn matches(regex: &str, name: &str) -> bool {
     regex.split('|').any(|alternative| matches_whole(alternative, name))
 }

@@ -6,7 +6,7 @@ use kafka_coordination::group::offsets::{
 };
 use serde_json::Value;
 
-/// Calls `with` with a group as one member finds it.
+/// Calls `with` with the view of a group for one member.
 pub(crate) fn with_view<R>(
     view: Option<&Value>,
     member_id: &str,

@@ -1,7 +1,7 @@
-//! An image that holds what a vector says, whether a cluster could have it or not.
+//! An image with the contents of a vector, whether a cluster could have them or not.
 
 use crate::fields::{Fields, integer};
-use crate::value::optional_text;
+use crate::value::optional_string;
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{MetadataImage, Partitions, TopicView};
 use serde_json::Value;
@@ -16,7 +16,7 @@ pub(crate) struct Image {
     pub(crate) brokers: BTreeMap<i32, Option<String>>,
 }
 
-/// A topic, whose partitions may leave numbers out.
+/// A topic, whose partition indexes may have gaps.
 #[derive(Clone)]
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
@@ -54,9 +54,9 @@ impl MetadataImage for Image {
 }
 
 impl Image {
-    /// Registers a broker of a vector, whose state but for its rack does not matter.
+    /// Registers a broker of a vector. Only its rack matters.
     pub(crate) fn register(&mut self, broker: &Fields<'_>) -> Result<(), String> {
-        let rack = optional_text(broker.value("rack")?)?.map(str::to_owned);
+        let rack = optional_string(broker.value("rack")?)?.map(str::to_owned);
         broker.boolean("fenced")?;
         self.brokers.insert(broker.integer("id")?, rack);
         Ok(())
@@ -64,10 +64,10 @@ impl Image {
 }
 
 /// A topic id as its 32 hexadecimal digits, with hyphens or without.
-pub(crate) fn topic_id(text: &str) -> Result<TopicId, String> {
-    let digits = text.replace('-', "");
+pub(crate) fn topic_id(string: &str) -> Result<TopicId, String> {
+    let digits = string.replace('-', "");
     let bits = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32);
-    bits.map(TopicId::from_u128).ok_or_else(|| format!("not a topic id: {text}"))
+    bits.map(TopicId::from_u128).ok_or_else(|| format!("not a topic id: {string}"))
 }
 
 /// A list of broker ids.

@@ -29,13 +29,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let mut run = || {
             let step = Fields::of(step)?;
             pins::deviate_as_labelled(&step);
-            let goes_on = replay.step(&step)?;
+            let continues = replay.step(&step)?;
             step.all_read()?;
-            Ok::<_, String>(goes_on)
+            Ok::<_, String>(continues)
         };
-        let goes_on =
+        let continues =
             run().map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
-        if !goes_on {
+        if !continues {
             break;
         }
     }
@@ -71,14 +71,14 @@ impl Gauges {
     }
 }
 
-/// A batch: control records, or so many of data.
+/// A batch: control records, or a count of data records.
 #[derive(Clone)]
 enum Content {
     Data(i64),
     Control(Vec<Record>),
 }
 
-/// A record that the machine can be told of, or one that the reader refuses.
+/// A record that can be passed to the state machine, or one that the reader rejects.
 #[derive(Clone)]
 enum Record {
     Known(ControlRecord),
@@ -101,7 +101,7 @@ impl Stored {
     }
 }
 
-/// The batches and snapshots of a log; where it starts and ends the vectors say themselves.
+/// The batches and snapshots of a log. The vectors give its start and end offsets.
 #[derive(Default)]
 struct Log {
     batches: Vec<Stored>,
@@ -144,9 +144,9 @@ impl Replay {
         }))
     }
 
-    /// Carries a step out; says whether the scenario goes on.
+    /// Runs a step. Returns whether the scenario continues.
     fn step(&mut self, step: &Fields<'_>) -> Result<bool, String> {
-        let op = step.text("op")?;
+        let op = step.string("op")?;
         // The two values of Kafka when it does not rewind.
         let (kafka_result, kafka_error) = (step.value("result")?, step.value("error")?);
         let rewound = step.find("rewound").map(Fields::of).transpose()?;
@@ -163,16 +163,16 @@ impl Replay {
             self.log.moved(log)?;
             return Ok(true);
         }
-        let answer = self.ask(op, step)?;
+        let response = self.ask(op, step)?;
         let expected = error.as_str().map_or_else(|| result.to_string(), str::to_owned);
-        let actual = match &answer {
+        let actual = match &response {
             Ok(value) => value.to_string(),
-            // Which error it is, is for each reader to say.
+            // The kind of error depends on the reader.
             Err(_) if op == "update_state" && error.is_string() => expected.clone(),
             Err(name) => name.clone(),
         };
         same("answer", &expected, &actual)?;
-        if op == "update_state" && answer.is_err() {
+        if op == "update_state" && response.is_err() {
             return Ok(false);
         }
         if let Some(state) = state {
@@ -245,7 +245,7 @@ impl Replay {
         })
     }
 
-    /// Reads what the machine asks for, as a host does.
+    /// Executes the reads that the state machine requests, as a host does.
     fn update_state(&mut self) -> Result<(), String> {
         loop {
             let (start, end) = (self.log.start_offset, self.log.end_offset);
@@ -309,7 +309,7 @@ impl Replay {
 
     fn record(&self, value: &Value) -> Result<Record, String> {
         let record = Fields::of(value)?;
-        let known = match record.text("type")? {
+        let known = match record.string("type")? {
             "LEADER_CHANGE" => Some(ControlRecord::LeaderChange(LeaderChange {
                 leader_id: record.integer("leader_id")?,
                 ..LeaderChange::default()

@@ -57,7 +57,7 @@ fn create(init: &Fields<'_>) -> Result<Result<Leader, LeaderError>, String> {
     Ok(Leader::new(election, now(init)?))
 }
 
-/// What the log says of the quorum when the leader is elected.
+/// The voters and `kraft.version` in the log when the leader is elected.
 fn control_log(init: &Fields<'_>) -> Result<ControlLog, String> {
     let voters = voters(init.list("voters")?)?;
     let level = ControlRecord::KRaftVersion(level(init, "kraft_version")?);
@@ -93,10 +93,10 @@ struct Replay {
 
 impl Replay {
     fn step(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let op = step.text("op")?;
+        let op = step.string("op")?;
         let mut batches = Vec::new();
-        let answer = self.run(op, step, &mut batches)?;
-        let (result, error) = match answer {
+        let response = self.run(op, step, &mut batches)?;
+        let (result, error) = match response {
             Ok(result) => (result, Value::Null),
             Err(error) => (Value::Null, json!(error)),
         };
@@ -122,13 +122,15 @@ impl Replay {
         };
         match (deviation, fixed) {
             (None, _) => alternatives.push(recorded(None)?),
-            // Observers go when they are described, as in Kafka, or when a new one comes.
+            // Observers expire when the quorum is described, as in Kafka, or when a new one
+            // fetches.
             (Some("item 13"), fixed) if fixed.is_some() || expired.is_some() => {
                 alternatives.push(recorded(None)?);
                 alternatives.extend(fixed.map(|fixed| recorded(Some(fixed))).transpose()?);
             }
             (Some(_), Some(fixed)) => alternatives.push(recorded(Some(fixed))?),
-            // All of the folder's errors are put right, and the vectors do not say to what.
+            // The crate repairs all errors in this folder, and the vectors do not give the repaired
+            // result.
             (Some(_), None) => {
                 recorded(None)?;
             }
@@ -184,8 +186,8 @@ impl Replay {
                 fetched.map(|moved| json!(moved.is_some())).map_err(|_| "ILLEGAL_STATE")
             }
             "update_check_quorum_for_following_voter" => {
-                let heard = leader.heard_from(key(step.value("key")?)?, now(step)?);
-                heard.map(|()| Value::Null).map_err(|_| "ILLEGAL_ARGUMENT")
+                let received = leader.heard_from(key(step.value("key")?)?, now(step)?);
+                received.map(|()| Value::Null).map_err(|_| "ILLEGAL_ARGUMENT")
             }
             "time_until_check_quorum_expires" => {
                 Ok(json!(leader.check_quorum_remaining_ms(now(step)?)))
@@ -229,7 +231,7 @@ impl Replay {
                 Ok(Value::Null)
             }
             "is_resign_requested" => Ok(json!(leader.is_resignation_requested())),
-            // A leader grants no vote in its epoch, whatever is asked.
+            // A leader grants no vote in its epoch, whatever the request.
             "can_grant_vote" => {
                 key(step.value("key")?)?;
                 step.boolean("is_log_up_to_date")?;
@@ -388,8 +390,8 @@ fn comparable(value: &Value) -> Value {
             members.map(|(name, member)| (name.clone(), comparable(member))).collect()
         }
         Value::Array(elements) => elements.iter().map(comparable).collect(),
-        Value::String(text) if text.len() <= 20 && !text.starts_with('0') => {
-            text.parse::<i64>().map_or_else(|_| value.clone(), Value::from)
+        Value::String(string) if string.len() <= 20 && !string.starts_with('0') => {
+            string.parse::<i64>().map_or_else(|_| value.clone(), Value::from)
         }
         _ => value.clone(),
     }

@@ -42,7 +42,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The draws of a step, in order.
+/// The random values of a step, in order.
 #[derive(Default)]
 struct Script(VecDeque<u32>);
 
@@ -153,17 +153,18 @@ impl Replica {
             self.quorum.as_ref().map(|quorum| state_value(quorum, self.latest(), self.now));
         if pins::has_diverged() || deviates && fixed.is_none() {
             let actual = json!([actual_result, actual_error, self.writes, actual_state, self.file]);
-            pins::output(step.text("op")?, actual);
+            pins::output(step.string("op")?, actual);
             return Ok(());
         }
         same("error", &error, &Some(&actual_error))?;
         same("result", &result, &Some(&actual_result))?;
         same("draws left", &0, &random.0.len())?;
         same("writes", &integer(writes.ok_or("no writes")?)?, &self.writes)?;
-        // Kafka may write the same again with its voters in another order: a file is what it says.
-        let said = |file: &Option<String>| file.as_deref().map(file_members).transpose();
-        let expected = file.map_or_else(|| said(&before), |file| Ok(Some(normalised(file))))?;
-        same("file", &expected, &said(&self.file)?)?;
+        // Kafka may rewrite a file with its voters in another order, so files are compared by
+        // content.
+        let sent = |file: &Option<String>| file.as_deref().map(file_members).transpose();
+        let expected = file.map_or_else(|| sent(&before), |file| Ok(Some(normalised(file))))?;
+        same("file", &expected, &sent(&self.file)?)?;
         let state = state.map(normalised).filter(|state| !state.is_null());
         same("state", &state, &actual_state)
     }
@@ -173,7 +174,7 @@ impl Replica {
         step: &Fields<'_>,
         random: &mut Script,
     ) -> Result<Result<Value, &'static str>, String> {
-        let op = step.text("op")?;
+        let op = step.string("op")?;
         match op {
             "initialize" | "restart" => {
                 if let Some(directory) = step.find("local_directory_id") {
@@ -265,9 +266,9 @@ impl Replica {
             }
             "unattached_add_voted_state" | "prospective_add_voted_state" => {
                 let (epoch, key) = (step.integer("epoch")?, key(step.value("key")?)?);
-                let (wanted, _) = op.split_at(op.find('_').expect("an operation of a state"));
-                if wanted == "unattached" && kind != ReplicaRole::Unattached
-                    || wanted == "prospective" && kind != ReplicaRole::Prospective
+                let (expected, _) = op.split_at(op.find('_').expect("an operation of a state"));
+                if expected == "unattached" && kind != ReplicaRole::Unattached
+                    || expected == "prospective" && kind != ReplicaRole::Prospective
                 {
                     return Ok(Some(Err(TransitionError::State(kind))));
                 }
@@ -292,7 +293,7 @@ impl Replica {
         }))
     }
 
-    /// What a state is told or asked without a transition.
+    /// Updates and queries of a state that cause no transition.
     fn tell(
         &self,
         quorum: &mut QuorumState,
@@ -309,10 +310,10 @@ impl Replica {
         }
         Ok(match (op, quorum.state_mut()) {
             ("record_granted_vote" | "record_rejected_vote", state) => {
-                let nominee =
+                let candidate_state =
                     matches!(state, EpochState::Prospective(_) | EpochState::Candidate(_));
                 let recorded = state.record_vote(step.integer("id")?, op == "record_granted_vote");
-                let error = if nominee { "ILLEGAL_ARGUMENT" } else { "ILLEGAL_STATE" };
+                let error = if candidate_state { "ILLEGAL_ARGUMENT" } else { "ILLEGAL_STATE" };
                 recorded.map(Value::from).map_err(|_| error)
             }
             ("follower_reset_fetch_timeout", EpochState::Follower(follower)) => {
@@ -479,8 +480,8 @@ pub(crate) fn normalised(value: &Value) -> Value {
 }
 
 /// The file's members under the names of the vectors.
-fn file_members(text: &str) -> Result<Value, String> {
-    let file = file_as_json(text)?;
+fn file_members(string: &str) -> Result<Value, String> {
+    let file = file_as_json(string)?;
     let mut members = json!({
         "data_version": file["data_version"],
         "leader_id": file["leaderId"],

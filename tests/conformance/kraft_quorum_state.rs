@@ -16,7 +16,7 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "kraft_quorum_state", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "write" => write(scenario),
         "read" => read(scenario),
         "predicates" => predicates(scenario),
@@ -48,9 +48,9 @@ fn version(fields: &Fields<'_>, name: &str) -> Result<KRaftVersion, String> {
     KRaftVersion::from_level(fields.integer(name)?).map_err(|error| error.to_string())
 }
 
-/// A file's text as JSON, its voters sorted: they are a set.
-pub(crate) fn file_as_json(text: &str) -> Result<Value, String> {
-    let mut file: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+/// A file parsed as JSON, its voters sorted: they are a set.
+pub(crate) fn file_as_json(string: &str) -> Result<Value, String> {
+    let mut file: Value = serde_json::from_str(string).map_err(|error| error.to_string())?;
     if let Some(voters) = file.get_mut("currentVoters").and_then(Value::as_array_mut) {
         voters.sort_by_key(|voter| voter["voterId"].as_i64());
     }
@@ -61,7 +61,7 @@ fn write(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let state = election_state(scenario.value("election_state")?)?;
     same("error", &&Value::Null, &scenario.value("error")?)?;
     let file = state.to_file(version(scenario, "kraft_version")?);
-    same("file", &file_as_json(scenario.text("file")?)?, &file_as_json(&file)?)?;
+    same("file", &file_as_json(scenario.string("file")?)?, &file_as_json(&file)?)?;
     let read_back = ElectionState::from_file(file.as_bytes());
     let expected = election_state(scenario.value("read_back")?)?;
     same("read_back", &Ok(expected), &read_back)?;
@@ -70,8 +70,8 @@ fn write(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let file = match scenario.find("file") {
-        Some(text) if !text.is_null() => text.as_str().ok_or("file is not text")?.into(),
-        _ => bytes_of(scenario.text("file_bytes")?)?,
+        Some(string) if !string.is_null() => string.as_str().ok_or("file is not a string")?.into(),
+        _ => bytes_of(scenario.string("file_bytes")?)?,
     };
     scenario.find("file_bytes");
     let quirk = scenario.boolean("quirk")?;
@@ -81,10 +81,10 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
         (Err(error), Some(name)) => {
             let unsupported = matches!(error, QuorumStateError::UnsupportedVersion { .. });
             let expected = name == "ILLEGAL_STATE";
-            // A number beyond 16 bits is another one to Kafka's JSON reader.
+            // Kafka's JSON reader truncates a number to 16 bits.
             same("is an unsupported version", &expected, &(unsupported && !quirk))?;
         }
-        // What Kafka's JSON reader lets pass need not pass here.
+        // The crate may reject what Kafka's JSON reader accepts.
         (actual @ Err(_), None) | (actual @ Ok(_), Some(_)) if quirk => {
             pins::deviate("lenient JSON reader");
             pins::output("result", format_args!("{actual:?}"));
@@ -96,18 +96,18 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn predicates(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let state = election_state(scenario.value("election_state")?)?;
-    let answer = |fields: &Fields<'_>, actual: Result<bool, _>| match actual {
+    let response = |fields: &Fields<'_>, actual: Result<bool, _>| match actual {
         Ok(actual) => same("result", &fields.boolean("result")?, &actual)
             .and_then(|()| same("error", &&Value::Null, &fields.value("error")?)),
-        Err(_) => same("error", &"ILLEGAL_ARGUMENT", &fields.text("error")?),
+        Err(_) => same("error", &"ILLEGAL_ARGUMENT", &fields.string("error")?),
     };
     for entry in scenario.list("is_leader")? {
         let entry = Fields::of(entry)?;
-        answer(&entry, state.is_leader(entry.integer("node_id")?))?;
+        response(&entry, state.is_leader(entry.integer("node_id")?))?;
     }
     for entry in scenario.list("is_voted_candidate")? {
         let entry = Fields::of(entry)?;
-        answer(&entry, state.is_voted_candidate(key(entry.value("key")?)?))?;
+        response(&entry, state.is_voted_candidate(key(entry.value("key")?)?))?;
     }
     same("has_leader", &scenario.boolean("has_leader")?, &state.leader_id().is_some())?;
     same("has_voted", &scenario.boolean("has_voted")?, &state.voted_key().is_some())?;
@@ -126,7 +126,7 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let leader_id = optional_integer(scenario.value("leader_id")?)?;
     let voted_key = optional_key(scenario.value("voted_key")?)?;
     let voters = scenario.list("voters")?.iter().map(integer).collect::<Result<Vec<i32>, _>>()?;
-    let made = match scenario.text("factory")? {
+    let made = match scenario.string("factory")? {
         "with_voted_candidate" => {
             ElectionState::with_voted_candidate(epoch, voted_key.ok_or("no vote")?, voters)
         }
@@ -154,7 +154,8 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The store itself is the host's; what it holds is the crate's. The replay is a host that keeps files in a map.
+/// The store itself is the host's; what it holds is the crate's. The replay is a host that keeps
+/// files in a map.
 fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
     const FILE: &str = "quorum-state";
     const TEMPORARY: &str = "quorum-state.tmp";
@@ -162,12 +163,14 @@ fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
     for step in scenario.list("ops")? {
         let step = Fields::of(step)?;
         let (result, error) = (step.value("result")?, step.value("error")?);
-        match step.text("op")? {
-            "read" => match files.get(FILE).map(|text| ElectionState::from_file(text.as_bytes())) {
-                None => same("result", &&Value::Null, &result)?,
-                Some(Ok(state)) => same("result", &election_state(result)?, &state)?,
-                Some(Err(_)) => same("is an error", &false, &error.is_null())?,
-            },
+        match step.string("op")? {
+            "read" => {
+                match files.get(FILE).map(|string| ElectionState::from_file(string.as_bytes())) {
+                    None => same("result", &&Value::Null, &result)?,
+                    Some(Ok(state)) => same("result", &election_state(result)?, &state)?,
+                    Some(Err(_)) => same("is an error", &false, &error.is_null())?,
+                }
+            }
             "write" => {
                 let state = election_state(step.value("election_state")?)?;
                 files.remove(TEMPORARY);
@@ -175,7 +178,7 @@ fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
             "clear" => files.clear(),
             "put_file" => {
-                files.insert(step.text("file_name")?, step.text("text")?.to_owned());
+                files.insert(step.string("file_name")?, step.string("text")?.to_owned());
             }
             op => return Err(format!("unknown op {op}")),
         }

@@ -4,7 +4,7 @@ use crate::fields::{Fields, same};
 use crate::kraft_voter_set::{record_bytes, record_value};
 use crate::pins;
 use crate::producer_state::bytes_of;
-use crate::quorum::{uuid, uuid_text, voters};
+use crate::quorum::{uuid, uuid_string, voters};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
@@ -19,16 +19,16 @@ use serde_json::{Value, json};
 pub(crate) const SUBJECT: Subject = Subject { folder: "kraft_records", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "encode" => encode(scenario)?,
         "decode" => return decode(scenario),
         "key_encode" => {
-            let control_type = control_type(scenario.text("type")?);
+            let control_type = control_type(scenario.string("type")?);
             let actual = control_type.map(|it| it.key().to_vec());
             same("key", &expected_bytes(scenario)?, &actual)?;
         }
         "key_parse" => {
-            let bytes = bytes_of(scenario.text("bytes")?)?;
+            let bytes = bytes_of(scenario.string("bytes")?)?;
             answer(
                 scenario,
                 ControlRecordType::id_of_key(&bytes).map(|id| {
@@ -39,13 +39,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "control_record" => {
             let (key, value) =
-                (bytes_of(scenario.text("key")?)?, bytes_of(scenario.text("value")?)?);
+                (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
             answer(scenario, ControlMessage::decode(&key, &value).map(|it| message_value(&it)))?;
         }
         "typed_record" => {
             let (key, value) =
-                (bytes_of(scenario.text("key")?)?, bytes_of(scenario.text("value")?)?);
-            let expected = control_type(scenario.text("expected")?);
+                (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
+            let expected = control_type(scenario.string("expected")?);
             let read = ControlMessage::decode(&key, &value);
             let read = read.map_err(|error| error.to_string()).and_then(|it| {
                 if Some(it.control_type()) == expected { Ok(it) } else { Err("type".into()) }
@@ -60,7 +60,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             let mut batch = ControlBatch::new(base_offset, epoch, timestamp, &mut bytes);
             for record in scenario.list("records")? {
                 let record = Fields::of(record)?;
-                let name = record.text("type")?;
+                let name = record.string("type")?;
                 let value = value_bytes(message_of(name)?, 0, &record.object("fields")?)?;
                 let value = value.ok_or("a value that cannot be written")?;
                 let control_type = control_type(name).ok_or("no type")?;
@@ -71,12 +71,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             same("bytes", &expected_bytes(scenario)?, &Some(bytes))?;
         }
         "batch_decode" => {
-            let bytes = bytes_of(scenario.text("bytes")?)?;
+            let bytes = bytes_of(scenario.string("bytes")?)?;
             batches(scenario, MetadataBatches::new(&bytes))?;
         }
         "snapshot_encode" => snapshot_encode(scenario)?,
         "snapshot_decode" => {
-            let bytes = bytes_of(scenario.text("bytes")?)?;
+            let bytes = bytes_of(scenario.string("bytes")?)?;
             let id = scenario.object("snapshot_id")?;
             let (offset, epoch): (i64, i32) = (id.integer("offset")?, id.integer("epoch")?);
             match SnapshotReader::open(&bytes) {
@@ -107,10 +107,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The bytes that are expected, or nothing if an error is.
+/// The bytes that are expected, or `None` if an error is.
 fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
     if scenario.value("error")?.is_null() {
-        return bytes_of(scenario.text("bytes")?).map(Some);
+        return bytes_of(scenario.string("bytes")?).map(Some);
     }
     scenario.find("bytes");
     Ok(None)
@@ -128,13 +128,13 @@ fn answer<E: ToString>(scenario: &Fields<'_>, actual: Result<Value, E>) -> Resul
 }
 
 fn encode(scenario: &Fields<'_>) -> Result<(), String> {
-    let (message, version) = (scenario.text("message")?, scenario.integer("api_version")?);
+    let (message, version) = (scenario.string("message")?, scenario.integer("api_version")?);
     let fields = scenario.object("fields")?;
     let voters = fields.find("voters").and_then(Value::as_array).into_iter().flatten();
     let endpoints = voters.filter_map(|voter| voter["endpoints"].as_array()).flatten();
     let mut ports = endpoints.filter_map(|endpoint| endpoint["port"].as_i64());
     if ports.any(|port| u16::try_from(port).is_err()) {
-        // A port is one in this crate: there is nothing to be written.
+        // The crate's type cannot hold an invalid port, so there is nothing to encode.
         fields.find("version");
         same("error", &true, &scenario.value("error")?.is_string())?;
         scenario.find("bytes");
@@ -145,8 +145,8 @@ fn encode(scenario: &Fields<'_>) -> Result<(), String> {
 
 fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (message, version): (_, i16) =
-        (scenario.text("message")?, scenario.integer("api_version")?);
-    let bytes = bytes_of(scenario.text("bytes")?)?;
+        (scenario.string("message")?, scenario.integer("api_version")?);
+    let bytes = bytes_of(scenario.string("bytes")?)?;
     let rest = &mut bytes.as_slice();
     let (fields, unread) = (scenario.value("fields")?, scenario.value("unread_bytes")?);
     let (reencoded, error) = (scenario.value("reencoded")?, scenario.value("error")?);
@@ -175,7 +175,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The message's bytes, or nothing if it cannot be written.
+/// The message's bytes, or `None` if it cannot be written.
 fn value_bytes(
     message: &str,
     api_version: i16,
@@ -246,7 +246,7 @@ fn message_value(message: &ControlMessage<'_>) -> Value {
 
 fn leader_change(message: &LeaderChangeMessage) -> Value {
     let keys = |keys: &[ReplicaKey]| {
-        let key = |key: &ReplicaKey| json!({"voter_id": key.id, "voter_directory_id": uuid_text(key.directory_bits())});
+        let key = |key: &ReplicaKey| json!({"voter_id": key.id, "voter_directory_id": uuid_string(key.directory_bits())});
         keys.iter().map(key).collect::<Value>()
     };
     json!({
@@ -266,7 +266,7 @@ fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
 }
 
-/// An integer as the vectors write it: as text beyond 2^53.
+/// An integer as the vectors write it: as a string beyond 2^53.
 fn large(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
@@ -315,7 +315,7 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
         voters: voter_set.map(|list| voters(list)).transpose()?,
     };
     let data = scenario.value("data_batches")?.as_array().into_iter().flatten();
-    let texts: Vec<&str> =
+    let strings: Vec<&str> =
         data.filter_map(Value::as_array).flatten().filter_map(Value::as_str).collect();
     let expected = expected_bytes(scenario)?;
 
@@ -324,28 +324,28 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
     let Ok(mut offset) = encode_snapshot_header(&header, epoch, time, &mut bytes) else {
         return same("bytes", &expected, &None);
     };
-    if !texts.is_empty() {
-        bytes.extend(data_batch(offset, epoch, now, &texts));
-        offset += i64::try_from(texts.len()).expect("a small number");
+    if !strings.is_empty() {
+        bytes.extend(data_batch(offset, epoch, now, &strings));
+        offset += i64::try_from(strings.len()).expect("a small number");
     }
     encode_snapshot_footer(offset, epoch, time, &mut bytes).map_err(|error| error.to_string())?;
     same("bytes", &expected, &Some(bytes))
 }
 
 /// What a host writes between header and footer: a batch of records without keys.
-fn data_batch(base_offset: i64, epoch: i32, now: i64, texts: &[&str]) -> Vec<u8> {
+fn data_batch(base_offset: i64, epoch: i32, now: i64, strings: &[&str]) -> Vec<u8> {
     let small = |number: usize| u8::try_from(number).expect("a small number");
     let zigzag = |number: usize| small(number * 2);
     let mut checked = vec![0, 0];
-    let count = i32::try_from(texts.len()).expect("a small number");
+    let count = i32::try_from(strings.len()).expect("a small number");
     checked.extend((count - 1).to_be_bytes());
     checked.extend(now.to_be_bytes());
     checked.extend(now.to_be_bytes());
     checked.extend([0xff; 14]);
     checked.extend(count.to_be_bytes());
-    for (delta, text) in texts.iter().enumerate() {
-        let mut record = vec![0, 0, zigzag(delta), 1, zigzag(text.len())];
-        record.extend(text.as_bytes());
+    for (delta, string) in strings.iter().enumerate() {
+        let mut record = vec![0, 0, zigzag(delta), 1, zigzag(string.len())];
+        record.extend(string.as_bytes());
         record.push(0);
         checked.push(zigzag(record.len()));
         checked.extend(record);

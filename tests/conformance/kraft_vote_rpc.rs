@@ -53,7 +53,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
     let config = scenario.object("config")?;
-    let name = |field| -> Result<&str, String> { config.text(field) };
+    let name = |field| -> Result<&str, String> { config.string(field) };
     name("topic_name")?;
     name("topic_id")?;
     let directory = optional_directory(config.value("local_directory_id")?)?;
@@ -74,10 +74,10 @@ fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
     replica.fetch_max_wait_ms = config.integer("fetch_max_wait_ms")?;
     replica.can_become_voter = config.boolean("can_become_voter")?;
     replica.auto_join = config.boolean("auto_join")?;
-    for (place, server) in config.list("bootstrap_servers")?.iter().enumerate() {
+    for (index, server) in config.list("bootstrap_servers")?.iter().enumerate() {
         let server = Fields::of(server)?;
-        let id = -2 - i32::try_from(place).map_err(|error| error.to_string())?;
-        let (host, port) = (server.text("host")?, server.integer("port")?);
+        let id = -2 - i32::try_from(index).map_err(|error| error.to_string())?;
+        let (host, port) = (server.string("host")?, server.integer("port")?);
         replica.bootstrap.push(Node { id, host: host.into(), port });
     }
     config.all_read()?;
@@ -108,7 +108,7 @@ fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
     Host::start(replica, Storage { election, log, control }, batches, random, now)
 }
 
-/// The draws of a step, in order.
+/// The random values of a step, in order.
 pub(crate) struct Script(VecDeque<(u32, u32)>);
 
 impl Random for Script {
@@ -128,7 +128,7 @@ fn script<'a>(step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Result<Script, S
     Ok(Script(draws.collect::<Result<_, String>>()?))
 }
 
-/// A member of what is expected.
+/// A field of the expected output.
 fn expected<'a>(member: &str, step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Option<&'a Value> {
     let recorded = step.find(member);
     fixed.and_then(|fixed| fixed.find(member)).or(recorded).filter(|value| !value.is_null())
@@ -140,16 +140,16 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
     let fixed = fixed.as_ref();
     let mut random = script(step, fixed)?;
 
-    if step.text("op")? == "advance_time" {
+    if step.string("op")? == "advance_time" {
         host.advance(step.integer("ms")?);
         return Ok(());
     }
-    let appended = match step.text("op")? {
+    let appended = match step.string("op")? {
         "append" => Some(host.append(step.integer("count")?)),
         _ => None,
     };
     let deadline = host.poll(&mut random);
-    match step.text("op")? {
+    match step.string("op")? {
         "poll" | "append" => {}
         "request" => messages::request(step, host, &mut random)?,
         "response" => messages::response(step, host, &mut random)?,
@@ -165,11 +165,12 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
             step.find(member);
         }
         last.forget();
-        let (seen, replica) = (host.take_seen(), &host.replica);
+        let (outputs, replica) = (host.take_outputs(), &host.replica);
         let state = state_value(replica.inspect(), replica.latest_voters(), host.now());
         let log = (replica.log().end_offset(), replica.log().high_watermark());
-        let actual = json!([seen.responses, seen.sent, seen.leader_changes, deadline, state, log]);
-        pins::output(step.text("op")?, actual);
+        let actual =
+            json!([outputs.responses, outputs.sent, outputs.leader_changes, deadline, state, log]);
+        pins::output(step.string("op")?, actual);
         return Ok(());
     }
     if let Some(appended) = appended {
@@ -185,7 +186,7 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
     Ok(())
 }
 
-/// The milliseconds after which the replica wants to be woken, after the first part of a step.
+/// The milliseconds until the replica's next deadline, after the first part of a step.
 fn check_deadline<'a>(
     step: &Fields<'a>,
     fixed: Option<&Fields<'a>>,
@@ -200,10 +201,10 @@ fn check_deadline<'a>(
     };
     let actual = deadline.unwrap_or(i64::MAX);
     let is_right = if latest == 0 { actual == 0 } else { 0 < actual && actual <= latest };
-    if is_right { Ok(()) } else { Err(format!("woken in {actual} ms, at the latest {latest}")) }
+    if is_right { Ok(()) } else { Err(format!("deadline in {actual} ms, at the latest {latest}")) }
 }
 
-/// What holds until it changes.
+/// The expected state, which steps repeat only when it changes.
 #[derive(Default)]
 struct Last {
     state: Option<Value>,
@@ -228,19 +229,19 @@ impl Last {
             return Err(format!("the replica has stopped: {fatal}"));
         }
         let list = |member: &str| of(member).and_then(Value::as_array).cloned().unwrap_or_default();
-        let seen = host.take_seen();
+        let outputs = host.take_outputs();
         let sent: Vec<_> = list("sent").iter().map(messages::plain).collect();
-        same("sent", &sent, &seen.sent)?;
+        same("sent", &sent, &outputs.sent)?;
         let mut responses: Vec<_> = list("responses").iter().map(messages::plain).collect();
         responses.sort_by_key(|response| response["to_request"].as_i64());
-        same("responses", &responses, &seen.responses)?;
-        same("leader_changes", &list("leader_changes"), &seen.leader_changes)?;
+        same("responses", &responses, &outputs.responses)?;
+        same("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;
         same("draws left", &0, &random.0.len())?;
         // Kafka writes each state, and the replica the last one of those that follow each other.
         let writes = of("writes").map_or(Ok(0), integer::<usize>)?;
-        same("writes", &writes.min(1), &seen.persisted.len().min(1))?;
-        same("writes no more often", &true, &(seen.persisted.len() <= writes))?;
-        let persisted = seen.persisted.last().map(|persist| {
+        same("writes", &writes.min(1), &outputs.persisted.len().min(1))?;
+        same("writes no more often", &true, &(outputs.persisted.len() <= writes))?;
+        let persisted = outputs.persisted.last().map(|persist| {
             let election = &persist.election;
             json!({
                 "epoch": election.epoch(),

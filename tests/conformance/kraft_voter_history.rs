@@ -11,7 +11,7 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "kraft_voter_history", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "voter_set_history" => voter_sets(scenario)?,
         "log_history" => numbers(scenario)?,
         kind => return Err(format!("unknown kind {kind}")),

@@ -3,7 +3,7 @@
 use crate::fields::{Fields, same};
 use crate::quorum::{
     Answer, each_operation, endpoint, endpoints, endpoints_value, key, key_value, node,
-    some_voters, uuid, uuid_text, voters, voters_value,
+    some_voters, uuid, uuid_string, voters, voters_value,
 };
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::kraft::format::DynamicVoters;
@@ -25,15 +25,15 @@ const CONFIG_EXCEPTION: &str = "CONFIG_EXCEPTION";
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut current = voters(scenario.list("voters")?)?;
     each_operation(scenario, |op, step| {
-        if let Some(answer) = change(op, step, &current)? {
-            return Ok(answer.map(|changed| {
+        if let Some(response) = change(op, step, &current)? {
+            return Ok(response.map(|changed| {
                 let Some(voters) = changed else { return Value::Null };
                 current = voters;
                 voters_value(&current)
             }));
         }
-        if let Some(answer) = ask(op, step, &current)? {
-            return Ok(answer);
+        if let Some(response) = ask(op, step, &current)? {
+            return Ok(response);
         }
         plain(op, step)
     })?;
@@ -64,11 +64,11 @@ fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, St
             })
         }
         "from_inet_socket_addresses" => {
-            let listener = ListenerName::new(step.text("listener")?);
+            let listener = ListenerName::new(step.string("listener")?);
             let address = |value| {
                 let fields = Fields::of(value)?;
                 let (id, host, port) =
-                    (fields.integer("id")?, fields.text("host")?, fields.integer("port")?);
+                    (fields.integer("id")?, fields.string("host")?, fields.integer("port")?);
                 fields.all_read()?;
                 Ok::<_, String>((id, host, port))
             };
@@ -81,7 +81,7 @@ fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, St
 }
 
 fn ask(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answer>, String> {
-    let listener = || step.text("listener").map(ListenerName::new);
+    let listener = || step.string("listener").map(ListenerName::new);
     Ok(Some(Ok(match op {
         "is_voter" => json!(current.is_voter(&key(step.value("key")?)?)),
         "is_only_voter" => json!(current.is_only_voter(&key(step.value("key")?)?)),
@@ -119,7 +119,7 @@ fn ask(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answer>
             json!(current.has_overlapping_majority(&voters(step.list("other")?)?))
         }
         "to_voters_record" => {
-            // Written with the number that Kafka writes, then with the one that is asked for.
+            // Encoded with the version that Kafka writes, then with the requested one.
             let mut bytes = Vec::new();
             current.encode(&mut bytes).map_err(|error| error.to_string())?;
             same("version", &[0, 0].as_slice(), &&bytes[..2])?;
@@ -144,21 +144,21 @@ fn plain(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
         "replica_key_equals" => json!(key(step.value("a")?)? == key(step.value("b")?)?),
         "directory_id_to_text" => {
             let bits = uuid(step.value("directory_id")?)?;
-            // All zero is no directory id here; it has the text of any id.
+            // All zeros is not a directory id here, but is formatted like any id.
             let zero = || kafka_coordination::TopicId::from_u128(bits).to_string();
             json!(DirectoryId::from_u128(bits).map_or_else(zero, |id| id.to_string()))
         }
-        "directory_id_from_text" => match step.text("text")?.parse::<DirectoryId>() {
-            Ok(id) => uuid_text(id.as_u128()),
-            Err(ParseDirectoryIdError::Zero) => uuid_text(0),
+        "directory_id_from_text" => match step.string("text")?.parse::<DirectoryId>() {
+            Ok(id) => uuid_string(id.as_u128()),
+            Err(ParseDirectoryIdError::Zero) => uuid_string(0),
             Err(_) => return Ok(Err(ILLEGAL_ARGUMENT)),
         },
-        "listener_name_normalised" => match ListenerName::normalised(step.text("name")?) {
+        "listener_name_normalised" => match ListenerName::normalised(step.string("name")?) {
             Ok(name) => json!(name.as_str()),
             Err(_) => return Ok(Err(CONFIG_EXCEPTION)),
         },
         "endpoints_from_request" => {
-            step.text("source")?;
+            step.string("source")?;
             let list = step.list("endpoints")?.iter().map(endpoint);
             let list: Vec<_> = list.collect::<Result<_, _>>()?;
             match Endpoints::from_request(list) {
@@ -167,12 +167,12 @@ fn plain(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
             }
         }
         "endpoints_from_response" => {
-            step.text("source")?;
-            let listener = ListenerName::new(step.text("listener")?);
+            step.string("source")?;
+            let listener = ListenerName::new(step.string("listener")?);
             let node = |value| {
                 let fields = Fields::of(value)?;
                 let (id, host, port) =
-                    (fields.integer("node_id")?, fields.text("host")?, fields.integer("port")?);
+                    (fields.integer("node_id")?, fields.string("host")?, fields.integer("port")?);
                 fields.all_read()?;
                 Ok::<_, String>((id, host, port))
             };
@@ -182,12 +182,12 @@ fn plain(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
             endpoints_value(&Endpoints::from_response(&listener, leader_id, nodes))
         }
         "endpoints_to_request" => {
-            step.text("target")?;
+            step.string("target")?;
             endpoints_value(&endpoints(step.list("endpoints")?)?)
         }
         "endpoints_address" => {
             let endpoints = endpoints(step.list("endpoints")?)?;
-            let listener = ListenerName::new(step.text("listener")?);
+            let listener = ListenerName::new(step.string("listener")?);
             let address = |it: &Endpoint| json!({"host": &*it.host, "port": it.port});
             endpoints.get(&listener).map_or(Value::Null, address)
         }
@@ -199,8 +199,8 @@ fn plain(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
             json!({"size": endpoints.len(), "is_empty": endpoints.is_empty()})
         }
         "dynamic_voters_parse" => {
-            let listener = ListenerName::new(step.text("listener")?);
-            let Ok(parsed) = step.text("text")?.parse::<DynamicVoters>() else {
+            let listener = ListenerName::new(step.string("listener")?);
+            let Ok(parsed) = step.string("text")?.parse::<DynamicVoters>() else {
                 return Ok(Err(ILLEGAL_ARGUMENT));
             };
             let voters = voters_value(&parsed.to_voter_set(&listener));
@@ -214,7 +214,7 @@ fn node_value(id: i32, endpoint: &Endpoint) -> Value {
     json!({"id": id, "host": &*endpoint.host, "port": endpoint.port})
 }
 
-/// The bytes of a `VotersRecord` that stands as fields.
+/// The bytes of a `VotersRecord` that is given as fields.
 pub(crate) fn record_bytes(record: &Fields<'_>) -> Result<Vec<u8>, String> {
     let voter = |value| {
         let fields = Fields::of(value)?;
@@ -252,7 +252,7 @@ pub(crate) fn record_value(record: &VotersRecord<'_>) -> Value {
         .collect();
         json!({
             "voter_id": voter.key.id,
-            "voter_directory_id": uuid_text(voter.key.directory_bits()),
+            "voter_directory_id": uuid_string(voter.key.directory_bits()),
             "endpoints": endpoints,
             "min_supported_version": voter.min_supported_version,
             "max_supported_version": voter.max_supported_version,

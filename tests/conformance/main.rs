@@ -1,13 +1,14 @@
 //! Replays the vectors that were taken from Kafka's own classes.
 //!
-//! Vectors lie in one folder a subject, one scenario a line; the folder's `FORMAT.md` says what the fields mean. They are
-//! looked for under `tests/golden` and, if it is set, under the folder that the environment variable
-//! `CONFORMANCE_VECTORS` names. Each folder is a test of its name, so `cargo test --test conformance fetch` replays those of
-//! fetch sessions.
+//! Each subject has a folder, with one scenario per line; the folder's `FORMAT.md` defines the
+//! fields. Vectors are read from `tests/golden` and, if it is set, from the folder that the
+//! environment variable `CONFORMANCE_VECTORS` names. Each folder is a test of its name, so
+//! `cargo test --test conformance fetch` replays those of fetch sessions.
 //!
 //! Where the crate deviates from Kafka, its own output is pinned: see [`pins`].
 //!
-//! To teach the replayer a folder, write a module of its name with a `SUBJECT` and add it to [`one_test_a_folder`].
+//! To teach the replayer a folder, write a module of its name with a `SUBJECT` and add it to
+//! [`one_test_a_folder`].
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -39,6 +40,7 @@ mod group_protocol;
 mod group_records;
 mod group_repairs;
 mod group_shard;
+mod group_streams;
 mod group_views;
 mod image;
 #[cfg(feature = "std")]
@@ -77,6 +79,7 @@ mod producer_state;
 mod quorum;
 mod runner;
 mod snapshot_file;
+mod streams_assignor;
 #[path = "../support/streams_broker/mod.rs"]
 #[allow(dead_code, reason = "each program of tests uses a part of it")]
 mod streams_broker;
@@ -117,6 +120,7 @@ one_test_a_folder! {
     group_moves,
     group_offset_records,
     group_offsets,
+    group_streams,
     #[cfg(feature = "std")]
     kraft_control_log,
     kraft_leader,
@@ -143,6 +147,7 @@ one_test_a_folder! {
     #[cfg(feature = "std")]
     producer_snapshot,
     producer_state,
+    streams_assignor,
     topic_hash,
     topic_hash_layout,
     topology_backoff,

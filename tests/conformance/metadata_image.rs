@@ -1,6 +1,6 @@
 //! Images loaded from the metadata log, their snapshots, and the responses made from them.
 
-use crate::fields::{Fields, each_answered_step, same};
+use crate::fields::{Fields, each_step_with_result, same};
 use crate::metadata_log::{batch, control_batch, snapshot};
 use crate::metadata_records::ToJson as _;
 use crate::runner::{Outcome, Subject};
@@ -26,11 +26,11 @@ fn message(error: impl Display) -> String {
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    same("kind", &"scenario", &scenario.text("kind")?)?;
+    same("kind", &"scenario", &scenario.string("kind")?)?;
     let broker = scenario.integer("broker_id")?;
     let mut is_deviated = scenario.find("known_window").is_some();
     let (mut loader, mut expected, mut position) = (MetadataLoader::new(), Map::new(), (-1, -1));
-    each_answered_step(scenario, |op, step, _| {
+    each_step_with_result(scenario, |op, step, _| {
         let faults = match op {
             "commit" => loader.load_batches(&batches(step)?),
             "snapshot" => {
@@ -184,9 +184,9 @@ fn write_snapshot(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String>
 }
 
 fn ask(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
-    let view = ClusterView::new(image, step.text("listener")?, "q1Sh-9_ISia_zwGINzRvyQ");
+    let view = ClusterView::new(image, step.string("listener")?, "q1Sh-9_ISia_zwGINzRvyQ");
     let version = step.integer("version")?;
-    let creates = match step.text("api")? {
+    let creates = match step.string("api")? {
         "Metadata" => compare(step, |it| view.metadata(it, version), |_| ()),
         "DescribeTopicPartitions" => {
             compare(step, |it| (view.describe_topic_partitions(it), Vec::new()), |_| ())
@@ -220,7 +220,7 @@ fn compare<Q: Decodable, R: Decodable + Encodable + PartialEq + Debug>(
     clear_messages: impl Fn(&mut R),
 ) -> Result<Vec<TopicName>, String> {
     let version = step.integer("version")?;
-    let bytes = |key| bytes_of(step.text(key)?).map(Bytes::from);
+    let bytes = |key| bytes_of(step.string(key)?).map(Bytes::from);
     let (response, creates) =
         respond(&Q::decode(&mut bytes("request")?, version).map_err(message)?);
     let mut encoded = BytesMut::new();

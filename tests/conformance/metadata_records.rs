@@ -15,10 +15,10 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "metadata_records", documentation: &[], replay };
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(vector.text("bytes")?)?;
+    let bytes = bytes_of(vector.string("bytes")?)?;
     let decoded = MetadataRecord::decode(&bytes);
-    if vector.text("kind")? == "refused" {
-        same("error", &Some(vector.text("error")?), &decoded.err().map(error_name))?;
+    if vector.string("kind")? == "refused" {
+        same("error", &Some(vector.string("error")?), &decoded.err().map(error_name))?;
         return Ok(Outcome::AsKafka);
     }
     let (id, version) = (vector.integer::<u8>("type")?, vector.integer("version")?);
@@ -33,7 +33,7 @@ fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
     same("fields", expected, &fields(&record))?;
     let written = record.to_bytes(version).map_err(|error| error.to_string())?;
     if !has_unknown_tags {
-        let expected = rewritten.and_then(Value::as_str).unwrap_or(vector.text("bytes")?);
+        let expected = rewritten.and_then(Value::as_str).unwrap_or(vector.string("bytes")?);
         same("bytes", &expected, &hex(&written).as_str())?;
     }
     Ok(Outcome::AsKafka)

@@ -1,7 +1,7 @@
 //! Leader epochs, the checkpoint files, and the messages of replication.
 
-use crate::fields::{Fields, each_answered_step, same};
-use crate::partition_leader::{epochs_value, flag, text};
+use crate::fields::{Fields, each_step_with_result, same};
+use crate::partition_leader::{epochs_value, flag, string};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::LeaderEpochs;
 use kafka_coordination::partition::checkpoint;
@@ -11,7 +11,7 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "partition_epochs", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "cache" => cache(scenario)?,
         kind if kind.ends_with("_file") => file(kind, scenario)?,
         #[cfg(feature = "wire")]
@@ -24,7 +24,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn cache(scenario: &Fields<'_>) -> Result<(), String> {
     let mut epochs = LeaderEpochs::new();
-    each_answered_step(scenario, |op, step, _| {
+    each_step_with_result(scenario, |op, step, _| {
         let before = epochs_value(&epochs);
         let mut has_changed = None;
         match op {
@@ -58,7 +58,7 @@ fn cache(scenario: &Fields<'_>) -> Result<(), String> {
 }
 
 fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
-    let content = scenario.text("text")?;
+    let content = scenario.string("text")?;
     let decoded = match kind {
         "epoch_file" => checkpoint::decode_leader_epochs(content)
             .map(|epochs| (epochs_value(&epochs), checkpoint::encode_leader_epochs(&epochs))),
@@ -75,10 +75,10 @@ fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
     if flag(scenario, "refused") {
         return same("decoded", &None, &decoded.ok());
     }
-    let (value, encoded) = decoded.map_err(text)?;
+    let (value, encoded) = decoded.map_err(string)?;
     same("value", scenario.value("value")?, &value)?;
-    let lines = |text: &str| {
-        let mut lines: Vec<_> = text.split_inclusive('\n').map(str::to_owned).collect();
+    let lines = |string: &str| {
+        let mut lines: Vec<_> = string.split_inclusive('\n').map(str::to_owned).collect();
         if let ("offset_file", [_, _, entries @ ..]) = (kind, &mut lines[..]) {
             entries.sort();
         }

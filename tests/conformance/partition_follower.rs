@@ -1,7 +1,7 @@
 //! The follower of a partition: the operations that its vectors add to the leader's.
 
 use crate::fields::{Fields, integer, same};
-use crate::partition_leader::{Replay, flag, optional, optional_list, pair, replay, text};
+use crate::partition_leader::{Replay, flag, optional, optional_list, pair, replay, string};
 use crate::runner::Subject;
 use crate::value::{columns, error_code};
 use kafka_coordination::partition::{
@@ -34,14 +34,14 @@ impl Replay<'_> {
             self.manager.fail_fetch(fetch, self.now);
             return Ok(None);
         }
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for entry in optional_list(step, "partitions")? {
             let entry = Fields::of(entry)?;
-            asked.extend(self.fetched(&fetch, &entry)?);
+            requested.extend(self.fetched(&fetch, &entry)?);
             entry.all_read()?;
         }
         self.manager.finish_fetch(fetch, ErrorCode::None, self.now);
-        Ok((!asked.is_empty()).then(|| json!({"asked": asked})))
+        Ok((!requested.is_empty()).then(|| json!({"asked": requested})))
     }
 
     fn fetch_request(&mut self, leader: i32) -> Result<Value, String> {
@@ -83,21 +83,21 @@ impl Replay<'_> {
             });
         }
         let (latest, earliest) = (entry.find("latest"), entry.find("earliest"));
-        let mut asked = Vec::new();
-        let Ok(key) = self.key(entry) else { return Ok(asked) };
+        let mut requested = Vec::new();
+        let Ok(key) = self.key(entry) else { return Ok(requested) };
         let mut update =
             self.manager.handle_fetch_response(fetch, key, &response, batches, self.now);
         loop {
             if let Some(update) = update {
-                self.manager.log_updated(update).map_err(text)?;
+                self.manager.log_updated(update).map_err(string)?;
             }
             self.take_effects(None)?;
-            let Some(request) = self.in_flight.list_offsets.take() else { return Ok(asked) };
+            let Some(request) = self.in_flight.list_offsets.take() else { return Ok(requested) };
             let (name, value) = match request.target() {
                 ListOffsetsTarget::Latest => ("latest", latest),
                 ListOffsetsTarget::Earliest => ("earliest", earliest),
             };
-            asked.push(name);
+            requested.push(name);
             let result = match value.ok_or("no response to ListOffsets")? {
                 Value::String(error) => Err(error_code(error)?),
                 offset => Ok(integer(offset)?),

@@ -1,6 +1,6 @@
 //! The leader of a partition. The same replayer serves the follower's vectors.
 
-use crate::fields::{Fields, each_answered_step, integer, same};
+use crate::fields::{Fields, each_step_with_result, integer, same};
 use crate::partition_follower::InFlight;
 use crate::pins;
 use crate::runner::{Outcome, Subject};
@@ -43,7 +43,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let repairs = optional_list(scenario, "repairs")?;
     repairs.iter().filter_map(Value::as_str).for_each(pins::deviate);
     let mut outcome = Outcome::AsKafka;
-    each_answered_step(scenario, |op, step, expect| {
+    each_step_with_result(scenario, |op, step, expect| {
         let kafka = expect.entries().map(|(key, value)| (key.to_owned(), value.clone()));
         let mut expected = Value::Object(kafka.collect());
         if let Some(fixed) = step.find("expect_fixed") {
@@ -63,7 +63,7 @@ impl<'a> Replay<'a> {
         config.replica_selector = ReplicaSelector::RackAware;
         let now = Monotonic::from_millis(0);
         let mut manager =
-            ReplicaManager::new(config, fields.integer("broker")?, now).map_err(text)?;
+            ReplicaManager::new(config, fields.integer("broker")?, now).map_err(string)?;
         manager.set_broker_epoch(fields.integer("broker_epoch")?);
         for (id, rack) in (1..).zip(RACKS) {
             let epoch = i64::from(id) * 100;
@@ -98,12 +98,12 @@ impl<'a> Replay<'a> {
             _ => self.event(op, step).map(|()| None)?,
         };
         self.take_effects(None)?;
-        self.answers.sort_by_key(|answer| answer["request"].as_u64());
-        let answers = std::mem::take(&mut self.answers);
+        self.answers.sort_by_key(|response| response["request"].as_u64());
+        let responses = std::mem::take(&mut self.answers);
         let patch = self.state_patch()?;
         let outputs = [
             ("result", result),
-            ("answers", (!answers.is_empty()).then(|| answers.into())),
+            ("answers", (!responses.is_empty()).then(|| responses.into())),
             ("alter", self.alter.take()),
             ("state", (!patch.is_empty()).then(|| patch.into())),
         ];
@@ -141,7 +141,7 @@ impl<'a> Replay<'a> {
             "min_isr" => {
                 self.min_isr = step.integer("value")?;
                 for key in keys {
-                    self.manager.set_min_insync_replicas(key, self.min_isr, now).map_err(text)?;
+                    self.manager.set_min_insync_replicas(key, self.min_isr, now).map_err(string)?;
                 }
             }
             "controlled_shutdown" => self.manager.begin_controlled_shutdown(),
@@ -158,7 +158,7 @@ impl<'a> Replay<'a> {
                 let key = self.key(step)?;
                 self.manager
                     .advance_log_start_offset(key, step.integer("offset")?)
-                    .map_err(text)?;
+                    .map_err(string)?;
             }
             "heard" => {
                 let (replica, epoch) = (step.integer("replica")?, step.integer("broker_epoch")?);
@@ -177,7 +177,7 @@ impl<'a> Replay<'a> {
             let stored = stored.filter(|_| !self.opened.contains(&id.partition));
             let log = stored.map_or_else(|| Ok(LogState::default()), stored_log)?;
             self.opened.push(id.partition);
-            self.manager.open(id, "topic".into(), log, self.min_isr).map_err(text)?;
+            self.manager.open(id, "topic".into(), log, self.min_isr).map_err(string)?;
         }
         for without_effect in ["adding", "removing", "recovering"] {
             step.find(without_effect);
@@ -190,7 +190,7 @@ impl<'a> Replay<'a> {
             isr: &integers(step, "isr")?,
         };
         let key = self.key(step)?;
-        self.manager.apply_registration(key, &registration, self.now).map(drop).map_err(text)
+        self.manager.apply_registration(key, &registration, self.now).map(drop).map_err(string)
     }
 
     fn write(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
@@ -214,7 +214,7 @@ impl<'a> Replay<'a> {
             }
             Ok(append) => self.manager.duplicate(append, base_offset, last_offset, self.now),
         }
-        .map_err(text)?;
+        .map_err(string)?;
         if acks == Ok(Acks::Leader) {
             self.answer(request, ErrorCode::None, Some(("base_offset", base_offset)), None);
         }
@@ -267,7 +267,7 @@ impl<'a> Replay<'a> {
                     replica_id: step.integer("replica")?,
                     current_leader_epoch,
                     last_stable_offset: None,
-                    spec: match step.text("what")? {
+                    spec: match step.string("what")? {
                         "earliest" => OffsetSpec::Earliest,
                         "latest" => OffsetSpec::Latest,
                         "search" => OffsetSpec::Found(record),
@@ -289,7 +289,7 @@ impl<'a> Replay<'a> {
         for entry in optional_list(step, "partitions")? {
             let entry = Fields::of(entry)?;
             let result = if entry.find("error").is_some() {
-                Err(error_code(entry.text("error")?)?)
+                Err(error_code(entry.string("error")?)?)
             } else {
                 Ok(AcceptedIsr {
                     leader_epoch: entry.integer("leader_epoch")?,
@@ -335,7 +335,7 @@ impl<'a> Replay<'a> {
                     self.alter =
                         Some(timed(json!({"partitions": partitions.collect::<Value>()}), at));
                 }
-                Effect::UpdateLog(update) => self.manager.log_updated(update).map_err(text)?,
+                Effect::UpdateLog(update) => self.manager.log_updated(update).map_err(string)?,
                 Effect::ListOffsets(request) => self.in_flight.list_offsets = Some(request),
                 Effect::Fetch { .. } => {}
                 other => return Err(format!("unknown effect {other:?}")),
@@ -351,11 +351,11 @@ impl<'a> Replay<'a> {
         offset: Option<(&str, i64)>,
         at: Option<Monotonic>,
     ) {
-        let mut answer = json!({"request": request.0, "error": error.name()});
+        let mut response = json!({"request": request.0, "error": error.name()});
         if let Some((name, offset)) = offset {
-            answer[name] = offset.into();
+            response[name] = offset.into();
         }
-        self.answers.push(timed(answer, at));
+        self.answers.push(timed(response, at));
     }
 
     /// The fields that this step has changed. Fails if no `Effect::Changed` has reported one.
@@ -432,10 +432,10 @@ fn stored_log(value: &Value) -> Result<LogState, String> {
     let mut epochs = LeaderEpochs::new();
     for entry in optional_list(&log, "epochs")? {
         let (epoch, offset) = pair(entry)?;
-        epochs.assign(epoch as i32, offset).map_err(text)?;
+        epochs.assign(epoch as i32, offset).map_err(string)?;
     }
     let (start, end) = (log.integer("log_start")?, log.integer("log_end")?);
-    LogState::recovered(start, end, epochs, optional(&log, "checkpoint")?).map_err(text)
+    LogState::recovered(start, end, epochs, optional(&log, "checkpoint")?).map_err(string)
 }
 
 fn timed(mut value: Value, at: Option<Monotonic>) -> Value {
@@ -474,6 +474,6 @@ fn integers(fields: &Fields<'_>, key: &str) -> Result<Vec<i32>, String> {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "the shape that `map_err` needs")]
-pub(crate) fn text(error: impl ToString) -> String {
+pub(crate) fn string(error: impl ToString) -> String {
     error.to_string()
 }

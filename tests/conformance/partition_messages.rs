@@ -2,7 +2,7 @@
 //! them.
 
 use crate::fields::{Fields, same};
-use crate::partition_leader::text;
+use crate::partition_leader::string;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, IsrMember, IsrProposal};
 use kafka_coordination::wire::partition::{
@@ -19,9 +19,9 @@ use serde_json::Value;
 
 pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
     let (version, fields) = (scenario.integer::<i16>("version")?, scenario.value("fields")?);
-    let hex = scenario.text("bytes")?;
+    let hex = scenario.string("bytes")?;
     let body = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
-    let body: Vec<u8> = body.collect::<Result<_, _>>().map_err(text)?;
+    let body: Vec<u8> = body.collect::<Result<_, _>>().map_err(string)?;
     match kind {
         "alter_partition_request" => {
             let request = alter_partition_request(&proposals(fields), version);
@@ -29,7 +29,7 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
         }
         "alter_partition_response" => {
             let message = Bytes::from([&[0; 5], &body[..]].concat());
-            let (_, response) = decode_response(message, 56, version).map_err(text)?;
+            let (_, response) = decode_response(message, 56, version).map_err(string)?;
             let ResponseKind::AlterPartition(response) = response else { panic!("{response:?}") };
             let results = partitions(fields).map(|(topic, it)| {
                 let accepted = || AcceptedIsr {
@@ -46,7 +46,7 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
             let tagged_fields: &[u8] = if version >= 4 { &[0] } else { &[] };
             let header = [0, 23, 0, version as u8, 0, 0, 0, 0, 0, 0];
             let message = Bytes::from([&header, tagged_fields, &body].concat());
-            let (_, request) = decode_request(message).map_err(text)?;
+            let (_, request) = decode_request(message).map_err(string)?;
             let RequestKind::OffsetForLeaderEpoch(request) = request else { panic!("{request:?}") };
             let expected = partitions(fields).map(|(topic, it)| {
                 let current = Some(int(&it["currentLeaderEpoch"])).filter(|epoch| *epoch != -1);
@@ -114,7 +114,7 @@ fn request_for(response: &Value) -> OffsetForLeaderEpochRequest {
 
 fn encode(message: &impl Encodable, version: i16) -> Result<Vec<u8>, String> {
     let mut bytes = BytesMut::new();
-    message.encode(&mut bytes, version).map_err(text)?;
+    message.encode(&mut bytes, version).map_err(string)?;
     Ok(bytes.to_vec())
 }
 

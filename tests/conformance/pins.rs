@@ -214,9 +214,9 @@ fn differences(pins: &str, files: &[FilePin], is_required: bool) -> Vec<String> 
 }
 
 fn write(path: &Path, lines: impl Iterator<Item = String>) {
-    let text: String = lines.map(|line| line + "\n").collect();
+    let string: String = lines.map(|line| line + "\n").collect();
     fs::create_dir_all(path.parent().expect("it is in a folder"))
-        .and_then(|()| fs::write(path, text))
+        .and_then(|()| fs::write(path, string))
         .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
 

@@ -86,7 +86,7 @@ fn timestamp(fields: &Fields<'_>, key: &str) -> Result<Timestamp, String> {
 }
 
 /// Compares the transactions that an append ended, with the last stable offset of each, with those
-/// that `expect` lists; answers whether one of the offsets is not what Kafka stores.
+/// that `expect` lists; returns whether one of the offsets is not what Kafka stores.
 pub(crate) fn completed(
     expect: &Fields<'_>,
     ended: &[(CompletedTransaction, i64)],

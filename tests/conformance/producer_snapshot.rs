@@ -15,13 +15,13 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "producer_snapshot", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "write" => write(scenario)?,
         "read" => return read(scenario),
         "large" => large(scenario)?,
         "file_name" => {
             let offset = scenario.integer("offset")?;
-            let name = scenario.text("file")?;
+            let name = scenario.string("file")?;
             same("name", &name, &snapshot_file_name(offset).as_str())?;
             same("offset", &Some(offset), &snapshot_offset(name))?;
         }
@@ -34,7 +34,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 fn write(scenario: &Fields<'_>) -> Result<(), String> {
     let entries = scenario.list("entries")?.iter().map(entry);
     let entries: Vec<_> = entries.collect::<Result<_, String>>()?;
-    let bytes = bytes_of(scenario.text("hex")?)?;
+    let bytes = bytes_of(scenario.string("hex")?)?;
     same("bytes", &bytes, &encoded(&entries))?;
     let ascending = entries.is_sorted_by_key(|entry| entry.producer_id);
     same("sorted", &scenario.boolean("sorted")?, &ascending)?;
@@ -49,7 +49,7 @@ fn loaded(mut entries: Vec<SnapshotEntry>) -> Result<(), String> {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let now = kafka_coordination::Timestamp::from_millis(i64::MIN);
     if states.load_snapshot(i64::MAX, entries.iter().copied(), now).is_err() {
-        // No log has such producers: their transactions start at one offset, say.
+        // No log has such producers: for example, their transactions start at the same offset.
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -60,11 +60,11 @@ fn loaded(mut entries: Vec<SnapshotEntry>) -> Result<(), String> {
 }
 
 fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(scenario.text("hex")?)?;
+    let bytes = bytes_of(scenario.string("hex")?)?;
     let may_refuse = scenario.find("may_refuse").is_some_and(|it| it.as_bool() == Some(true));
     let expect = scenario.object("expect")?;
     expect.find("reason");
-    match expect.text("error")? {
+    match expect.string("error")? {
         "NONE" => {
             let expected: Vec<_> = expect.list("producers")?.iter().map(normal).collect();
             expect.all_read()?;
@@ -119,23 +119,23 @@ fn large(scenario: &Fields<'_>) -> Result<(), String> {
     same("length", &scenario.integer("length")?, &bytes.len())?;
     let checksum = u32::from_be_bytes(bytes[2..6].try_into().expect("four bytes"));
     same("crc", &scenario.integer("crc")?, &i64::from(checksum))?;
-    same("first bytes", &bytes_of(scenario.text("first_100_bytes")?)?, &bytes[..100].to_vec())?;
+    same("first bytes", &bytes_of(scenario.string("first_100_bytes")?)?, &bytes[..100].to_vec())?;
     same(
         "last bytes",
-        &bytes_of(scenario.text("last_46_bytes")?)?,
+        &bytes_of(scenario.string("last_46_bytes")?)?,
         &bytes[bytes.len() - 46..].to_vec(),
     )?;
-    // The checksum and the length say what the longer hash would.
+    // The checksum and the length stand in for the longer hash.
     scenario.find("sha256");
     same("entries", &entries, &decoded(&bytes)?)?;
     loaded(entries)
 }
 
 fn parse_file_name(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let offset = snapshot_offset(scenario.text("file")?);
+    let offset = snapshot_offset(scenario.string("file")?);
     let may_refuse = scenario.find("may_refuse").is_some_and(|it| it.as_bool() == Some(true));
     let expect = scenario.object("expect")?;
-    let (is_snapshot, error) = (expect.boolean("is_snapshot")?, expect.text("error")?);
+    let (is_snapshot, error) = (expect.boolean("is_snapshot")?, expect.string("error")?);
     let expected: Option<i64> =
         expect.find("offset").map_or(Ok(None), crate::value::optional_integer)?;
     expect.all_read()?;

@@ -1,6 +1,6 @@
 //! The producer state of a partition log: Kafka's `ProducerStateManager`.
 
-use crate::fields::{Fields, each_answered_step, integer, same};
+use crate::fields::{Fields, each_step_with_result, integer, same};
 use crate::producer_batches::{Batches, completed};
 use crate::runner::{Outcome, Subject};
 use crate::snapshot_file;
@@ -20,13 +20,13 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "producer_state", documentation: &["upstream_quirks.jsonl"], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "scenario" if !cfg!(feature = "std") && has_files(scenario)? => {
             return Ok(Outcome::LeftOut);
         }
         "scenario" => {
             let mut replay = Replay::new(scenario)?;
-            each_answered_step(scenario, |op, step, expect| replay.step(op, step, expect))?;
+            each_step_with_result(scenario, |op, step, expect| replay.step(op, step, expect))?;
             return Ok(replay.outcome);
         }
         "increment" => {
@@ -67,14 +67,14 @@ struct Replay {
 
 impl Replay {
     fn new(scenario: &Fields<'_>) -> Result<Self, String> {
-        let settings = scenario.object("config")?;
-        let config = configured(ProducerConfig::default(), &settings)?;
-        let timeout = settings.integer("max_transaction_timeout_ms")?;
+        let configs = scenario.object("config")?;
+        let config = configured(ProducerConfig::default(), &configs)?;
+        let timeout = configs.integer("max_transaction_timeout_ms")?;
         let config = config
             .with_transaction_timeout_max_ms(timeout)
             .map_err(|error| error.to_string())?
             .with_hash_seed(7);
-        settings.all_read()?;
+        configs.all_read()?;
         Ok(Self {
             states: ProducerStates::new(config.clone()),
             config,
@@ -171,7 +171,7 @@ impl Replay {
                     self.files.insert(name.clone(), bytes);
                     name
                 });
-                same("file", &optional_text(expect, "file")?, &renamed.as_deref())?;
+                same("file", &optional_string(expect, "file")?, &renamed.as_deref())?;
             }
             "remove_stray_snapshots" => {
                 self.list();
@@ -184,13 +184,13 @@ impl Replay {
                 let offset = step.integer("offset")?;
                 let is_known = self.states.snapshots().contains(offset);
                 let name = is_known.then(|| snapshot_file_name(offset));
-                same("file", &optional_text(expect, "file")?, &name.as_deref())?;
+                same("file", &optional_string(expect, "file")?, &name.as_deref())?;
             }
             "write_file" => {
-                self.files.insert(step.text("name")?.to_owned(), bytes_of(step.text("hex")?)?);
+                self.files.insert(step.string("name")?.to_owned(), bytes_of(step.string("hex")?)?);
             }
             "delete_file" => {
-                self.files.remove(step.text("name")?);
+                self.files.remove(step.string("name")?);
             }
             "restart" => {
                 let used = self.guards.len() as u64;
@@ -198,7 +198,7 @@ impl Replay {
                 let config = self.config.clone().with_first_guard(Guard::new(first));
                 self.states = ProducerStates::new(config);
                 self.list();
-                same("error", &expect.text("error")?, &"NONE")?;
+                same("error", &expect.string("error")?, &"NONE")?;
             }
             _ => return Err(format!("unknown operation {op}")),
         }
@@ -247,7 +247,7 @@ impl Replay {
             }
         }
         expect.find("reason");
-        let error = match expect.text("error")? {
+        let error = match expect.string("error")? {
             "ILLEGAL_ARGUMENT" => ErrorCode::UnknownServerError,
             name => error_code(name)?,
         };
@@ -366,8 +366,8 @@ impl Replay {
         };
         let bytes = snapshot_file::write(&self.states);
         let name = snapshot_file_name(offset);
-        same("file", &expect.text("file")?, &name.as_str())?;
-        same("hex", &bytes_of(expect.text("hex")?)?, &bytes)?;
+        same("file", &expect.string("file")?, &name.as_str())?;
+        same("hex", &bytes_of(expect.string("hex")?)?, &bytes)?;
         self.files.insert(name, bytes);
         self.states.snapshot_written(offset);
         Ok(())
@@ -384,7 +384,7 @@ impl Replay {
         self.states.list_snapshots(offsets);
     }
 
-    /// Patches what is expected, and compares it with what is.
+    /// Patches the expected state and compares it with the actual one.
     fn compare(&mut self, step: &Fields<'_>) -> Result<(), String> {
         if let Some(patch) = step.find("state") {
             apply(&mut self.expected, patch)?;
@@ -465,12 +465,12 @@ pub(crate) fn producer(entry: &ProducerEntry) -> Value {
 fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("state is no object")?;
     for (member, value) in patch {
-        let place = expected.get_mut(member).ok_or_else(|| format!("unknown member {member}"))?;
+        let index = expected.get_mut(member).ok_or_else(|| format!("unknown member {member}"))?;
         if member != "producers" && member != "verification" {
-            *place = normal(value);
+            *index = normal(value);
             continue;
         }
-        let entries = place.as_object_mut().ok_or("not an object")?;
+        let entries = index.as_object_mut().ok_or("not an object")?;
         for (id, entry) in value.as_object().into_iter().flatten() {
             if entry.is_null() {
                 entries.remove(id);
@@ -482,22 +482,22 @@ fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// With large integers, which are text in the vectors, as numbers.
+/// Converts large integers, which are strings in the vectors, to numbers.
 pub(crate) fn normal(value: &Value) -> Value {
     match value {
-        Value::String(text) => text.parse::<i64>().map_or_else(|_| value.clone(), Value::from),
+        Value::String(string) => string.parse::<i64>().map_or_else(|_| value.clone(), Value::from),
         Value::Array(list) => list.iter().map(normal).collect(),
         Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), normal(value))).collect(),
         _ => value.clone(),
     }
 }
 
-fn configured(mut config: ProducerConfig, settings: &Fields<'_>) -> Result<ProducerConfig, String> {
-    if let Some(expiration) = settings.find("producer_id_expiration_ms") {
+fn configured(mut config: ProducerConfig, configs: &Fields<'_>) -> Result<ProducerConfig, String> {
+    if let Some(expiration) = configs.find("producer_id_expiration_ms") {
         let expiration = integer(expiration)?;
         config = config.with_expiration_ms(expiration).map_err(|error| error.to_string())?;
     }
-    match settings.find("transaction_verification_enabled").map(Value::as_bool) {
+    match configs.find("transaction_verification_enabled").map(Value::as_bool) {
         None => {}
         Some(Some(true)) => config = config.with_verification(Verify::On),
         Some(Some(false)) => config = config.with_verification(Verify::Off),
@@ -510,8 +510,8 @@ fn now(step: &Fields<'_>) -> Result<Timestamp, String> {
     step.integer("now").map(Timestamp::from_millis)
 }
 
-fn optional_text<'a>(fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
-    fields.find(key).map_or(Ok(None), crate::value::optional_text)
+fn optional_string<'a>(fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
+    fields.find(key).map_or(Ok(None), crate::value::optional_string)
 }
 
 /// Bytes from their hexadecimal digits.

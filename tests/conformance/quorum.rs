@@ -1,4 +1,5 @@
-//! Values that the folders on the quorum share: replica keys, endpoints, voter sets, and steps with a result or an error.
+//! Values that the folders on the quorum share: replica keys, endpoints, voter sets, and steps with
+//! a result or an error.
 
 use crate::fields::{Fields, same};
 use crate::pins;
@@ -10,9 +11,9 @@ use serde_json::{Value, json};
 /// What a step of Kafka's ended with: a result, or the name of an error.
 pub(crate) type Answer = Result<Value, &'static str>;
 
-/// Runs `replay` on each operation of a scenario and compares its answer.
+/// Runs `replay` on each operation of a scenario and compares its result.
 ///
-/// `refused` is the error of Kafka that an answer stands for which is none in Kafka.
+/// `refused` is Kafka's exception for operations that the crate refuses with a plain result.
 pub(crate) fn each_operation(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>) -> Result<Answer, String>,
@@ -20,8 +21,8 @@ pub(crate) fn each_operation(
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
         let mut run = || {
             let step = Fields::of(step)?;
-            let answer = replay(step.text("op")?, &step)?;
-            compare(&step, &answer)?;
+            let response = replay(step.string("op")?, &step)?;
+            compare(&step, &response)?;
             step.all_read()
         };
         run().map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
@@ -29,12 +30,12 @@ pub(crate) fn each_operation(
     Ok(())
 }
 
-/// Compares a step's answer with what is expected, put right where Kafka is wrong.
-fn compare(step: &Fields<'_>, answer: &Answer) -> Result<(), String> {
+/// Compares a step's result with the expected one, corrected where Kafka has a defect.
+fn compare(step: &Fields<'_>, response: &Answer) -> Result<(), String> {
     let (mut result, mut error) = (step.value("result")?, step.value("error")?);
     if pins::deviate_as_labelled(step) {
         let Some(fixed) = step.find("expect_fixed") else {
-            pins::output("response", as_text(answer));
+            pins::output("response", as_string(response));
             return Ok(());
         };
         let fixed = Fields::of(fixed)?;
@@ -42,15 +43,15 @@ fn compare(step: &Fields<'_>, answer: &Answer) -> Result<(), String> {
         error = fixed.find("error").unwrap_or(error);
         fixed.all_read()?;
     }
-    same("answer", &expected(result, error), &as_text(answer))
+    same("answer", &expected(result, error), &as_string(response))
 }
 
 fn expected(result: &Value, error: &Value) -> String {
     error.as_str().map_or_else(|| result.to_string(), str::to_owned)
 }
 
-fn as_text(answer: &Answer) -> String {
-    answer.as_ref().map_or_else(|error| (*error).to_owned(), Value::to_string)
+fn as_string(response: &Answer) -> String {
+    response.as_ref().map_or_else(|error| (*error).to_owned(), Value::to_string)
 }
 
 /// 32 hexadecimal digits.
@@ -59,7 +60,7 @@ pub(crate) fn uuid(value: &Value) -> Result<u128, String> {
     bits.ok_or_else(|| format!("not a uuid: {value}"))
 }
 
-pub(crate) fn uuid_text(bits: u128) -> Value {
+pub(crate) fn uuid_string(bits: u128) -> Value {
     json!(format!("{bits:032x}"))
 }
 
@@ -81,14 +82,14 @@ fn key_of(fields: &Fields<'_>) -> Result<ReplicaKey, String> {
 }
 
 pub(crate) fn key_value(key: &ReplicaKey) -> Value {
-    let directory_id = key.directory_id.map(|id| uuid_text(id.as_u128()));
+    let directory_id = key.directory_id.map(|id| uuid_string(id.as_u128()));
     json!({"id": key.id, "directory_id": directory_id})
 }
 
 /// Name, host and port.
 pub(crate) fn endpoint(value: &Value) -> Result<(&str, &str, u16), String> {
     let fields = Fields::of(value)?;
-    let endpoint = (fields.text("name")?, fields.text("host")?, fields.integer("port")?);
+    let endpoint = (fields.string("name")?, fields.string("host")?, fields.integer("port")?);
     fields.all_read()?;
     Ok(endpoint)
 }
@@ -109,7 +110,7 @@ pub(crate) fn endpoints_value(endpoints: &Endpoints) -> Value {
     endpoints.iter().map(value).collect()
 }
 
-/// A voter, or nothing if its range of versions is none.
+/// A voter, or `None` if its version range is invalid.
 pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
     let fields = Fields::of(value)?;
     let (key, endpoints) = (key_of(&fields)?, endpoints(fields.list("endpoints")?)?);
@@ -120,7 +121,7 @@ pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
     Ok(versions.map(|supported_versions| VoterNode { key, endpoints, supported_versions }))
 }
 
-/// A voter set, or nothing if a range of versions is none.
+/// A voter set, or `None` if a version range is invalid.
 pub(crate) fn some_voters(list: &[Value]) -> Result<Option<VoterSet>, String> {
     let voters: Option<Vec<_>> = list.iter().map(node).collect::<Result<_, _>>()?;
     Ok(voters.map(VoterSet::new))
@@ -141,7 +142,7 @@ pub(crate) fn voters_value(voters: &VoterSet) -> Value {
     voters.iter().map(value).collect()
 }
 
-/// A replica key, or nothing for `null`.
+/// A replica key, or `None` for `null`.
 #[cfg(feature = "std")]
 pub(crate) fn optional_key(value: &Value) -> Result<Option<ReplicaKey>, String> {
     if value.is_null() { Ok(None) } else { key(value).map(Some) }
@@ -153,7 +154,7 @@ pub(crate) fn keys(values: &[Value]) -> Result<Vec<ReplicaKey>, String> {
     values.iter().map(key).collect()
 }
 
-/// A directory id, or nothing for `null`.
+/// A directory id, or `None` for `null`.
 #[cfg(feature = "std")]
 pub(crate) fn optional_directory(value: &Value) -> Result<Option<DirectoryId>, String> {
     if value.is_null() { Ok(None) } else { uuid(value).map(DirectoryId::from_u128) }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Subject {
     /// The folder's name.
     pub(crate) folder: &'static str,
-    /// Files that the folder's `FORMAT.md` marks as documentation, which nobody has to pass.
+    /// Files that the folder's `FORMAT.md` marks as documentation. They are not replayed.
     pub(crate) documentation: &'static [&'static str],
     /// Replays one scenario from its start.
     pub(crate) replay: fn(&Fields<'_>) -> Result<Outcome, String>,
@@ -72,19 +72,19 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 /// How many failures are written out.
 const SHOWN: usize = 20;
 
-/// The places where folders of vectors lie.
+/// The directories that contain folders of vectors.
 fn places() -> impl Iterator<Item = PathBuf> {
     std::iter::once(PathBuf::from(GOLDEN)).chain(std::env::var_os(MORE_VECTORS).map(PathBuf::from))
 }
 
 /// The folders that have vectors, in all places.
 pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
-    let folders = places().flat_map(|place| sorted_entries(&place));
+    let folders = places().flat_map(|index| sorted_entries(&index));
     folders.filter(|folder| !vectors_below(folder).is_empty())
 }
 
-/// Replays every `*.jsonl` file of the subject's folder, in all places. Panics if a scenario ends otherwise than it should, or
-/// if there is none.
+/// Replays every `*.jsonl` file of the subject's folder, in all places. Panics if a scenario ends
+/// otherwise than it should, or if there is none.
 pub(crate) fn replay_folder(subject: &Subject) {
     let is_documentation = |file: &PathBuf| {
         let name = file.file_name().and_then(|name| name.to_str());
@@ -93,8 +93,8 @@ pub(crate) fn replay_folder(subject: &Subject) {
     let mut tally = Tally::default();
     let mut failures = Vec::new();
     let mut pinned = Vec::new();
-    for (index, place) in places().enumerate() {
-        let folder = place.join(subject.folder);
+    for (index, position) in places().enumerate() {
+        let folder = position.join(subject.folder);
         for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
             let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
             // Only the first place has pins.
@@ -122,10 +122,10 @@ fn replay_file(
     tally: &mut Tally,
     failures: &mut Vec<String>,
 ) -> FilePin {
-    let text =
+    let string =
         fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let mut pin = FilePin::new(file.strip_prefix(folder).expect("it is below its folder"), &text);
-    for (number, line) in text.lines().enumerate() {
+    let mut pin = FilePin::new(file.strip_prefix(folder).expect("it is below its folder"), &string);
+    for (number, line) in string.lines().enumerate() {
         if line.trim().is_empty() {
             continue;
         }

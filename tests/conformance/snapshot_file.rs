@@ -1,4 +1,5 @@
-//! The bytes of a snapshot file, which take the feature `std`. Without it, scenarios that have some are left out.
+//! The bytes of a snapshot file, which take the feature `std`. Without it, scenarios that have some
+//! are left out.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::ProducerStates;
@@ -11,7 +12,7 @@ pub(crate) fn write(states: &ProducerStates) -> Vec<u8> {
     bytes
 }
 
-/// Loads a file's bytes; answers whether they are a snapshot that can be loaded.
+/// Loads a file's bytes; returns whether they are a snapshot that can be loaded.
 #[cfg(feature = "std")]
 pub(crate) fn load(states: &mut ProducerStates, offset: i64, bytes: &[u8], now: Timestamp) -> bool {
     let snapshot = kafka_coordination::producer::Snapshot::parse(bytes);

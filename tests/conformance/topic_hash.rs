@@ -49,20 +49,20 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
                 .insert(partition.integer("partition")?, replicas(partition.value("replicas")?)?);
             partition.all_read()?;
         }
-        let id = topic_id(topic.text("id")?)?;
+        let id = topic_id(topic.string("id")?)?;
         let of_name = Topic { id, replicas: of_partition };
-        image.topics.insert(topic.text("name")?.to_owned(), of_name);
+        image.topics.insert(topic.string("name")?.to_owned(), of_name);
         topic.all_read()?;
     }
     Ok(image)
 }
 
-/// Compares a topic; answers whether the crate deviates, as it may where Kafka fails.
+/// Compares a topic; returns whether the crate deviates, as it may where Kafka fails.
 fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<bool, String> {
-    let name = expect.text("name")?;
+    let name = expect.string("name")?;
     let topic = image.topic_by_name(name);
     same("exists", &expect.boolean("exists")?, &topic.is_some())?;
-    let error = expect.text("error")?;
+    let error = expect.string("error")?;
     let hash = expect.value("topic_hash")?;
     let without_racks = expect.value("topic_hash_missing_partition_as_no_racks")?;
     let racks = expect.value("partition_racks")?;

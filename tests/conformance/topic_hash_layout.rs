@@ -13,12 +13,12 @@ pub(crate) const SUBJECT: Subject =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let expected: i64 = integer(scenario.value("hash")?)?;
-    let actual = match scenario.text("kind")? {
+    let actual = match scenario.string("kind")? {
         "topic" => topic(scenario)?.as_i64(),
         "group" => group(scenario)?.as_i64(),
         kind => return Err(format!("unknown kind {kind}")),
     };
-    // The crate does not show the bytes that it hashes; equal hashes say that they are these.
+    // The crate does not expose the bytes that it hashes; equal hashes imply equal bytes.
     scenario.integer::<i64>("preimage_len")?;
     scenario.find("preimage");
     same("hash", &expected, &actual)?;
@@ -38,8 +38,8 @@ fn topic(scenario: &Fields<'_>) -> Result<TopicHash, String> {
         }
         replicas.insert(partition, brokers);
     }
-    let topic = Topic { id: topic_id(scenario.text("id")?)?, replicas };
-    let name = scenario.text("name")?;
+    let topic = Topic { id: topic_id(scenario.string("id")?)?, replicas };
+    let name = scenario.string("name")?;
     image.topics.insert(name.to_owned(), topic);
     TopicHash::of(&image, name).ok_or_else(|| String::from("no hash"))
 }

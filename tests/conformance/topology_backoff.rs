@@ -1,4 +1,4 @@
-//! `topology_backoff`: windows of groups, one map a scenario.
+//! `topology_backoff`: the backoff windows of groups, one map per scenario.
 
 use crate::fields::{Fields, each_step, same};
 use crate::pins;
@@ -37,7 +37,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut backoff = Backoff::new(config, 0);
     each_step(scenario, |op, step, expect| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
-        let group = step.text("group_id")?;
+        let group = step.string("group_id")?;
         let epoch = step.value("topology_epoch")?;
         let epoch = || crate::fields::integer(epoch);
         let result = match op {

@@ -1,10 +1,11 @@
 //! `topology_service`: whole flows of a broker, with every write and plugin call in order.
 //!
-//! Scenarios without `known_windows` end as in Kafka, but for windows, of which less is remembered here: none of a group
-//! that left or whose shard did, which Kafka remembers for ever, none that a call of the old shard would start, and none
-//! of a group of a batch once its own description is deleted. In the others Kafka may lose or leak what the plugin holds,
-//! or calls it without need. There this crate goes its own way from the first difference on, and is held to the two
-//! promises that Kafka breaks: nothing is lost, and nothing is leaked.
+//! Scenarios without `known_windows` end as in Kafka, except that the crate keeps fewer backoff
+//! windows: none for a deleted group or an unloaded shard (Kafka keeps those forever), none started
+//! by a call of the old shard, and none for a group of a batch once its own description is deleted.
+//! In the other scenarios Kafka may lose or leak a description, or calls the plugin needlessly.
+//! There the crate diverges from the first difference on, and is checked for the two guarantees
+//! that Kafka breaks: nothing is lost, and nothing is leaked.
 //!
 //! | label | what is done otherwise |
 //! | --- | --- |
@@ -12,7 +13,7 @@
 //! | none, but barriers of two operations wait for one commit | as for the next |
 //! | `overlapping_plugin_operations`, `stored_epoch_written_during_plugin_operation` | a second operation of a group is refused, or left out, until the first is through |
 //! | `tombstone_during_plugin_operation`, `tombstone_while_stored_is_not_none` | the group stays until the plugin is known to hold nothing; a conversion first writes that, then converts |
-//! | `push_of_the_stored_epoch` | it is answered without calling the plugin |
+//! | `push_of_the_stored_epoch` | it completes without calling the plugin |
 //! | `push_with_uncommitted_records` | it is validated by the latest members, in one step with the barrier |
 //! | `conversion_and_push_share_the_backoff_slot` | each has its own |
 //! | `join_of_a_streams_group_with_a_member_id` | the join is refused without calling the plugin |
@@ -23,7 +24,7 @@ use crate::runner::{Outcome, Subject};
 use crate::streams_broker::{Behaviour, Broker, CallNumber, Event, Gate, Group, Response};
 use crate::topology_backoff::{window, without_jitter};
 use crate::topology_epoch::{belief, current, error};
-use crate::value::optional_text;
+use crate::value::optional_string;
 use kafka_coordination::topology::{
     BackoffWindow, Fencing, Life, Plugin, StoredEpoch, TopologyConfig, TopologyEpoch,
 };
@@ -41,24 +42,25 @@ struct Replay {
     ids: BTreeSet<String>,
     /// Kafka's windows, one a group.
     windows: BTreeMap<String, BackoffWindow>,
-    /// Groups whose window is another one here, or none, for a reason.
+    /// Groups whose window differs from Kafka's on purpose.
     differing: BTreeSet<String>,
-    /// The number here of each call of Kafka's.
+    /// The crate's call id for each call of Kafka's.
     calls: BTreeMap<CallNumber, CallNumber>,
-    /// Kafka's calls that were not answered, each with its group.
+    /// Kafka's outstanding calls, each with its group.
     open: BTreeMap<CallNumber, String>,
-    /// Those of them that were made before the shard left.
+    /// The outstanding calls that were made before the shard was unloaded.
     outlived: BTreeSet<CallNumber>,
-    /// The group whose call the step answers.
+    /// The group whose call the step completes.
     answered: Option<String>,
-    /// From a load of records that are not committed to the next commit, the vectors leave streams groups out.
+    /// From a load of records that are not committed to the next commit, the vectors leave streams
+    /// groups out.
     leaves_out: bool,
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut groups = BTreeMap::new();
     for group in scenario.list("groups")? {
-        groups.insert(text(group, "group_id")?.to_owned(), given_group(group)?);
+        groups.insert(string(group, "group_id")?.to_owned(), given_group(group)?);
     }
     let has_plugin = scenario.boolean("plugin_present")?;
     let plugin = if has_plugin { Plugin::Present(Fencing::Tokens) } else { Plugin::Absent };
@@ -102,7 +104,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 "labelled defect"
             } else if replay.broker.has_overlapped {
                 "overlapping operations"
-            } else if replay.goes_on_in_kafka(op) {
+            } else if replay.continues_in_kafka(op) {
                 "operation outlives its shard"
             } else {
                 return Err(difference);
@@ -133,23 +135,27 @@ impl Replay {
         self.answered = None;
         match op {
             "plugin_behaviour" => {
-                broker.plugin.on_set = behaviour(step.text("set")?)?;
-                broker.plugin.on_delete = behaviour(step.text("delete")?)?;
+                broker.plugin.on_set = behaviour(step.string("set")?)?;
+                broker.plugin.on_delete = behaviour(step.string("delete")?)?;
             }
             "push" => {
                 let epoch = step.integer("topology_epoch")?;
-                broker.push(request()?, step.text("group_id")?, step.text("member_id")?, epoch);
+                broker.push(request()?, step.string("group_id")?, step.string("member_id")?, epoch);
             }
             "heartbeat" => broker.heartbeat(
                 request()?,
-                step.text("group_id")?,
-                step.text("member_id")?,
+                step.string("group_id")?,
+                step.string("member_id")?,
                 step.integer("member_epoch")?,
                 step.integer("api_version")?,
                 current(step.value("topology_epoch")?)?,
             ),
             "classic_join" => {
-                broker.classic_join(request()?, step.text("group_id")?, step.text("member_id")?);
+                broker.classic_join(
+                    request()?,
+                    step.string("group_id")?,
+                    step.string("member_id")?,
+                );
             }
             "delete_groups" => {
                 let ids = step.list("group_ids")?.iter();
@@ -160,15 +166,15 @@ impl Replay {
             "expiration_sweep" => broker.sweep(request()?),
             "complete_plugin_call" => {
                 let call = step.integer("call")?;
-                let ending = behaviour(step.text("outcome")?)?;
+                let ending = behaviour(step.string("outcome")?)?;
                 self.answered = self.open.remove(&call);
-                // Since the flows parted, there may be no such call here.
+                // After the flows have diverged, the crate may have no such call.
                 if let Some(&call) = self.calls.get(&call) {
                     broker.end_call(call, ending);
                 }
             }
             "fail_appends" => {
-                let error = error(step.text("error")?)?;
+                let error = error(step.string("error")?)?;
                 broker.log.errors = vec![error; step.integer("count")?].into();
             }
             "commit" => broker.commit(),
@@ -196,10 +202,11 @@ impl Replay {
         Ok(())
     }
 
-    /// Whether an operation of a shard that left is still under way in Kafka, though it is not here.
-    fn goes_on_in_kafka(&self, op: &str) -> bool {
-        let is_seen = self.broker.is_loaded() || op == "cleanup_cycle";
-        is_seen && !self.outlived.is_empty()
+    /// Whether an operation of an unloaded shard is still in progress in Kafka, but not in the
+    /// crate.
+    fn continues_in_kafka(&self, op: &str) -> bool {
+        let is_visible = self.broker.is_loaded() || op == "cleanup_cycle";
+        is_visible && !self.outlived.is_empty()
     }
 
     /// The latest and the committed state of each group that was mentioned.
@@ -233,7 +240,7 @@ impl Replay {
         let differs = differed || !self.differing.is_empty();
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
-                // Whether a member is asked depends on the window.
+                // Whether a description is requested from a member depends on the window.
                 if let Response::Heartbeat { is_asked, .. } = response
                     && differs
                 {
@@ -255,8 +262,8 @@ impl Replay {
                 has_changed.then_some(state)
             });
             let expected = expect.list(key)?;
-            let is_told = |state: &Value| !self.leaves_out || expected.contains(state);
-            same(key, &expected, &&*changed.filter(is_told).collect::<Vec<_>>())?;
+            let is_compared = |state: &Value| !self.leaves_out || expected.contains(state);
+            same(key, &expected, &&*changed.filter(is_compared).collect::<Vec<_>>())?;
         }
         let manager = &self.broker.manager;
         for id in self.ids.difference(&self.differing) {
@@ -268,13 +275,13 @@ impl Replay {
 
     /// Notes Kafka's windows, and for which groups there may be others here.
     fn follow_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        let answered = self.answered.take();
+        let responded = self.answered.take();
         for change in expect.list("changed_backoff")? {
-            let group_id = text(change, "group_id")?;
+            let group_id = string(change, "group_id")?;
             self.windows.remove(group_id);
             self.windows.extend(window(&change["entry"])?.map(|it| (group_id.to_owned(), it)));
-            // The last answer of a batch ends the windows of all its groups.
-            if answered.as_deref().is_some_and(|it| it != group_id) {
+            // The last response of a batch ends the windows of all its groups.
+            if responded.as_deref().is_some_and(|it| it != group_id) {
                 self.differing.insert(group_id.to_owned());
             }
         }
@@ -282,7 +289,7 @@ impl Replay {
         let Broker { manager, log, .. } = &self.broker;
         let is_there = |id: &str| self.broker.is_loaded() && log.latest.streams(id).is_some();
         let gone = self.windows.keys().filter(|id| !is_there(id));
-        self.differing.extend(gone.cloned().chain(answered));
+        self.differing.extend(gone.cloned().chain(responded));
         self.differing.retain(|id| self.windows.get(id) != manager.push_window(id));
         if !self.differing.is_empty() {
             pins::deviate("back-off window differs");
@@ -298,8 +305,8 @@ impl Replay {
                 self.open.insert(*call, group_id.clone());
             }
             let pair = actual.iter().find(|it| without_number(it) == without_number(expected));
-            if let (Some(theirs), Some(ours)) = (number(expected), pair.and_then(number)) {
-                self.calls.insert(theirs, ours);
+            if let (Some(kafkas), Some(ours)) = (number(expected), pair.and_then(number)) {
+                self.calls.insert(kafkas, ours);
             }
         }
     }
@@ -340,8 +347,8 @@ fn trace(trace: &[Value]) -> Result<(Vec<Event>, BTreeMap<u32, Response>), Strin
     for value in trace {
         let event = Fields::of(value)?;
         let call = || event.integer("call");
-        let group_id = || event.text("group_id").map(str::to_owned);
-        match event.text("event")? {
+        let group_id = || event.string("group_id").map(str::to_owned);
+        match event.string("event")? {
             "append" => {
                 let mut records = BTreeMap::new();
                 for record in event.list("records")? {
@@ -355,23 +362,23 @@ fn trace(trace: &[Value]) -> Result<(Vec<Event>, BTreeMap<u32, Response>), Strin
                             let failed = number("failed_description_topology_epoch")?;
                             Some((number("epoch")?, stored, failed))
                         };
-                        records.insert(text(record, "group_id")?.to_owned(), written);
+                        records.insert(string(record, "group_id")?.to_owned(), written);
                     }
                 }
-                let error = error(event.text("error")?)?;
+                let error = error(event.string("error")?)?;
                 if !records.is_empty() {
                     events.push(Event::Append { error, records });
                 }
             }
             "plugin_set" => {
                 let (epoch, behaviour) =
-                    (event.integer("topology_epoch")?, behaviour(event.text("behaviour")?)?);
+                    (event.integer("topology_epoch")?, behaviour(event.string("behaviour")?)?);
                 let (call, group_id) = (call()?, group_id()?);
                 events.push(Event::Set { call, group_id, epoch, behaviour });
             }
             "plugin_delete" => {
                 let (call, group_id) = (call()?, group_id()?);
-                let behaviour = behaviour(event.text("behaviour")?)?;
+                let behaviour = behaviour(event.string("behaviour")?)?;
                 events.push(Event::Delete { call, group_id, behaviour });
             }
             "response" => {
@@ -390,13 +397,13 @@ fn trace(trace: &[Value]) -> Result<(Vec<Event>, BTreeMap<u32, Response>), Strin
 fn response(event: &Fields<'_>) -> Result<Response, String> {
     if let Some(results) = event.find("results") {
         let results = results.as_array().into_iter().flatten();
-        let results =
-            results.map(|it| Ok((text(it, "group_id")?.to_owned(), error(text(it, "error")?)?)));
+        let results = results
+            .map(|it| Ok((string(it, "group_id")?.to_owned(), error(string(it, "error")?)?)));
         return Ok(Response::DeleteGroups { results: results.collect::<Result<_, String>>()? });
     }
-    let code = error(event.text("error")?)?;
+    let code = error(event.string("error")?)?;
     if let Some(message) = event.find("message") {
-        let message = optional_text(message)?.map(str::to_owned);
+        let message = optional_string(message)?.map(str::to_owned);
         return Ok(Response::Push { error: code, message });
     }
     if event.find("topology_description_required").is_some() {
@@ -450,13 +457,13 @@ fn behaviour(name: &str) -> Result<Behaviour, String> {
     })
 }
 
-fn text<'a>(object: &'a Value, key: &str) -> Result<&'a str, String> {
-    object[key].as_str().ok_or_else(|| format!("{key} is not text: {object}"))
+fn string<'a>(object: &'a Value, key: &str) -> Result<&'a str, String> {
+    object[key].as_str().ok_or_else(|| format!("{key} is not a string: {object}"))
 }
 
 fn given_group(group: &Value) -> Result<Group, String> {
     let fields = Fields::of(group)?;
-    let mut given = Group::new(text(group, "type")?);
+    let mut given = Group::new(string(group, "type")?);
     let members = fields.list("members")?.iter().filter_map(Value::as_str);
     given.members = members.map(str::to_owned).collect();
     given.epoch = fields.integer("group_epoch")?;

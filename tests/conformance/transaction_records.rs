@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let key = bytes_of(scenario.text("key")?)?;
+    let key = bytes_of(scenario.string("key")?)?;
     let value = scenario.value("value")?.as_str().map(bytes_of).transpose()?;
     let read = decode_transaction_key(&key)
         .and_then(|id| Ok((id, value.as_deref().map(decode_transaction_value).transpose()?)));
@@ -36,7 +36,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
     same("read", &expected, &actual)?;
 
-    if scenario.text("kind")? == "record" {
+    if scenario.string("kind")? == "record" {
         let (id, entry) = read.map_err(|error| error.to_string())?;
         let mut written = Vec::new();
         encode_transaction_key(id, &mut written);
@@ -94,9 +94,9 @@ pub(crate) fn full(entry: &Value) -> Value {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string can be written to");
-        text
+    bytes.iter().fold(String::new(), |mut string, byte| {
+        write!(string, "{byte:02x}").expect("a string can be written to");
+        string
     })
 }
 

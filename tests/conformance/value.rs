@@ -43,16 +43,16 @@ pub(crate) fn columns<const N: usize>(tuple: &Value) -> Result<&[Value; N], Stri
     columns.ok_or_else(|| format!("not a tuple of {N}: {tuple}"))
 }
 
-/// Text, or nothing for `null`.
-pub(crate) fn optional_text(value: &Value) -> Result<Option<&str>, String> {
+/// A string, or `None` for `null`.
+pub(crate) fn optional_string(value: &Value) -> Result<Option<&str>, String> {
     match value {
         Value::Null => Ok(None),
-        Value::String(text) => Ok(Some(text)),
-        _ => Err(format!("not text: {value}")),
+        Value::String(string) => Ok(Some(string)),
+        _ => Err(format!("not a string: {value}")),
     }
 }
 
-/// An integer, or nothing for `null`.
+/// An integer, or `None` for `null`.
 pub(crate) fn optional_integer<T: TryFrom<i64>>(value: &Value) -> Result<Option<T>, String> {
     if value.is_null() {
         return Ok(None);

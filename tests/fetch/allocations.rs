@@ -12,7 +12,7 @@ use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId, TopicName};
 
 const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
-/// So many rounds are counted, after as many as lead to a steady state.
+/// The number of measured rounds, and of warm-up rounds before them.
 const COUNTED: i32 = 20;
 
 /// Session ids in ascending order.
@@ -104,9 +104,9 @@ impl Host {
     fn open(&mut self, partitions: usize) -> i32 {
         let ten = ten_partitions();
         let topics: Vec<_> = (0..partitions / 10).map(|number| topic(number, &ten)).collect();
-        let answer = self.quiet(&request(0, 0, &topics));
-        assert_ne!(answer.session_id, 0);
-        answer.session_id
+        let response = self.quiet(&request(0, 0, &topics));
+        assert_ne!(response.session_id, 0);
+        response.session_id
     }
 }
 
@@ -119,7 +119,7 @@ fn growth(work: impl FnOnce()) -> i64 {
     allocation_counter::measure(work).bytes_current
 }
 
-/// The allocations of rounds after so many others.
+/// The allocations of some rounds after a warm-up.
 fn allocations_after(warm_up: i32, mut round: impl FnMut(i32)) -> u64 {
     (1..=warm_up).for_each(&mut round);
     allocations(|| (warm_up + 1..=warm_up + COUNTED).for_each(&mut round))
@@ -140,8 +140,8 @@ fn an_idle_fetch_allocates_nothing() {
             let mut host = Host::tracking(tracking);
             let id = host.open(partitions);
             let count = allocations_after(5, |epoch| {
-                let answer = host.quiet(&request(id, epoch, &[]));
-                assert_eq!(answer.error, ErrorCode::None);
+                let response = host.quiet(&request(id, epoch, &[]));
+                assert_eq!(response.error, ErrorCode::None);
                 assert!(!host.reads.iter().any(PartitionRead::is_included) || epoch == 1);
             });
             assert_eq!(count, 0, "{tracking:?}, {partitions}");
@@ -165,12 +165,12 @@ fn a_fetch_of_which_a_hundredth_changed_allocates_nothing() {
             for topic in topics {
                 host.cache.mark(topic.id, "a-topic", turn, Change::HighWatermark, |_| {});
             }
-            let answer = host.serve(&request(id, epoch, topics), |it| {
+            let response = host.serve(&request(id, epoch, topics), |it| {
                 let is_served = it.params.fetch_offset == 200 && it.partition == turn;
                 let records = if is_served { 1000 } else { 0 };
                 PartitionRead::new(it.slot, 100, 0).with_records(records)
             });
-            assert_eq!(answer.error, ErrorCode::None);
+            assert_eq!(response.error, ErrorCode::None);
             let included = host.reads.iter().filter(|read| read.is_included());
             assert_eq!(included.count(), 100);
         });
@@ -184,10 +184,10 @@ fn a_fetch_of_which_everything_changed_allocates_nothing() {
         let mut host = Host::tracking(tracking);
         let id = host.open(1000);
         let count = allocations_after(5, |epoch| {
-            let answer = host.serve(&request(id, epoch, &[]), |it| {
+            let response = host.serve(&request(id, epoch, &[]), |it| {
                 PartitionRead::new(it.slot, i64::from(epoch), 0).with_records(7)
             });
-            assert_eq!(answer.error, ErrorCode::None);
+            assert_eq!(response.error, ErrorCode::None);
             assert!(host.reads.iter().all(PartitionRead::is_included));
         });
         assert_eq!(count, 0, "{tracking:?}");
@@ -195,22 +195,22 @@ fn a_fetch_of_which_everything_changed_allocates_nothing() {
 }
 
 #[test]
-fn a_session_in_place_of_the_one_that_its_request_closes_allocates_nothing() {
+fn a_session_that_replaces_a_closed_one_allocates_nothing() {
     let ten = ten_partitions();
     let topics: Vec<_> = (0..10).map(|number| topic(number, &ten)).collect();
     let mut host = Host::tracking(ChangeTracking::Off);
     let mut id = 0;
     let count = allocations_after(20, |_| {
-        let answer = host.quiet(&request(id, 0, &topics));
-        assert!(![0, id].contains(&answer.session_id));
-        id = answer.session_id;
+        let response = host.quiet(&request(id, 0, &topics));
+        assert!(![0, id].contains(&response.session_id));
+        id = response.session_id;
     });
     assert_eq!(count, 0);
     assert_eq!((host.cache.stats().sessions, host.cache.stats().partitions), (1, 100));
 }
 
 #[test]
-fn a_small_session_does_not_keep_the_memory_of_the_big_one_in_whose_place_it_came() {
+fn a_small_session_does_not_keep_the_memory_of_the_big_one_that_it_replaces() {
     let ten = ten_partitions();
     let mut host = Host::tracking(ChangeTracking::Off);
     let grown = growth(|| {
@@ -250,8 +250,8 @@ fn a_fetch_among_ten_thousand_sessions_allocates_nothing() {
     let mut round = |epoch: i32, now: i64| {
         host.now = Monotonic::from_millis(now);
         for &id in &ids {
-            let answer = host.quiet(&request(id, epoch, &[]));
-            assert_eq!(answer.error, ErrorCode::None);
+            let response = host.quiet(&request(id, epoch, &[]));
+            assert_eq!(response.error, ErrorCode::None);
         }
     };
     round(1, 10);
@@ -275,12 +275,12 @@ fn a_refused_or_throttled_fetch_allocates_nothing() {
         ] {
             let refused = FetchRequest { version, ..refused };
             let context = host.cache.begin(&refused, &names, host.now);
-            let answer = host.cache.finish(context, &mut [], &mut host.random, host.now);
-            assert_ne!(answer.error, ErrorCode::None);
+            let response = host.cache.finish(context, &mut [], &mut host.random, host.now);
+            assert_ne!(response.error, ErrorCode::None);
         }
         let context = host.cache.begin(&request(id, epoch, &[]), &names, host.now);
-        let answer = host.cache.throttle(context, 10);
-        assert_eq!(answer.error, ErrorCode::None);
+        let response = host.cache.throttle(context, 10);
+        assert_eq!(response.error, ErrorCode::None);
     });
     assert_eq!(count, 0);
 }
@@ -297,8 +297,8 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
     }
 }
 
-/// Opens a session by name of two topics that no other session has, and leaves a fetch of it
-/// unanswered.
+/// Opens a session by name with two topics that no other session has, and leaves one of its fetches
+/// pending.
 fn throw_away(host: &mut Host, number: u32) {
     let names = [format!("topic-{number}"), format!("other-{number}")];
     let ten = ten_partitions();
@@ -352,8 +352,8 @@ fn a_session_that_keeps_replacing_its_topics_costs_bounded_memory() {
             let before = TopicId::from_u128(number as u128);
             let forgotten = [ForgottenTopic { id: before, name: "", partitions: &[0, 1, 2] }];
             let request = FetchRequest { forgotten: &forgotten, ..request(id, epoch, &topics) };
-            let answer = host.quiet(&request);
-            assert_eq!(answer.error, ErrorCode::None);
+            let response = host.quiet(&request);
+            assert_eq!(response.error, ErrorCode::None);
         };
         (1..5000).for_each(&mut exchange);
         let grown = growth(|| (5000..20_000).for_each(&mut exchange));
@@ -372,8 +372,8 @@ fn marks_and_responses_in_any_order_cost_bounded_memory() {
         let visited = host.cache.visit(&context);
         host.reads.extend(visited.map(|it| PartitionRead::new(it.slot, 100, 0)));
         host.cache.mark_all();
-        let answer = host.cache.finish(context, &mut host.reads, &mut host.random, host.now);
-        assert_eq!(answer.error, ErrorCode::None);
+        let response = host.cache.finish(context, &mut host.reads, &mut host.random, host.now);
+        assert_eq!(response.error, ErrorCode::None);
         for partition in 0..10 {
             host.cache.mark(
                 TopicId::from_u128(1),
@@ -494,7 +494,7 @@ fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
                     bytes + partition * topic.partitions.len()
                 })
                 .sum();
-            // What the first sessions make room for serves the next ones too.
+            // The capacity that the first sessions allocate is reused by the next ones.
             (0..5).for_each(|_| assert_ne!(host.open(10), 0));
             let before = host.cache.stats().bytes;
             let taken = growth(|| {
@@ -524,13 +524,13 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
     const ROUNDS: usize = 40;
     let mut host = Host::tracking(ChangeTracking::Off);
     let mut fetcher = FetcherSession::new(7);
-    let (mut asked, mut reported, mut served) = (0, 0, 0);
+    let (mut requested, mut reported, mut served) = (0, 0, 0);
     for _ in 0..ROUNDS {
-        let mut wish = fetcher.wish();
+        let mut builder = fetcher.wish();
         for number in 0..=MISSING {
-            wish.add(TopicId::from_u128(1), "a-topic", &partition(number, 100));
+            builder.add(TopicId::from_u128(1), "a-topic", &partition(number, 100));
         }
-        let plan = wish.build();
+        let plan = builder.build();
         let wanted: Vec<_> = plan
             .to_send()
             .map(|it| PartitionRequest { partition: it.partition, params: it.params })
@@ -539,25 +539,25 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
         let topics = if wanted.is_empty() { &[] } else { &topics[..] };
         let FetchMetadata { session_id, epoch } = plan.metadata();
         // Partition 0 is there, and has records each time.
-        let answer = host.serve(&request(session_id, epoch, topics), |it| match it.partition {
+        let response = host.serve(&request(session_id, epoch, topics), |it| match it.partition {
             0 => PartitionRead::new(it.slot, 100, 0).with_records(7),
             _ => PartitionRead::failed(it.slot, ErrorCode::UnknownTopicOrPartition),
         });
         let carried = host.reads.iter().filter(|read| read.is_included());
         let carried: Vec<i32> =
             carried.map(|read| i32::try_from(read.slot().as_usize()).expect("few")).collect();
-        asked += wanted.len();
+        requested += wanted.len();
         reported += carried.len();
         let head = ResponseHead {
             version: 18,
-            error: answer.error,
-            session_id: answer.session_id,
+            error: response.error,
+            session_id: response.session_id,
             throttle_time_ms: 0,
         };
         let topic = AnsweredTopic { id: TopicId::from_u128(1), name: "", partitions: carried };
         let topics = (!topic.partitions.is_empty()).then_some(topic);
         served += usize::from(fetcher.handle_response(head, topics).is_processable());
     }
-    assert!(reported <= 2 * asked, "{reported} for {asked}");
+    assert!(reported <= 2 * requested, "{reported} for {requested}");
     assert!(served >= ROUNDS / 2, "it goes on: {served}");
 }

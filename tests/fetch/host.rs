@@ -26,7 +26,7 @@ pub(crate) const BY_NAME: i16 = 12;
 
 pub(crate) const PARAMS: FetchParams = FetchParams::new(0, 1000);
 
-/// A fetch request in the making.
+/// A builder of a fetch request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     version: i16,
@@ -258,7 +258,7 @@ pub(crate) fn throttled(session_id: i32, throttle_ms: i32) -> Response {
     Response { throttle_ms, ..answered(session_id, &[]) }
 }
 
-/// Session ids as a test wants them: its draws first, then 0, 1, 2, … below the bound.
+/// Deterministic session ids: the scripted values first, then 0, 1, 2, … below the bound.
 #[derive(Debug, Default)]
 pub(crate) struct Draws {
     pub(crate) scripted: VecDeque<u32>,
@@ -349,17 +349,17 @@ impl Broker {
     ) -> Response {
         let (labels, mut reads): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
         let now = Monotonic::from_millis(self.now);
-        let answer = self.cache.finish(context, &mut reads, &mut self.draws, now);
+        let response = self.cache.finish(context, &mut reads, &mut self.draws, now);
         let included = labels.into_iter().zip(&reads);
         Response {
-            error: answer.error,
-            session_id: answer.session_id,
-            throttle_ms: answer.throttle_time_ms,
+            error: response.error,
+            session_id: response.session_id,
+            throttle_ms: response.throttle_time_ms,
             partitions: included
                 .filter(|(_, read)| read.is_included())
                 .map(|(label, _)| label)
                 .collect(),
-            evicted: answer.evicted.map(|it| it.session_id),
+            evicted: response.evicted.map(|it| it.session_id),
         }
     }
 
@@ -370,8 +370,11 @@ impl Broker {
     }
 
     pub(crate) fn throttle(&mut self, context: FetchContext, throttle_ms: i32) -> Response {
-        let answer = self.cache.throttle(context, throttle_ms);
-        Response { error: answer.error, ..throttled(answer.session_id, answer.throttle_time_ms) }
+        let response = self.cache.throttle(context, throttle_ms);
+        Response {
+            error: response.error,
+            ..throttled(response.session_id, response.throttle_time_ms)
+        }
     }
 
     /// A whole fetch.

@@ -106,7 +106,7 @@ fn an_idle_session_is_not_removed_because_others_filled_the_cache() {
 }
 
 #[test]
-fn a_principal_has_so_many_sessions_and_no_more() {
+fn the_sessions_of_a_principal_are_limited() {
     let config = CacheConfig::default().with_principal_sessions_max(2);
     let mut broker = Broker::new(config);
     let of = |principal| fetch(0, 0).principal(principal).wants(FOO, 0);
@@ -214,7 +214,7 @@ fn no_limit_touches_an_ordinary_client() {
 }
 
 #[test]
-fn numbers_out_of_range_are_no_configuration() {
+fn values_out_of_range_are_rejected() {
     let config = CacheConfig::default();
     let out_of_range = |result: Result<CacheConfig, ConfigError>| {
         let ConfigError::OutOfRange { name, .. } = result.expect_err("out of range") else {
@@ -232,4 +232,12 @@ fn numbers_out_of_range_are_no_configuration() {
     }
     assert!(config.clone().with_shards(1024).is_ok());
     assert!(config.with_slots(i32::MAX.cast_unsigned()).is_ok());
+}
+
+#[test]
+fn fewer_slots_than_shards_are_invalid_unless_sessions_are_off() {
+    let validate = |slots| CacheConfig::default().with_slots(slots).unwrap().validate();
+    assert_eq!([0, 8, 1000].map(validate), [Ok(()), Ok(()), Ok(())]);
+    let error = ConfigError::OutOfRange { name: "slots", value: 7, min: 8, max: i32::MAX.into() };
+    assert_eq!(validate(7), Err(error));
 }

@@ -57,7 +57,7 @@ fn only_the_last_visit_counts() {
 #[test]
 fn an_unreported_partition_stays_due_for_a_visit() {
     type Answer = fn(&mut Broker, FetchContext);
-    let answers: [(&str, Answer); 3] = [
+    let responses: [(&str, Answer); 3] = [
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
         ("dropped", |_, context| drop(context)),
         ("overtaken", |broker, context| {
@@ -67,14 +67,14 @@ fn an_unreported_partition_stays_due_for_a_visit() {
             assert_eq!(broker.finish(context, reads), late(id));
         }),
     ];
-    for (how, answer) in answers {
+    for (how, respond) in responses {
         let mut broker = broker(10, ChangeTracking::On);
         let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
         let epoch = settle(&mut broker, id);
         mark(&mut broker, FOO, 1, Change::LogStartOffset);
         let context = broker.begin(&fetch(id, epoch));
         assert_eq!(broker.listed(&context), ["foo-1"]);
-        answer(&mut broker, context);
+        respond(&mut broker, context);
         let epoch = broker.session(id).epoch;
         let response = broker.serve(&fetch(id, epoch), |_| at(11));
         assert_eq!(response, answered(id, &["foo-1"]), "{how}");
@@ -192,7 +192,7 @@ fn a_session_is_marked_once_though_it_has_the_topic_twice() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).wants(FOO, 0));
     broker.names.clear();
-    // Partition 64 is unresolved, and its place in the index of changes is that of partition 0.
+    // Partition 64 is unresolved, and shares its slot in the index of changes with partition 0.
     let _ = broker.serve(&fetch(id, 1).wants(FOO, 64), |_| at(10));
     assert_eq!(mark(&mut broker, FOO, 0, Change::HighWatermark), [id]);
     assert_eq!(mark(&mut broker, FOO, 64, Change::HighWatermark), [id]);
@@ -214,7 +214,7 @@ fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole()
     let other = broker.open(&fetch(0, 0).wants(FOO, 0));
     let first = half_resolved(&mut broker);
     let _ = broker.serve(&fetch(first, -1), |_| at(10));
-    // This one takes the place of the first, and has other topics under the same numbers.
+    // This one replaces the first, and has other topics under the same numbers.
     let id = broker.open(&fetch(0, 0).wants(BAR, 0).wants(ZAR, 0));
     let _ = broker.serve(&fetch(other, -1), |_| at(10));
     settle(&mut broker, id);

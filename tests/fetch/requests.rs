@@ -101,10 +101,10 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
 
 #[test]
 fn a_name_is_looked_up_once_a_topic_and_only_while_it_is_not_known() {
-    let asked = Cell::new(0);
+    let requested = Cell::new(0);
     let known = Cell::new(false);
     let names = |_: TopicId| {
-        asked.set(asked.get() + 1);
+        requested.set(requested.get() + 1);
         known.get().then(|| TopicName::from("foo"))
     };
     let partitions: Vec<_> = (0..1000).map(wanted).collect();
@@ -115,15 +115,28 @@ fn a_name_is_looked_up_once_a_topic_and_only_while_it_is_not_known() {
     };
     let mut cache = FetchCache::new(CacheConfig::default());
     let context = cache.begin(&request(0, 0, &topics), &names, NOW);
-    assert_eq!(asked.take(), 2, "once for each of two topics of 1000 partitions");
+    assert_eq!(requested.take(), 2, "once for each of two topics of 1000 partitions");
     let mut reads: Vec<_> = cache.visit(&context).map(|it| at(10).of(it.slot)).collect();
     let session = cache.finish(context, &mut reads, &mut Draws::default(), NOW).session_id;
     drop(cache.begin(&request(session, 1, &[]), &names, NOW));
-    assert_eq!(asked.take(), 2, "both are unresolved");
+    assert_eq!(requested.take(), 2, "both are unresolved");
     known.set(true);
     drop(cache.begin(&request(session, 2, &topics), &names, NOW));
-    assert_eq!(asked.take(), 2, "they resolve; what the request lists is there already");
+    assert_eq!(requested.take(), 2, "they resolve; what the request lists is there already");
     drop(cache.begin(&request(session, 3, &topics), &names, NOW));
     drop(cache.begin(&request(session, 4, &[]), &names, NOW));
-    assert_eq!(asked.take(), 0, "all are resolved");
+    assert_eq!(requested.take(), 0, "all are resolved");
+}
+
+#[test]
+fn several_partitions_under_the_zero_topic_id_are_unknown() {
+    let mut cache = FetchCache::default();
+    let list = [(TopicId::ZERO, "", wanted(0)), (TopicId::ZERO, "", wanted(1))];
+    let request = FetchRequest::new(13, FetchMetadata::INITIAL);
+    let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
+    let visited: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();
+    assert!(matches!(visited[..], [(None, _), (None, _)]), "{visited:?}");
+    let mut reads: Vec<_> = visited.iter().map(|&(_, slot)| at(0).of(slot)).collect();
+    let response = cache.finish(context, &mut reads, &mut Draws::default(), NOW);
+    assert_eq!((response.error, reads.len()), (ErrorCode::None, 2));
 }

@@ -96,7 +96,7 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
 }
 
 #[test]
-fn the_state_of_one_shard_enters_only_that_shard() {
+fn the_state_of_a_shard_is_imported_only_into_that_shard() {
     let config = CacheConfig::default().with_first_shard(3);
     let mut broker = Broker::new(config.clone());
     broker.cache = FetchCache::of_shard(config.clone(), 3).expect("one of eight");
@@ -126,17 +126,17 @@ fn the_host_gets_the_evicted_session_and_the_reason() {
         let (cache, draws) = (&mut broker.cache, &mut broker.draws);
         cache.finish(context, &mut reads, draws, now)
     };
-    let answer = create(1001, fetch(0, 0).principal(8));
-    let evicted = answer.evicted.expect("one slot");
+    let response = create(1001, fetch(0, 0).principal(8));
+    let evicted = response.evicted.expect("one slot");
     assert_eq!((evicted.session_id, evicted.principal), (first, 7));
     assert_eq!(evicted.reason, EvictionReason::Stale);
-    let answer = create(1002, fetch(0, 0).follower());
-    let evicted = answer.evicted.expect("a follower's");
+    let response = create(1002, fetch(0, 0).follower());
+    let evicted = response.evicted.expect("a follower's");
     assert_eq!(evicted.principal, 8);
     assert_eq!(evicted.reason, EvictionReason::Unprivileged);
-    let answer = create(1003, fetch(0, 0).wants(BAR, 0));
-    assert_eq!((answer.session_id, answer.evicted), (0, None));
-    assert_eq!(answer.error, ErrorCode::None);
+    let response = create(1003, fetch(0, 0).wants(BAR, 0));
+    assert_eq!((response.session_id, response.evicted), (0, None));
+    assert_eq!(response.error, ErrorCode::None);
     let stats = broker.cache.stats();
     assert_eq!((stats.evicted_stale, stats.evicted_unprivileged), (1, 1));
 }

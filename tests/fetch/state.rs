@@ -1,4 +1,4 @@
-//! The state of a cache: how it leaves, enters, and is refused.
+//! Export and import of a cache's state, and the states that are rejected.
 
 use crate::host::{BAR, Broker, FOO, Request, Row, ZAR, answered, at, failed, fetch, one_shard};
 use crate::seed::seeds;
@@ -22,7 +22,7 @@ fn sound() -> (CacheConfig, CacheState) {
     (config, broker.cache.export())
 }
 
-/// What the sound state is refused for once it is broken like that.
+/// The error for the valid state after this change.
 fn refused(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
     let (config, mut state) = sound();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
@@ -100,7 +100,7 @@ fn a_partition_that_is_there_twice_is_refused() {
 }
 
 #[test]
-fn more_than_there_is_room_for_is_refused() {
+fn a_state_beyond_the_limit_is_refused() {
     let error = refused(|config, _| config.with_slots(1).unwrap());
     let full = StateError::ShardFull { shard: 0, capacity: 1, sessions: 2 };
     assert_eq!(error, full);
@@ -115,7 +115,7 @@ fn more_than_there_is_room_for_is_refused() {
 }
 
 #[test]
-fn what_just_fits_enters() {
+fn a_state_at_the_limit_is_imported() {
     let (config, state) = sound();
     let config = config
         .with_slots(2)
@@ -141,7 +141,7 @@ fn an_imported_cache_keeps_the_limits_for_what_it_imported() {
     assert_ne!(broker.serve(&one_more, |_| at(10)).session_id, 0);
 }
 
-/// Replaces the cache by one that entered the state which it leaves.
+/// Replaces the cache by an import of its own export.
 fn leave_and_enter(broker: &mut Broker, config: &CacheConfig) {
     let state = broker.cache.export();
     broker.cache = FetchCache::import(config.clone(), &state).expect("it is sound");
@@ -232,7 +232,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
 }
 
 #[test]
-fn a_state_may_enter_a_cache_that_tracks_changes_and_leave_it_for_one_that_does_not() {
+fn a_state_moves_between_caches_with_and_without_change_tracking() {
     let mut broker = Broker::of_one_shard(2, 1000);
     let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);

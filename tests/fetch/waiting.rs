@@ -167,9 +167,9 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
         waiting.push((id, context, reads));
     }
-    for (place, (id, context, reads)) in waiting.into_iter().enumerate() {
-        let due = if place < 2 { late(id) } else { answered(id, &["foo-0"]) };
-        assert_eq!(broker.finish(context, reads), due, "{place}");
+    for (index, (id, context, reads)) in waiting.into_iter().enumerate() {
+        let due = if index < 2 { late(id) } else { answered(id, &["foo-0"]) };
+        assert_eq!(broker.finish(context, reads), due, "{index}");
     }
 }
 
@@ -224,7 +224,7 @@ fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
         let again = broker.open(&fetch(0, 0).wants(BAR, 7).wants(BAR, 8));
         assert_eq!((again, id), (42, 42));
-        // Both wait for the same epoch, in the same place, under the same id.
+        // Both wait for the same epoch, in the same slot, under the same id.
         let new = broker.begin(&fetch(id, 1));
         let new_reads = broker.read(&new, |_| at(20));
         assert_eq!(broker.listed(&old), ["foo-0"]);

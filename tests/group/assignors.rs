@@ -1,4 +1,5 @@
-//! The assignors on random groups: their invariants GA-1 to GA-11, and their answers beside those of a plain model.
+//! The assignors on random groups: their invariants GA-1 to GA-11, and their results beside those
+//! of a plain model.
 
 mod model;
 
@@ -32,7 +33,8 @@ struct Group {
 }
 
 impl Group {
-    /// Members with these topics that own nothing. Each topic has so many `partitions`.
+    /// Members that subscribe to these topics and own nothing. `partitions` has the count for each
+    /// topic.
     fn new(subscriptions: Subscriptions, partitions: u32, lists: Vec<Vec<u32>>) -> Self {
         let topics = (0..=*lists.iter().flatten().max().unwrap()).map(|topic| TopicSpec {
             id: TopicId::from_u128(topic.into()),
@@ -68,8 +70,8 @@ impl Group {
     }
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<Vec<Part>, AssignorError> {
-        let answer = self.with_spec(|spec| assignor.assign(spec))?;
-        Ok((0..answer.members()).map(|place| answer.of_member(place).to_vec()).collect())
+        let response = self.with_spec(|spec| assignor.assign(spec))?;
+        Ok((0..response.members()).map(|index| response.of_member(index).to_vec()).collect())
     }
 
     fn uniform(&self) -> Vec<Part> {
@@ -87,7 +89,7 @@ impl Group {
 
     fn subscribers(&self, topic: u32) -> Vec<usize> {
         (0..self.members.len())
-            .filter(|&place| self.members[place].topics.contains(&topic))
+            .filter(|&index| self.members[index].topics.contains(&topic))
             .collect()
     }
 
@@ -106,7 +108,7 @@ impl Group {
         }
     }
 
-    /// The answer by ids, to compare groups in different orders.
+    /// The assignment by ids, to compare groups in different orders.
     fn by_id(&self, assignor: &dyn Assignor) -> BTreeSet<(String, TopicId, i32)> {
         let mut all = BTreeSet::new();
         for (member, part) in self.members.iter().zip(self.assign(assignor).unwrap()) {
@@ -118,17 +120,17 @@ impl Group {
     }
 
     /// Shuffles the topics of the group, and the topics and partitions of each member.
-    fn shuffle_topics(&mut self, dice: &mut Dice) {
+    fn shuffle_topics(&mut self, rng: &mut Shuffler) {
         let before = self.topics.clone();
-        dice.shuffle(&mut self.topics);
+        rng.shuffle(&mut self.topics);
         for member in &mut self.members {
             for topic in member.owned.iter_mut().map(|(topic, _)| topic).chain(&mut member.topics) {
                 if let Some(spec) = before.get(*topic as usize) {
                     *topic = self.topics.iter().position(|other| other == spec).unwrap() as u32;
                 }
             }
-            dice.shuffle(&mut member.topics);
-            dice.shuffle(&mut member.owned);
+            rng.shuffle(&mut member.topics);
+            rng.shuffle(&mut member.owned);
         }
     }
 }
@@ -138,9 +140,9 @@ fn numbers(part: &Part, topic: u32) -> Vec<i32> {
 }
 
 #[derive(Debug)]
-struct Dice(Pcg64);
+struct Shuffler(Pcg64);
 
-impl Dice {
+impl Shuffler {
     fn below(&mut self, bound: usize) -> usize {
         self.0.next_u32() as usize % bound
     }
@@ -155,18 +157,18 @@ impl Dice {
         }
     }
 
-    /// A name of its own for each place. UTF-8 and UTF-16 order the letters differently.
-    fn name(&mut self, place: usize) -> String {
-        format!("{}{place}", self.pick(&['a', 'b', '\u{ffff}', '\u{10000}']))
+    /// A distinct name for each index. UTF-8 and UTF-16 order the letters differently.
+    fn name(&mut self, index: usize) -> String {
+        format!("{}{index}", self.pick(&['a', 'b', '\u{ffff}', '\u{10000}']))
     }
 
-    /// An id of its own for each place. Either half may be negative in Java.
-    fn topic_id(&mut self, place: usize) -> TopicId {
+    /// A distinct id for each index. Either half may be negative in Java.
+    fn topic_id(&mut self, index: usize) -> TopicId {
         let halves = [0, 1 << 32, 1 << 63];
-        TopicId::from_u128(self.pick(&halves) << 64 | self.pick(&halves) | (place as u128 + 1))
+        TopicId::from_u128(self.pick(&halves) << 64 | self.pick(&halves) | (index as u128 + 1))
     }
 
-    /// Some of so many topics, in any order.
+    /// A subset of the topics, in any order.
     fn list(&mut self, topics: usize) -> Vec<u32> {
         let mut list: Vec<u32> = (0..topics as u32).collect();
         self.shuffle(&mut list);
@@ -179,19 +181,19 @@ impl Dice {
         let (members, topics) = (1 + self.below(most), 1 + self.below(7));
         // Topics often have equally many partitions, so that the later rules of their order decide.
         let counts = [self.below(4), self.below(40), self.below(members + 10)];
-        let specs = (0..topics).map(|place| TopicSpec {
-            id: self.topic_id(place),
+        let specs = (0..topics).map(|index| TopicSpec {
+            id: self.topic_id(index),
             partitions: Some(self.pick(&counts) as u32),
         });
         let mut group = Group { topics: specs.collect(), members: Vec::new(), subscriptions };
         let (mut list, run) = (self.list(topics), self.pick(&[1, 1, members.div_ceil(3)]));
-        for place in 0..members {
-            if subscriptions == Mixed && place % run == 0 {
+        for index in 0..members {
+            if subscriptions == Mixed && index % run == 0 {
                 list = self.list(topics);
             }
-            let instance_id = (self.below(3) == 0).then(|| self.name(place));
+            let instance_id = (self.below(3) == 0).then(|| self.name(index));
             group.members.push(Member {
-                id: self.name(place),
+                id: self.name(index),
                 instance_id,
                 topics: list.clone(),
                 owned: Vec::new(),
@@ -222,7 +224,8 @@ impl Dice {
         group.members.insert(self.below(group.members.len() + 1), new);
     }
 
-    /// Members own partitions in any order: also twice, of topics that they do not read, and such as do not exist.
+    /// Members own partitions in any order: also twice, of topics that they do not read, and such
+    /// as do not exist.
     fn scatter(&mut self, group: &mut Group) {
         let mut all = group.all_partitions();
         for (topic, spec) in (0..).zip(&group.topics) {
@@ -242,12 +245,12 @@ impl Dice {
     }
 }
 
-fn dice() -> impl Strategy<Value = Dice> {
-    any::<u128>().no_shrink().prop_map(|seed| Dice(Pcg64::new(seed, 0)))
+fn shuffler() -> impl Strategy<Value = Shuffler> {
+    any::<u128>().no_shrink().prop_map(|seed| Shuffler(Pcg64::new(seed, 0)))
 }
 
 fn groups(subscriptions: Subscriptions) -> impl Strategy<Value = Group> {
-    dice().prop_map(move |mut dice| dice.group(subscriptions))
+    shuffler().prop_map(move |mut rng| rng.group(subscriptions))
 }
 
 fn all_groups() -> impl Strategy<Value = Group> {
@@ -273,12 +276,12 @@ proptest! {
     #[test]
     fn the_first_subscription_to_a_missing_topic_is_the_error(
         mut group in all_groups(),
-        mut dice in dice(),
+        mut rng in shuffler(),
     ) {
         let before = ASSIGNORS.map(|assignor| group.assign(assignor));
-        let deleted = dice.below(group.topics.len());
+        let deleted = rng.below(group.topics.len());
         group.topics[deleted].partitions = None;
-        group.topics.truncate(group.topics.len() - dice.below(2));
+        group.topics.truncate(group.topics.len() - rng.below(2));
         let mut subscriptions = group.members.iter().flat_map(|member| &member.topics);
         let missing = subscriptions.find_map(|&topic| match group.topics.get(topic as usize) {
             Some(spec) => spec.partitions.is_none().then_some(spec.id),
@@ -325,12 +328,12 @@ proptest! {
     }
 
     #[test]
-    fn ga_4_uniform_keeps_its_own_answer_in_any_order(mut group in all_groups(), mut dice in dice()) {
+    fn ga_4_uniform_keeps_its_own_assignment_in_any_order(mut group in all_groups(), mut rng in shuffler()) {
         prop_assume!(model::uniform(&group).is_finished);
         let before = group.by_id(&UniformAssignor);
         group.own(group.uniform());
-        group.shuffle_topics(&mut dice);
-        dice.shuffle(&mut group.members);
+        group.shuffle_topics(&mut rng);
+        rng.shuffle(&mut group.members);
         prop_assert_eq!(group.by_id(&UniformAssignor), before);
     }
 
@@ -339,7 +342,7 @@ proptest! {
         prop_assume!(model::uniform(&group).is_finished);
         let parts = group.uniform();
         for topic in group.subscribed() {
-            let least = group.subscribers(topic).iter().map(|&place| parts[place].len()).min();
+            let least = group.subscribers(topic).iter().map(|&index| parts[index].len()).min();
             for part in parts.iter().filter(|part| !numbers(part, topic).is_empty()) {
                 prop_assert!(part.len() <= least.unwrap() + 1);
             }
@@ -351,7 +354,7 @@ proptest! {
         let parts = group.range();
         for topic in group.subscribed() {
             let order = model::range_order(&group, topic);
-            let ranges: Vec<_> = order.iter().map(|&place| numbers(&parts[place], topic)).collect();
+            let ranges: Vec<_> = order.iter().map(|&index| numbers(&parts[index], topic)).collect();
             prop_assert_eq!(ranges.concat(), numbers(&group.partitions(topic), topic));
             prop_assert!(ranges.iter().rev().is_sorted_by_key(Vec::len));
             prop_assert!(ranges[0].len() <= ranges.last().unwrap().len() + 1);
@@ -371,38 +374,38 @@ proptest! {
     }
 
     #[test]
-    fn ga_8_no_order_matters_for_range(mut group in all_groups(), mut dice in dice()) {
+    fn ga_8_no_order_matters_for_range(mut group in all_groups(), mut rng in shuffler()) {
         let before = group.by_id(&RangeAssignor);
-        group.shuffle_topics(&mut dice);
-        dice.shuffle(&mut group.members);
+        group.shuffle_topics(&mut rng);
+        rng.shuffle(&mut group.members);
         prop_assert_eq!(group.by_id(&RangeAssignor), before);
     }
 
     #[test]
     fn ga_9_only_the_order_of_members_matters_for_mixed_topics(
         mut group in groups(Mixed),
-        mut dice in dice(),
+        mut rng in shuffler(),
     ) {
         let before = group.by_id(&UniformAssignor);
-        group.shuffle_topics(&mut dice);
+        group.shuffle_topics(&mut rng);
         prop_assert_eq!(group.by_id(&UniformAssignor), before);
     }
 
     #[test]
-    fn ga_9_topic_ids_do_not_matter_for_the_same_topics(mut group in groups(Same), mut dice in dice()) {
+    fn ga_9_topic_ids_do_not_matter_for_the_same_topics(mut group in groups(Same), mut rng in shuffler()) {
         let before = group.uniform();
-        for (place, topic) in group.topics.iter_mut().enumerate() {
-            topic.id = dice.topic_id(place);
+        for (index, topic) in group.topics.iter_mut().enumerate() {
+            topic.id = rng.topic_id(index);
         }
         prop_assert_eq!(group.uniform(), before);
     }
 
     #[test]
-    fn ga_10_member_ids_do_not_matter_for_uniform(mut group in all_groups(), mut dice in dice()) {
+    fn ga_10_member_ids_do_not_matter_for_uniform(mut group in all_groups(), mut rng in shuffler()) {
         let before = group.uniform();
-        for (place, member) in group.members.iter_mut().rev().enumerate() {
-            member.id = dice.name(place);
-            member.instance_id = (dice.below(2) == 0).then(|| dice.name(place));
+        for (index, member) in group.members.iter_mut().rev().enumerate() {
+            member.id = rng.name(index);
+            member.instance_id = (rng.below(2) == 0).then(|| rng.name(index));
         }
         prop_assert_eq!(group.uniform(), before);
     }
@@ -427,9 +430,10 @@ fn assert_memory_is_bounded(group: &Group) {
     }
 }
 
-/// Each member shares a topic with the next. The first member also has a topic of its own, and owns all that it can.
+/// Each member shares a topic with the next. The first member also has a topic of its own, and owns
+/// all that it can.
 fn chain(members: u32, partitions: u32) -> Group {
-    let lists = (0..members).map(|place| vec![place, place + 1]);
+    let lists = (0..members).map(|index| vec![index, index + 1]);
     let mut group = Group::new(Mixed, partitions, lists.collect());
     group.members[0].owned = [group.partitions(0), group.partitions(1)].concat();
     group
@@ -457,7 +461,7 @@ fn a_partition_that_a_member_lists_twice_counts_once() {
 }
 
 #[test]
-fn a_group_without_members_gets_an_empty_answer() {
+fn a_group_without_members_gets_an_empty_assignment() {
     for subscriptions in [Same, Mixed] {
         let mut group = Group::new(subscriptions, 4, vec![vec![0]]);
         group.members.clear();

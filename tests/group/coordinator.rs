@@ -1,4 +1,4 @@
-//! A group coordinator with nothing around it: a cluster, groups and their heartbeats.
+//! A minimal group coordinator: a cluster, groups and their heartbeats.
 
 use kafka_coordination::group::{
     GroupChange, GroupMetadata, GroupUpdate, MetadataHash, REFRESH_INTERVAL_MS, Subscriptions,
@@ -45,7 +45,7 @@ impl Coordinator {
         coordinator
     }
 
-    /// Changes the cluster; answers the groups that must refresh, in the order of their ids.
+    /// Changes the cluster; returns the groups that must refresh, in the order of their ids.
     pub(crate) fn change(&mut self, describe: impl FnOnce(&mut ImageDelta)) -> Vec<String> {
         let mut delta = ImageDelta::new(self.image.offset() + 1);
         describe(&mut delta);
@@ -93,7 +93,7 @@ impl Coordinator {
         self.subscriptions.subscribe(group, topics);
     }
 
-    /// A member joins or subscribes anew: another subscription of the group, and a bump to the epoch that comes back.
+    /// A member joins or changes its subscription, which bumps the group epoch. Returns that epoch.
     pub(crate) fn subscribe(&mut self, group: &str, topics: &[&str]) -> i32 {
         let new = GroupMetadata::new(1, MetadataHash::NONE);
         self.groups.entry(group.into()).or_insert(new);
@@ -150,12 +150,12 @@ impl Coordinator {
         self.groups[group].metadata_hash().as_i64()
     }
 
-    /// The hash of a topic, as it is remembered.
+    /// The cached hash of a topic.
     pub(crate) fn known(&self, topic: &str) -> Option<i64> {
         self.subscriptions.topic_hash(topic).map(TopicHash::as_i64)
     }
 
-    /// The hash of a topic, as it is.
+    /// The current hash of a topic.
     pub(crate) fn topic(&self, topic: &str) -> i64 {
         TopicHash::of(&self.image, topic).unwrap().as_i64()
     }

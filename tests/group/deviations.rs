@@ -8,9 +8,9 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, Partitions, TopicVi
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
 
-/// Kafka is not told, and goes on with the hash of the old racks, periodic refreshes included.
+/// Kafka does not notice, and keeps the hash of the old racks, periodic refreshes included.
 #[test]
-fn racks_that_change_alone_bump() {
+fn a_rack_change_alone_bumps_the_epoch() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     let changes: [fn(&mut ImageDelta); 5] = [
@@ -27,26 +27,26 @@ fn racks_that_change_alone_bump() {
     assert_eq!(it.stored("g"), -6_423_155_369_827_150_768, "as at first");
 }
 
-/// With another topic's change in the same delta Kafka is told of that one only.
+/// With another topic's change in the same delta, Kafka notices only that one.
 #[test]
 fn racks_that_change_with_another_topic_bump_both() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     it.subscribe("h", &["users"]);
-    let woken = it.change(|delta| {
+    let refreshed = it.change(|delta| {
         let users = TopicId::from_u128(5);
         delta
             .create_topic(users, "users")
             .add_partition(users, 0, &[7])
             .register_broker(1, Some("eu-9"));
     });
-    assert_eq!(woken, ["g", "h"]);
+    assert_eq!(refreshed, ["g", "h"]);
     assert!(it.bumps("g") && it.bumps("h"));
 }
 
 /// Brokers are remembered as bits of a word: 2, 66 and 130 have the same one.
 #[test]
-fn racks_of_brokers_with_the_same_bit_wake_nobody_else() {
+fn racks_of_brokers_with_the_same_bit_refresh_no_other_group() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("x"))), [] as [&str; 0]);
@@ -59,7 +59,7 @@ fn racks_of_brokers_with_the_same_bit_wake_nobody_else() {
 
 /// Of a topic whose hash is not known at the moment the racks count too.
 #[test]
-fn racks_of_topics_without_known_hash_wake_their_groups() {
+fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     // A member leaves, which drops the hash, and its record is lost.
@@ -74,7 +74,7 @@ fn racks_of_topics_without_known_hash_wake_their_groups() {
 
 /// Kafka computes the equal hash again with each heartbeat of a streams group.
 #[test]
-fn an_equal_hash_settles_a_refresh() {
+fn an_equal_hash_completes_a_refresh() {
     let mut it = Coordinator::with_orders();
     it.subscribe("streams", &["orders"]);
     assert_eq!(it.notice(&["orders"]), ["streams"]);
@@ -83,7 +83,7 @@ fn an_equal_hash_settles_a_refresh() {
     assert_eq!(it.subscriptions.computed_hashes(), 2);
 }
 
-/// Kafka takes a streams group out before its topology, and keeps its topics for ever.
+/// Kafka takes a streams group out before its topology, and keeps its topics forever.
 #[test]
 fn a_group_that_is_gone_leaves_no_topics() {
     let mut it = Coordinator::with_orders();
@@ -102,8 +102,8 @@ fn a_group_that_is_gone_leaves_no_topics() {
     }
 }
 
-/// The refresh of a streams group is lost, and a member leaves: its record reaches the epoch of the lost one with the old
-/// hash, and Kafka takes that for refreshed.
+/// The refresh of a streams group is lost, and a member leaves: its record reaches the epoch of the
+/// lost one with the old hash, and Kafka takes that for refreshed.
 #[test]
 fn a_leave_does_not_hide_a_lost_refresh() {
     let mut it = Coordinator::with_orders();
@@ -119,9 +119,9 @@ fn a_leave_does_not_hide_a_lost_refresh() {
     assert_ne!(it.stored("streams"), hash);
 }
 
-/// A consumer group's leave computes the hash, so there nothing is hidden, and Kafka's answer is kept.
+/// A consumer group's leave computes the hash, so it hides nothing, and the result is Kafka's.
 #[test]
-fn a_leave_that_computes_the_hash_settles_a_lost_refresh() {
+fn a_leave_that_computes_the_hash_completes_a_lost_refresh() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let hash = MetadataHash::from_i64(5);
     group.commit(group.decide_refresh(hash, GroupChange::Unchanged, NOW).unwrap()).unwrap();

@@ -29,8 +29,8 @@ fn by_hand(bytes: &[&[u8]]) -> i64 {
     twox_hash::XxHash3_64::oneshot(&bytes.concat()).cast_signed()
 }
 
-fn text(text: &str) -> Vec<u8> {
-    let units: Vec<u16> = text.encode_utf16().collect();
+fn text(string: &str) -> Vec<u8> {
+    let units: Vec<u16> = string.encode_utf16().collect();
     let bytes = units.iter().flat_map(|unit| unit.to_le_bytes());
     bytes.chain(int(units.len())).collect()
 }
@@ -128,9 +128,9 @@ fn large_topics_hash_as_if_at_once() {
     }
 }
 
-/// Up to four racks are remembered by their numbers; of five, the last four are not enough.
+/// Up to four racks are cached by their indexes; with five, the last four are not enough.
 #[test]
-fn many_replicas_that_differ_in_the_first_are_told_apart() {
+fn many_replicas_that_differ_in_the_first_hash_differently() {
     let image = cluster();
     for count in 2..=8 {
         let with = |first: i32| -> Vec<i32> { core::iter::once(first).chain(1..count).collect() };
@@ -143,7 +143,7 @@ fn many_replicas_that_differ_in_the_first_are_told_apart() {
     }
 }
 
-/// Combinations of racks are remembered, a few at a time, which must not show.
+/// A few combinations of racks are cached, which must not affect the hash.
 #[test]
 fn many_combinations_of_racks_hash_as_if_each_were_the_first() {
     let name = |broker: usize| format!("{broker:0>width$}", width = 1 + broker * 37 % 90);
@@ -177,9 +177,9 @@ fn many_combinations_of_racks_hash_as_if_each_were_the_first() {
     }
 }
 
-/// Broker ids are looked up in a table of 1024 places, which must not show either.
+/// Broker ids are looked up in a table of 1024 slots, which must not affect the hash either.
 #[test]
-fn brokers_that_share_a_place_are_told_apart() {
+fn brokers_that_share_a_slot_are_distinguished() {
     let brokers = [0, 1024, 2048, -1024, i32::MAX, i32::MIN, 1023];
     let mut delta = ImageDelta::new(1);
     for (at, broker) in brokers.iter().enumerate().filter(|(_, broker)| **broker >= 0) {
@@ -215,8 +215,8 @@ fn a_hasher_forgets_racks() {
     assert_eq!(hasher.topic_hash(&cluster(), topic), here);
 }
 
-/// The weakness that is kept, because what Kafka stored has to compare equal: racks are not counted, so control
-/// characters in their names can pass for the next partition.
+/// A defect that is kept, because hashes that Kafka has stored must compare equal: racks are not
+/// counted, so control characters in their names can pass for the next partition.
 #[test]
 fn racks_with_control_characters_may_collide() {
     let mut delta = ImageDelta::new(1);
@@ -237,9 +237,9 @@ fn no_topics_hash_to_zero_and_one_not_to_itself() {
     assert_eq!(one.as_i64(), -4_072_596_861_322_023_719);
 }
 
-/// An image may be asked through a trait object.
+/// An image can be used as a trait object.
 #[test]
-fn images_may_be_objects() {
+fn images_may_be_trait_objects() {
     let image = cluster();
     let object: &dyn MetadataImage = &image;
     assert_eq!(TopicHash::of(object, "unknown"), None);

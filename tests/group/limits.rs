@@ -1,4 +1,4 @@
-//! Numbers and texts at the edges of what can be.
+//! Boundary values of numbers and strings.
 
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{
@@ -25,7 +25,7 @@ fn epochs_end_and_do_not_wrap() {
 }
 
 #[test]
-fn deadlines_at_the_end_of_time_are_kept_there() {
+fn deadlines_saturate() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let end = Monotonic::from_millis(i64::MAX);
     let update = group.decide_refresh(MetadataHash::NONE, GroupChange::Unchanged, end).unwrap();
@@ -35,7 +35,7 @@ fn deadlines_at_the_end_of_time_are_kept_there() {
 }
 
 #[test]
-fn names_of_any_text_are_told_apart() {
+fn arbitrary_names_are_distinguished() {
     let mut subscriptions = Subscriptions::new(0);
     let names = ["", "\0", "\u{ffff}", "\u{10000}", "a", "a\0"];
     subscriptions.subscribe("", names);

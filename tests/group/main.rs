@@ -1,4 +1,5 @@
-//! `group` as its users see it: hashes, refreshes, reported cases, deviations, states that leave and enter.
+//! `group` through its public API: hashes, refreshes, reported cases, deviations, export and
+//! import.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -34,8 +35,12 @@ mod other_types;
 mod refresh;
 mod regex;
 mod reported_cases;
+mod scenarios;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;
-mod stories;
+mod streams_groups;
+#[path = "../support/streams_group.rs"]
+mod streams_host;
+mod streams_model;
 mod subscriptions;

@@ -34,8 +34,11 @@ fn a_deleted_streams_group_is_gone_for_the_next_coordinator_too() {
     };
     groups.appended(write.id(), Ok(1), env);
     groups.committed(i64::MAX, env);
-    let answer = GroupAnswer::Delete(vec![("a".into(), Ok(()))]);
-    assert_eq!(groups.poll_effect(), Some(GroupEffect::Answer { request: RequestId(1), answer }));
+    let response = GroupAnswer::Delete(vec![("a".into(), Ok(()))]);
+    assert_eq!(
+        groups.poll_effect(),
+        Some(GroupEffect::Answer { request: RequestId(1), answer: response })
+    );
 
     let mut next = GroupCoordinator::new(GroupConfig::default());
     next.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();

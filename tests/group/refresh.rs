@@ -54,12 +54,12 @@ fn a_new_group_has_expired_at_any_time() {
 }
 
 #[test]
-fn what_is_remembered_leaves_and_enters() {
+fn refresh_state_is_exported_and_imported() {
     let mut group = refreshed();
     for lost in [false, true] {
         if lost {
             group.load(4, MetadataHash::NONE);
-            // A leave that carries the hash on reaches the epoch of what was lost.
+            // A leave that keeps the hash reaches the epoch of the write that was rolled back.
             group.commit(group.decide_leave(None).unwrap()).unwrap();
         }
         let state = group.export();
@@ -70,7 +70,7 @@ fn what_is_remembered_leaves_and_enters() {
 }
 
 #[test]
-fn what_is_decided_takes_effect_when_it_is_committed() {
+fn a_decision_takes_effect_when_it_is_committed() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let before = group;
     let update =
@@ -87,7 +87,7 @@ fn what_is_decided_takes_effect_when_it_is_committed() {
 
 /// The record is being written while the cluster changes.
 #[test]
-fn a_refresh_that_is_asked_for_before_the_commit_is_still_due() {
+fn a_refresh_requested_before_the_commit_is_still_due() {
     let mut it = Coordinator::with_orders();
     it.load("g", 1, 0, &["orders"]);
     let update = it.decide("g", GroupChange::Unchanged);
@@ -124,7 +124,7 @@ fn a_leave_keeps_the_deadline_and_may_keep_the_hash() {
     assert_eq!((group.epoch(), group.metadata_hash().as_i64(), group.deadline()), (7, 2, deadline));
     group.request_refresh();
     group.commit(group.decide_leave(None).unwrap()).unwrap();
-    assert_eq!(group.deadline(), None, "a leave answers no request");
+    assert_eq!(group.deadline(), None, "a leave serves no refresh request");
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_subscription_is_rolled_back_with_its_write() {
     assert_eq!(
         it.change(|delta| _ = delta.add_partition(PAYMENTS, 1, &[1])),
         NONE,
-        "but nobody is on it"
+        "but no group subscribes to it"
     );
     assert_eq!(it.known("payments"), None, "and it does not stay for ever");
     assert!(!it.bumps("g"));
@@ -191,7 +191,7 @@ fn a_subscription_is_rolled_back_with_its_write() {
 
 /// Groups on {a, b}, {b, c}, {d}, {e}, {f}; b is updated, d deleted, e created.
 #[test]
-fn only_groups_on_changed_topics_are_woken() {
+fn only_groups_on_changed_topics_are_refreshed() {
     let mut it = Coordinator::new();
     for (id, name) in (10..).zip(["a", "b", "c", "d", "f"]) {
         it.create(TopicId::from_u128(id), name, &[&[1]]);
@@ -201,11 +201,11 @@ fn only_groups_on_changed_topics_are_woken() {
     {
         it.subscribe(group, topics);
     }
-    let woken = it.change(|delta| {
+    let refreshed = it.change(|delta| {
         delta.add_partition(TopicId::from_u128(11), 1, &[2]);
         delta.delete_topic(TopicId::from_u128(13)).create_topic(TopicId::from_u128(20), "e");
     });
-    assert_eq!(woken, ["1", "2", "3", "4"]);
+    assert_eq!(refreshed, ["1", "2", "3", "4"]);
     let expired = it.groups.iter().filter(|(_, group)| group.has_expired(it.now()));
     assert_eq!(expired.map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
     assert_eq!(it.change(|_| {}), NONE);
@@ -241,25 +241,25 @@ fn replicas_that_move_within_their_racks_change_nothing() {
 }
 
 #[test]
-fn whoever_missed_changes_refreshes_everything() {
+fn missed_changes_refresh_all_groups() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     it.subscribe("h", &["missing"]);
     let mut delta = ImageDelta::new(50);
     delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved"));
     it.image.apply(&delta).unwrap();
-    let mut woken: Vec<_> = it.subscriptions.refresh_all(&it.image).map(String::from).collect();
-    woken.sort();
-    assert_eq!(woken, ["g", "h"]);
+    let mut refreshed: Vec<_> = it.subscriptions.refresh_all(&it.image).map(String::from).collect();
+    refreshed.sort();
+    assert_eq!(refreshed, ["g", "h"]);
     it.metadata("g").request_refresh();
     it.metadata("h").request_refresh();
     assert!(it.bumps("g") && !it.bumps("h"));
     assert_eq!(it.known("orders"), Some(it.topic("orders")));
 }
 
-/// Shards that are a step behind are served from their own image, and do not spoil what is remembered.
+/// Shards that are one image behind are served from their own image, and do not corrupt the cache.
 #[test]
-fn an_older_image_is_not_remembered() {
+fn an_older_image_is_not_cached() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     let (older, older_hash) = (it.image.clone(), it.stored("g"));
@@ -279,7 +279,7 @@ fn stored_metadata_stays_readable() {
     group.load(4, MetadataHash::from_i64(-7));
     crate::stored::stays_readable(&group.export(), include_str!("metadata.json"));
     let new = GroupMetadata::new(1, MetadataHash::NONE).export();
-    let text =
+    let string =
         r#"{"V1": {"epoch": 1, "metadata_hash": 0, "deadline": null, "is_refresh_lost": false}}"#;
-    crate::stored::stays_readable(&new, text);
+    crate::stored::stays_readable(&new, string);
 }

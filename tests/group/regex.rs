@@ -7,7 +7,7 @@ fn at(ms: i64) -> Timestamp {
     Timestamp::from_millis(ms)
 }
 
-/// A group whose one expression was resolved at 0 on the image at offset 10.
+/// A group whose only regex was resolved at time 0 on the image at offset 10.
 const RESOLVED: GroupRegexes = GroupRegexes {
     subscribed: 1,
     resolved: 1,
@@ -29,7 +29,7 @@ fn is_due(group: GroupRegexes, topics: NewTopics, now: i64) -> bool {
 }
 
 #[test]
-fn what_was_never_resolved_is_due_at_once() {
+fn an_unresolved_regex_is_due_at_once() {
     let new = GroupRegexes { resolved: 0, last_resolution: None, has_new: true, ..RESOLVED };
     assert!(is_due(new, NewTopics::new(), i64::MIN));
     assert!(!is_due(GroupRegexes { is_running: true, ..new }, NewTopics::new(), 0));
@@ -47,7 +47,7 @@ fn new_topics_are_seen_after_ten_seconds() {
 }
 
 #[test]
-fn another_number_of_expressions_is_due_after_ten_seconds() {
+fn another_number_of_regexes_is_due_after_ten_seconds() {
     let seen = topics(&[(10, 1)]);
     for group in [
         GroupRegexes { subscribed: 2, ..RESOLVED },
@@ -72,7 +72,7 @@ fn the_interval_is_over_after_ten_minutes() {
 }
 
 #[test]
-fn a_shard_that_is_loaded_resolves_what_saw_an_older_image() {
+fn a_loaded_shard_refreshes_regexes_resolved_on_an_older_image() {
     assert!(is_due(RESOLVED, topics(&[(20, 0)]), 10_001));
     assert!(!is_due(RESOLVED, topics(&[(10, 0), (20, 0)]), 10_001));
 }

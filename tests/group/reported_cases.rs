@@ -8,10 +8,10 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 const ORDERS_HASH: i64 = 6_643_931_155_295_618_906;
 const ORDERS_GROUP: i64 = -6_423_155_369_827_150_768;
 
-/// KAFKA-17747, KAFKA-12257: a topic that does not exist must be left out of the hash, and one that was created anew is
-/// another.
+/// KAFKA-17747, KAFKA-12257: a topic that does not exist must be left out of the hash, and one that
+/// was recreated is another.
 #[test]
-fn topics_that_are_missing_deleted_or_created_anew() {
+fn topics_that_are_missing_deleted_or_recreated() {
     let mut it = Coordinator::with_orders();
     assert_eq!(it.topic("orders"), ORDERS_HASH);
     it.subscribe("g", &["orders"]);
@@ -47,11 +47,11 @@ fn topics_that_are_missing_deleted_or_created_anew() {
 
 /// KAFKA-17747: a topic that is deleted and created within one change of the cluster.
 #[test]
-fn a_topic_created_anew_at_once_wakes_its_groups_once() {
+fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     let again = TopicId::from_u128(77);
-    let woken = it.change(|delta| {
+    let refreshed = it.change(|delta| {
         let delta = delta.delete_topic(ORDERS).create_topic(again, "orders");
         delta.add_partition(again, 0, &[1, 2]).add_partition(again, 1, &[2, 3]).add_partition(
             again,
@@ -59,7 +59,7 @@ fn a_topic_created_anew_at_once_wakes_its_groups_once() {
             &[3, 1],
         );
     });
-    assert_eq!(woken, ["g"]);
+    assert_eq!(refreshed, ["g"]);
     assert!(it.bumps("g"), "the id alone differs");
     assert_ne!(it.stored("g"), ORDERS_GROUP);
 }
@@ -109,8 +109,8 @@ fn racks_that_look_alike_when_joined_differ() {
     assert_eq!(racks(&[&[], &["a"]]), -7_546_174_148_148_146_068);
 }
 
-/// KIP-1101's sample drops hashes by testing the wrong collection; KAFKA-17747 (PR 19761), aiokafka 108: what is shared
-/// is computed once, and dropped in time.
+/// KIP-1101's sample drops hashes by testing the wrong collection; KAFKA-17747 (PR 19761), aiokafka
+/// 108: what is shared is computed once, and dropped in time.
 #[test]
 fn topic_hashes_are_shared_and_dropped() {
     let mut it = Coordinator::new();
@@ -144,7 +144,7 @@ fn topic_hashes_are_shared_and_dropped() {
     assert_eq!(it.subscriptions.computed_hashes(), 5);
 }
 
-/// KAFKA-17747: the rack of a broker that is not told with any topic. Kafka goes on with 6643931155295618906.
+/// KAFKA-17747: a broker's rack changes, and no topic does. Kafka keeps 6643931155295618906.
 #[test]
 fn the_rack_of_a_broker_changes_and_no_topic() {
     let mut it = Coordinator::with_orders();
@@ -166,7 +166,7 @@ fn a_rolling_restart_is_not_a_rebalance() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     for _ in 0..2 {
-        // Fenced, and back: leaders and ISRs change, the registration stays or is made anew.
+        // Fenced, and back: leaders and ISRs change, the registration stays or is replaced.
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
         assert_eq!(it.notice(&["orders"]), ["g"]);
         assert!(!it.bumps("g"));
@@ -187,7 +187,8 @@ fn a_rolling_restart_is_not_a_rebalance() {
     assert_eq!(it.stored("g"), -3_659_924_302_462_763_846);
 }
 
-/// KAFKA-18687, kafka-python 1174, franz-go 1259: the first heartbeat after a group was loaded or converted.
+/// KAFKA-18687, kafka-python 1174, franz-go 1259: the first heartbeat after a group was loaded or
+/// converted.
 #[test]
 fn a_group_whose_hash_is_that_of_the_image_is_not_bumped() {
     let mut it = Coordinator::with_orders();

@@ -1,4 +1,4 @@
-//! Topics by group and groups by topic, which leave and enter.
+//! The index between groups and topics, and its export and import.
 
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{GroupSubscription, Subscriptions, SubscriptionsError};
@@ -37,7 +37,7 @@ fn the_index_follows_changing_subscriptions() {
 }
 
 #[test]
-fn subscriptions_leave_and_enter() {
+fn subscriptions_are_exported_and_imported() {
     let mut it = Subscriptions::new(3);
     it.subscribe("g", ["foo", "bar", "\u{1f600}", "\u{ffff}"]);
     it.subscribe("h", ["foo"]);
@@ -57,7 +57,7 @@ fn subscriptions_leave_and_enter() {
 }
 
 #[test]
-fn what_cannot_be_does_not_enter() {
+fn an_invalid_state_is_not_imported() {
     let of = |group: &str, topics: &[&str]| {
         GroupSubscription::new(group, topics.iter().map(|&name| name.into()).collect())
     };

@@ -1,4 +1,4 @@
-//! Does operations on a coordinator, and shows each step.
+//! Runs operations on a coordinator, and reports each step.
 
 use crate::operation::{Operation, delta};
 use kafka_coordination::Monotonic;

@@ -1,8 +1,8 @@
 //! What hashes depend on.
 
+use crate::cases::cases;
 use crate::operation::{NAMES, change, delta};
-use crate::scratch;
-use crate::settings::cases;
+use crate::reference;
 use kafka_coordination::TopicId;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
@@ -27,7 +27,7 @@ proptest! {
         let again = rebuilt(&image, reverses);
         let mut hasher = TopicHasher::new();
         for topic in image.topics() {
-            let expected = scratch::topic_hash(&image, topic.name()).unwrap();
+            let expected = reference::topic_hash(&image, topic.name()).unwrap();
             let other = again.topic_by_name(topic.name()).unwrap();
             prop_assert_eq!(hasher.topic_hash(&image, topic).as_i64(), expected);
             prop_assert_eq!(hasher.topic_hash(&again, other).as_i64(), expected);
@@ -127,7 +127,8 @@ impl Random {
         i32::try_from(self.below(4)).unwrap()
     }
 
-    /// Changes one thing that counts: the id, the name, the number of partitions, or the racks of one.
+    /// Changes one thing that counts: the id, the name, the number of partitions, or the racks of
+    /// one.
     fn change(&mut self) {
         let at = self.below(self.partitions.len().max(1));
         match self.below(6) {
@@ -156,7 +157,7 @@ impl Random {
 /// A million pairs that differ in one thing.
 #[test]
 fn gs_2_any_change_changes_the_topic_hash() {
-    let source = Pcg32::seed_from_u64(20_261_130);
+    let source = Pcg32::seed_from_u64(crate::seed::seed());
     let mut topic = Random { id: 1, name: 0, partitions: Vec::new(), source };
     let mut hasher = TopicHasher::new();
     let mut before = None;

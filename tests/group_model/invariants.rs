@@ -1,26 +1,31 @@
 //! What holds of subscriptions and hashes, by number, over random operations.
 //!
-//! - GS-1: a topic hash depends on the topic's id and name, and for each partition on the racks of its replicas, each as
-//!   often as it occurs; not on the order of replicas, or on how the image came about.
-//! - GS-2: another id, name, number of partitions or rack of a replica gives another topic hash; only racks with control
-//!   characters in their names can pass for other racks.
-//! - GS-3: a metadata hash depends on the topic hashes in the order of names, not on the order in which they are given;
-//!   two hashes that change places give another one.
-//! - GS-4: after any changes that were handed in, each topic hash that is known is that of the image.
-//! - GS-5: unless a subscription was rolled back, hashes are known of topics only that exist and have a group.
+//! - GS-1: a topic hash depends on the topic's id and name, and for each partition on the racks of
+//!   its replicas, each as often as it occurs; not on the order of replicas, or on how the image
+//!   came about.
+//! - GS-2: another id, name, number of partitions or rack of a replica gives another topic hash;
+//!   only racks with control characters in their names can pass for other racks.
+//! - GS-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
+//!   which they are given; two hashes that change places give another one.
+//! - GS-4: after any reported changes, each cached topic hash is that of the image.
+//! - GS-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
+//!   have a group.
 //! - GS-6: a topic's groups are those whose topics it is among.
-//! - GS-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves epoch and hash alone.
+//! - GS-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
+//!   epoch and hash alone.
 //! - GS-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
-//! - GS-9: after a bump was taken back the metadata has expired, until a hash is computed anew.
-//! - GS-10: a group that is read from its record bumps with its first refresh only if the image changed since the record.
+//! - GS-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
+//! - GS-10: a group that is read from its record bumps with its first refresh only if the image
+//!   changed since the record.
 //! - GS-11: the metadata hash is 0 if and only if none of the group's topics exists.
 //! - GS-12: the metadata hash is the one that is computed from nothing but the image and the names.
-//! - GS-13: of the groups with a topic that differs between two images, each is named by the change that lies between.
+//! - GS-13: of the groups with a topic that differs between two images, each is named by the change
+//!   that lies between.
 
+use crate::cases::cases;
 use crate::driver::{Did, Driver, run};
 use crate::operation::{GROUPS, NAMES, operations};
-use crate::scratch;
-use crate::settings::cases;
+use crate::reference;
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{
     GroupChange, GroupMetadata, MetadataHash, REFRESH_INTERVAL_MS, Subscriptions,
@@ -29,9 +34,9 @@ use kafka_coordination::metadata::MetadataImage;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// The metadata hash of a group, from nothing.
-fn scratch(driver: &Driver, group: &str) -> i64 {
-    scratch::metadata_hash(&driver.image, driver.names(group))
+/// The metadata hash of a group, computed by the reference implementation.
+fn reference(driver: &Driver, group: &str) -> i64 {
+    reference::metadata_hash(&driver.image, driver.names(group))
 }
 
 proptest! {
@@ -41,7 +46,7 @@ proptest! {
     fn gs_4_known_hashes_are_those_of_the_image(operations in operations()) {
         run(&operations, |_, _, driver| {
             for (name, hash) in driver.subscriptions.topic_hashes() {
-                prop_assert_eq!(Some(hash.as_i64()), scratch::topic_hash(&driver.image, name));
+                prop_assert_eq!(Some(hash.as_i64()), reference::topic_hash(&driver.image, name));
             }
             Ok(())
         })?;
@@ -112,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_9_what_was_taken_back_has_expired_until_it_is_computed_anew(operations in operations()) {
+    fn gs_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
         run(&operations, |_, did, driver| {
             let Did::Refreshed { group, update, failed: true } = did else { return Ok(()) };
             if !update.is_bump() {
@@ -122,7 +127,7 @@ proptest! {
             for now in [i64::MIN, 0, driver.now] {
                 prop_assert!(metadata.has_expired(kafka_coordination::Monotonic::from_millis(now)));
             }
-            // Leaves that carry the hash on do not hide it.
+            // Leaves that keep the hash do not hide it.
             for _ in 0..2 {
                 metadata.commit(metadata.decide_leave(None).unwrap()).unwrap();
                 prop_assert!(metadata.has_expired(driver.now()));
@@ -163,15 +168,15 @@ proptest! {
     }
 
     #[test]
-    fn gs_12_the_hash_is_the_one_from_nothing(operations in operations()) {
+    fn gs_12_the_hash_equals_the_reference(operations in operations()) {
         run(&operations, |_, did, driver| {
             if let Did::Refreshed { group, update, failed: false } = did {
-                prop_assert_eq!(update.metadata_hash().as_i64(), scratch(driver, group));
+                prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
             }
             // A group that finds nothing to do has it too.
             for (group, metadata) in &driver.groups {
                 if !metadata.has_expired(driver.now()) {
-                    prop_assert_eq!(metadata.metadata_hash().as_i64(), scratch(driver, group), "{}", group);
+                    prop_assert_eq!(metadata.metadata_hash().as_i64(), reference(driver, group), "{}", group);
                 }
             }
             Ok(())
@@ -186,7 +191,7 @@ proptest! {
             prop_assert_eq!(once.len(), named.len());
             for group in GROUPS {
                 let mut names = driver.names(group);
-                let differs = names.any(|name| scratch::topic_hash(&before.image, name) != scratch::topic_hash(&driver.image, name));
+                let differs = names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));
                 prop_assert!(!differs || once.contains(group), "{} was not named", group);
             }
             Ok(())

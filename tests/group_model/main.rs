@@ -1,4 +1,5 @@
-//! `group` against what is computed from nothing, over random clusters and groups: a test for each invariant, by its number.
+//! `group` against a reference implementation, over random clusters and groups: one test for each
+//! numbered invariant.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,9 +9,11 @@
     reason = "a test has the standard library, may panic, and its numbers are small"
 )]
 
+mod cases;
 mod driver;
 mod hashes;
 mod invariants;
 mod operation;
-mod scratch;
-mod settings;
+mod reference;
+#[path = "../support/seed.rs"]
+mod seed;

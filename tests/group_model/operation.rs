@@ -1,4 +1,4 @@
-//! What may happen, drawn from a world so small that things often meet.
+//! Operations, drawn from so few values that they often collide.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
@@ -9,10 +9,10 @@ use proptest::sample::select;
 pub(crate) const NAMES: [&str; 6] = ["a", "ab", "b", "\u{ffff}", "\u{1f600}", "internal"];
 pub(crate) const GROUPS: [&str; 4] = ["g", "h", "i", "j"];
 const RACKS: [&str; 6] = ["", "r", "s", "rs", "\u{fffd}", "\u{10000}"];
-/// Some share a bit in a word, some a place in a table of 1024.
+/// Some share a bit in a word, some a slot in a table of 1024.
 const BROKERS: [i32; 6] = [0, 1, 2, 64, 65, 1024];
 
-/// One thing that happens.
+/// An operation.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// The cluster changes, all at once.
@@ -21,7 +21,7 @@ pub(crate) enum Operation {
     Notice(&'static str),
     /// Changes that were missed.
     Missed(Vec<Change>),
-    /// Members join, leave or want something else; the write may fail.
+    /// Members join, leave or change their subscription; the write may fail.
     Subscribe {
         group: &'static str,
         names: Vec<&'static str>,

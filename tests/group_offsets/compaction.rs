@@ -3,12 +3,13 @@
 use crate::model::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The log without some of the records that the cleaner may drop; `dropped` has a bit for each, over and over.
+/// The log without some of the records that the cleaner may drop; `dropped` has a bit for each,
+/// over and over.
 ///
-/// Below the first open transaction it may drop records of aborted transactions, older records of a key, tombstones of which no older
-/// record is left, and markers of transactions without records.
+/// Below the first open transaction it may drop records of aborted transactions, older records of a
+/// key, tombstones of which no older record is left, and markers of transactions without records.
 pub(crate) fn compacted(log: &[(i64, Entry)], dropped: u64) -> Vec<(i64, Entry)> {
-    // The last outcome of each producer's records, by the place of the record.
+    // The last outcome of each producer's records, by the index of the record.
     let mut outcome: BTreeMap<i64, bool> = BTreeMap::new();
     let mut open: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (offset, entry) in log {

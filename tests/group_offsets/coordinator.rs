@@ -14,9 +14,9 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 use proptest::prelude::*;
 
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-const SWEEP_MS: i64 = 600_000;
+const RETENTION_CHECK_MS: i64 = 600_000;
 
-/// A coordinator with a log that takes everything at once.
+/// A coordinator with a log that commits every write immediately.
 struct Shard {
     coordinator: GroupCoordinator,
     image: ClusterImage,
@@ -53,7 +53,7 @@ impl Shard {
             random: &mut self.random,
         };
         call(&mut self.coordinator, env);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
@@ -64,11 +64,11 @@ impl Shard {
                     self.coordinator.appended(write.id(), Ok(first), env);
                     self.coordinator.committed(self.log.len() as i64, env);
                 }
-                GroupEffect::Answer { answer, .. } => answers.push(answer),
+                GroupEffect::Answer { answer: response, .. } => responses.push(response),
                 GroupEffect::Resolve { .. } => {}
             }
         }
-        answers
+        responses
     }
 
     /// Lets time pass, with all that happens meanwhile.
@@ -113,8 +113,8 @@ impl Shard {
         let caller = Caller { version: 9, member_id, instance_id: None, epoch };
         let commit =
             CommitOffsets { group_id: "g", caller, retention_ms: None, offsets: &[offset] };
-        let answers = self.call(|it, env| it.commit_offsets(RequestId(2), &commit, env));
-        match answers.as_slice() {
+        let responses = self.call(|it, env| it.commit_offsets(RequestId(2), &commit, env));
+        match responses.as_slice() {
             [GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))] => ErrorCode::None,
             [GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
             other => panic!("unexpected {other:?}"),
@@ -127,8 +127,8 @@ impl Shard {
         let (group_id, member_id) = ("g", None);
         let fetch =
             FetchOffsets { group_id, member_id, epoch: -1, require_stable: false, partitions };
-        let answers = self.call(|it, env| it.fetch_offsets(RequestId(3), &fetch, env));
-        match answers.as_slice() {
+        let responses = self.call(|it, env| it.fetch_offsets(RequestId(3), &fetch, env));
+        match responses.as_slice() {
             [GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))))] => {
                 offsets != &[FetchedOffset::None]
             }
@@ -147,7 +147,7 @@ fn stay(shard: &mut Shard, ms: i64) {
         shard.pass(40_000);
         assert!(matches!(
             shard.heartbeat(2).as_slice(),
-            [GroupAnswer::ConsumerHeartbeat(Ok(answer))] if answer.member_epoch == 2
+            [GroupAnswer::ConsumerHeartbeat(Ok(response))] if response.member_epoch == 2
         ));
     }
 }
@@ -160,19 +160,19 @@ fn offsets_stay_as_long_as_the_group_lives_and_a_week_longer() {
     assert_eq!(shard.commit("m", 3), ErrorCode::StaleMemberEpoch);
     assert_eq!(shard.commit("", -1), ErrorCode::UnknownMemberId);
     // More than a week, in which nothing new is committed.
-    stay(&mut shard, WEEK_MS + 2 * SWEEP_MS);
+    stay(&mut shard, WEEK_MS + 2 * RETENTION_CHECK_MS);
     assert!(shard.has_offset());
     shard.heartbeat(-1);
-    shard.pass(WEEK_MS - SWEEP_MS);
+    shard.pass(WEEK_MS - RETENTION_CHECK_MS);
     assert!(shard.has_offset());
-    shard.pass(2 * SWEEP_MS);
+    shard.pass(2 * RETENTION_CHECK_MS);
     assert!(!shard.has_offset());
     assert_eq!(shard.groups(), 0);
     assert_eq!(shard.log.last().map(|(key, value)| (key[1], value.is_some())), Some((3, false)));
 }
 
 #[test]
-fn a_group_that_has_nothing_but_offsets_exists_until_they_go() {
+fn a_simple_group_exists_until_its_offsets_expire() {
     let mut shard = Shard::new();
     assert_eq!(shard.commit("", -1), ErrorCode::None);
     assert_eq!(shard.groups(), 1);
@@ -191,7 +191,7 @@ fn a_group_that_has_nothing_but_offsets_exists_until_they_go() {
 }
 
 #[test]
-fn the_offsets_of_a_deleted_topic_go_with_it() {
+fn the_offsets_of_a_deleted_topic_are_deleted() {
     let mut shard = Shard::new();
     shard.commit("", -1);
     let mut delta = ImageDelta::new(2);
@@ -218,9 +218,9 @@ type Written = Option<(GroupWriteId, Vec<(Vec<u8>, Option<Vec<u8>>)>)>;
 proptest! {
     #![proptest_config(cases(64))]
 
-    /// [`Offsets`] and the coordinator are one machine where groups have no members.
+    /// [`Offsets`] and the coordinator behave alike for groups without members.
     #[test]
-    fn the_coordinator_decides_as_the_machine_for_offsets_alone(operations in operations()) {
+    fn the_coordinator_agrees_with_standalone_offsets(operations in operations()) {
         let mut alone = Offsets::new(OffsetsConfig::default());
         alone.loaded();
         let mut within = GroupCoordinator::new(GroupConfig::default());
@@ -263,7 +263,7 @@ proptest! {
                     alone.delete(request, ["g", "h"][*group], &parts, None, now, time);
                     within.delete_offsets(request, ["g", "h"][*group], &parts, env);
                 }
-                Operation::Sweep => {
+                Operation::Expire => {
                     let mut due: Vec<String> =
                         alone.due_groups(time).map(|id| id.to_string()).collect();
                     due.sort();
@@ -274,7 +274,7 @@ proptest! {
                 }
                 _ => {}
             }
-            let mut answers = [Vec::new(), Vec::new()];
+            let mut responses = [Vec::new(), Vec::new()];
             while let Some(effect) = alone.poll_effect() {
                 match effect {
                     OffsetsEffect::Append(write) => {
@@ -282,7 +282,7 @@ proptest! {
                         let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
                         out[0] = Some((write.id(), records.collect()));
                     }
-                    OffsetsEffect::Answer { request, answer } => answers[0].push((request, answer)),
+                    OffsetsEffect::Answer { request, answer: response } => responses[0].push((request, response)),
                     other => panic!("unexpected {other:?}"),
                 }
             }
@@ -293,13 +293,13 @@ proptest! {
                         let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
                         out[1] = Some((write.id(), records.collect()));
                     }
-                    GroupEffect::Answer { request, answer: GroupAnswer::Offsets(answer) } => {
-                        answers[1].push((request, answer));
+                    GroupEffect::Answer { request, answer: GroupAnswer::Offsets(response) } => {
+                        responses[1].push((request, response));
                     }
                     other => panic!("unexpected {other:?}"),
                 }
             }
-            prop_assert_eq!(&answers[0], &answers[1]);
+            prop_assert_eq!(&responses[0], &responses[1]);
             let records = |out: &Written| out.as_ref().map(|(_, records)| records.clone());
             prop_assert_eq!(records(&out[0]), records(&out[1]));
             if let Operation::Appended { is_taken } = operation

@@ -1,4 +1,4 @@
-//! Single cases: who may commit, what a client meets, and what Kafka does otherwise.
+//! Single cases: commit validation, the errors that a client receives, and deviations from Kafka.
 
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, ExpiryBase, FetchOffsets,
@@ -46,8 +46,8 @@ fn fetch(offsets: &mut Offsets, request: u64, require_stable: bool) {
 
 fn answer(effect: Option<OffsetsEffect>) -> (u64, OffsetsAnswer) {
     match effect {
-        Some(OffsetsEffect::Answer { request, answer }) => (request.0, answer),
-        other => panic!("no answer but {other:?}"),
+        Some(OffsetsEffect::Answer { request, answer: response }) => (request.0, response),
+        other => panic!("no response but {other:?}"),
     }
 }
 
@@ -79,7 +79,7 @@ fn a_plain_fetch_returns_what_is_replicated_and_a_stable_one_waits() {
 }
 
 #[test]
-fn a_plain_fetch_sees_each_replicated_change_of_an_offset_that_changes_on() {
+fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
     let mut offsets = loaded(OffsetsConfig::default());
     let next = |offsets: &mut Offsets| loop {
         match offsets.poll_effect() {
@@ -94,7 +94,7 @@ fn a_plain_fetch_sees_each_replicated_change_of_an_offset_that_changes_on() {
     let sees = |offsets: &mut Offsets, expected| {
         fetch(offsets, 9, false);
         let seen = std::iter::from_fn(|| offsets.poll_effect()).find_map(|effect| match effect {
-            OffsetsEffect::Answer { request: RequestId(9), answer } => Some(answer),
+            OffsetsEffect::Answer { request: RequestId(9), answer: response } => Some(response),
             _ => None,
         });
         assert_eq!(seen, Some(fetched(expected)));
@@ -120,7 +120,7 @@ fn a_plain_fetch_sees_each_replicated_change_of_an_offset_that_changes_on() {
 }
 
 #[test]
-fn commits_gather_while_a_write_is_out_and_the_client_that_waits_too_long_hears_of_it() {
+fn commits_are_buffered_behind_a_write_in_flight_and_time_out() {
     let config = OffsetsConfig::default().with_commit_timeout_ms(50);
     let mut offsets = loaded(config);
     for (request, value) in [(1, 5), (2, 6), (3, 7)] {
@@ -141,7 +141,7 @@ fn commits_gather_while_a_write_is_out_and_the_client_that_waits_too_long_hears_
 }
 
 #[test]
-fn a_sweep_cuts_its_tombstones_into_writes_that_the_log_takes() {
+fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
     let mut offsets = loaded(OffsetsConfig::default().with_batch_max_bytes(200));
     let parts: Vec<_> = (0..50).map(|partition| offset(partition, 1)).collect();
     commit(&mut offsets, 1, &parts, at(0));
@@ -172,7 +172,7 @@ fn a_sweep_cuts_its_tombstones_into_writes_that_the_log_takes() {
 }
 
 #[test]
-fn a_group_whose_tombstone_is_refused_is_swept_again() {
+fn a_group_whose_tombstone_is_refused_expires_again() {
     let mut offsets = loaded(OffsetsConfig::default());
     commit(&mut offsets, 1, &[], at(0));
     for _ in 0..3 {
@@ -189,7 +189,7 @@ fn a_group_whose_tombstone_is_refused_is_swept_again() {
 }
 
 #[test]
-fn offsets_under_names_that_are_not_utf_8_go_with_their_own_tombstone() {
+fn offsets_under_names_that_are_not_utf_8_are_deleted_by_their_own_tombstone() {
     let mut offsets = Offsets::new(OffsetsConfig::default());
     let damaged = [0, 1, 0, 1, 0xff, 0, 1, b'x', 0, 0, 0, 0];
     let shown = [0, 1, 0, 3, 0xef, 0xbf, 0xbd, 0, 1, b'x', 0, 0, 0, 0];
@@ -224,9 +224,10 @@ fn records_that_come_after_the_load_are_ignored() {
     assert_eq!(answer(offsets.poll_effect()), (2, fetched(None)));
 }
 
-/// A member whose epoch has risen while its commit was under way keeps what it had been assigned (KIP-1251).
+/// A member whose epoch has risen while its commit was under way keeps what it had been assigned
+/// (KIP-1251).
 #[test]
-fn a_member_commits_at_a_former_epoch_what_it_had_then() {
+fn a_member_commits_at_a_previous_epoch_the_partitions_that_it_had_then() {
     let assignment_epoch =
         |offset: &OffsetToCommit<'_>| (offset.partition < 2).then_some(5 + offset.partition);
     let member =
@@ -281,7 +282,7 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     }
     assert_eq!([due(consumer(None), 99, None), due(consumer(None), 100, None)], [false, true]);
     assert_eq!(classic(ClassicState::PreparingRebalance), ExpiryBase::Never);
-    // Its own time decides alone.
+    // Its own expire timestamp takes precedence.
     assert_eq!(
         [due(ExpiryBase::Commit, 7, Some(at(7))), due(ExpiryBase::Commit, 200, Some(at(201)))],
         [true, false]
@@ -292,6 +293,6 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
 }
 
 #[test]
-fn the_place_of_the_record_decides_which_offset_wins() {
+fn the_log_offset_of_the_record_decides_which_commit_wins() {
     assert_eq!([wins(3, None), wins(3, Some(2)), wins(3, Some(4))], [true, true, false]);
 }

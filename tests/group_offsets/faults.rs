@@ -1,4 +1,5 @@
-//! Coordinators that are wrong in a way that others were: the checks of the [host](crate::host) must notice each.
+//! Planted faults, modelled on those of other coordinators. The checks of the [host](crate::host)
+//! must detect each.
 
 use crate::host::{Fault, Host};
 use crate::operation::operations;
@@ -22,12 +23,12 @@ fn offsets_of_a_live_group_that_expire_are_noticed() {
 }
 
 #[test]
-fn staged_offsets_that_are_ordered_by_their_marker_are_noticed() {
+fn transactional_offsets_that_are_ordered_by_their_marker_are_noticed() {
     assert!(is_found(Fault::OrdersByMarker));
 }
 
 #[test]
-fn a_sweep_that_forgets_what_a_transaction_holds_is_noticed() {
+fn an_expiration_that_ignores_open_transactions_is_noticed() {
     assert!(is_found(Fault::ExpiresOpenPartitions));
 }
 

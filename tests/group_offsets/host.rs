@@ -1,7 +1,7 @@
-//! A host with a log, groups and a clock, which looks after each step whether all is well.
+//! A host with a log, groups and a clock, which checks the invariants after each step.
 
 use crate::compaction::compacted;
-use crate::model::{Entry, Model, Place};
+use crate::model::{Entry, Model, PartitionKey};
 use crate::operation::{Kind, Operation, Part};
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, FetchOffsets, FetchedOffset,
@@ -22,17 +22,18 @@ pub(crate) const RETENTION_MS: i64 = 100;
 
 const METADATA_MAX: usize = 4;
 
-/// What is wrong with the coordinator, or nothing.
+/// The planted fault, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// A sweep takes live groups for such that consume nothing.
+    /// Offset expiration treats live groups as if they had no subscriptions.
     ExpiresLiveGroups,
-    /// A staged offset counts as if it had been committed when its transaction ends.
+    /// A pending transactional offset is ordered as if it had been committed when its transaction
+    /// ends.
     OrdersByMarker,
-    /// A sweep forgets what open transactions hold.
+    /// Offset expiration ignores open transactions.
     ExpiresOpenPartitions,
-    /// What a refused write has changed stays.
+    /// A refused write is not rolled back.
     KeepsRefused,
 }
 
@@ -40,18 +41,18 @@ pub(crate) struct Host {
     pub(crate) machine: Offsets,
     pub(crate) fault: Fault,
     pub(crate) log: Vec<(i64, Entry)>,
-    /// The end of the log, and of what of it is replicated.
+    /// The log end offset and the high watermark.
     end: i64,
     replicated: i64,
     out: Option<(GroupWriteId, Vec<Entry>)>,
-    /// Whether something was decided that has not left the machine.
-    has_gathered: bool,
+    /// Whether the state machine has buffered records that were not polled yet.
+    has_buffered: bool,
     pub(crate) groups: BTreeMap<&'static str, Kind>,
     pub(crate) time: i64,
     requests: u64,
     waiting: BTreeSet<u64>,
     answers: Vec<(u64, OffsetsAnswer)>,
-    /// All answers that there were.
+    /// All responses that there were.
     pub(crate) history: Vec<(u64, OffsetsAnswer)>,
     hash_seed: u64,
 }
@@ -67,7 +68,7 @@ impl Host {
             end: 0,
             replicated: 0,
             out: None,
-            has_gathered: false,
+            has_buffered: false,
             groups: BTreeMap::new(),
             time: 1_000,
             requests: 0,
@@ -95,7 +96,7 @@ impl Host {
         RequestId(self.requests)
     }
 
-    /// Runs operations and looks after each. Returns what is wrong.
+    /// Runs operations and checks the invariants after each. Returns the first violation.
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Result<(), String> {
         for operation in operations {
             let before = self.machine.inspect();
@@ -107,12 +108,16 @@ impl Host {
         }
         self.settle()?;
         self.check()?;
-        if self.waiting.is_empty() { Ok(()) } else { Err(format!("no answer: {:?}", self.waiting)) }
+        if self.waiting.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("no response: {:?}", self.waiting))
+        }
     }
 
     fn step(&mut self, operation: &Operation) -> Result<(), String> {
         let (now, time) = self.now();
-        self.has_gathered |= self.out.is_some();
+        self.has_buffered |= self.out.is_some();
         match *operation {
             Operation::Commit { group, producer_id, is_member, retention_ms, ref parts } => {
                 self.commit(GROUPS[group], producer_id, is_member, retention_ms, parts);
@@ -143,7 +148,7 @@ impl Host {
                     self.groups.remove(GROUPS[group]);
                 }
             }
-            Operation::Sweep => self.sweep()?,
+            Operation::Expire => self.sweep()?,
             Operation::DeleteTopic { topic, id } => {
                 let id = TopicId::from_u128(id);
                 self.machine.delete_topics(&[(TOPICS[topic], id)], now, time);
@@ -155,7 +160,7 @@ impl Host {
                     kind => kind,
                 };
                 self.groups.insert(GROUPS[group], kind);
-                self.tell_if_empty(GROUPS[group]);
+                self.report_if_empty(GROUPS[group]);
             }
             Operation::Appended { is_taken } => self.appended(is_taken),
             Operation::Replicated => {
@@ -219,7 +224,7 @@ impl Host {
             self.machine.appended(write, Ok(self.end));
         } else {
             self.machine.appended(write, Err(ErrorCode::NotEnoughReplicas));
-            self.has_gathered = false;
+            self.has_buffered = false;
         }
     }
 
@@ -232,26 +237,26 @@ impl Host {
                     }
                     self.out = Some((write.id(), entries_of(&write)));
                 }
-                OffsetsEffect::Answer { request, answer } => {
+                OffsetsEffect::Answer { request, answer: response } => {
                     if !self.waiting.remove(&request.0) {
-                        return Err(format!("{request:?} is answered twice"));
+                        return Err(format!("{request:?} has two responses"));
                     }
-                    self.answers.push((request.0, answer));
+                    self.answers.push((request.0, response));
                 }
                 OffsetsEffect::RenewSession { .. } => {}
                 OffsetsEffect::RestoreGroup { group_id } => {
                     let known = GROUPS.into_iter().find(|id| **id == *group_id).unwrap();
                     self.groups.insert(known, Kind::ConsumerEmpty(self.time));
-                    self.tell_if_empty(known);
+                    self.report_if_empty(known);
                 }
             }
         }
-        // What was gathered has left if nothing is out.
-        self.has_gathered &= self.out.is_some();
+        // If no write is in flight, all buffered records have been polled.
+        self.has_buffered &= self.out.is_some();
         Ok(())
     }
 
-    /// The log takes all that was decided.
+    /// Appends all pending writes.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         self.carry_out()?;
         while self.out.is_some() {
@@ -287,12 +292,12 @@ impl Host {
         }
         self.machine.loaded();
         for group_id in GROUPS {
-            self.tell_if_empty(group_id);
+            self.report_if_empty(group_id);
         }
         full.compare(&self.machine.inspect()).map_err(|error| format!("compacted log: {error}"))
     }
 
-    fn tell_if_empty(&mut self, group_id: &str) {
+    fn report_if_empty(&mut self, group_id: &str) {
         let machine = &mut self.machine;
         with_view(self.groups.get(group_id), |view| {
             if let Some(view) = view {
@@ -308,10 +313,10 @@ impl Host {
             operation,
             Operation::Commit { .. } | Operation::Delete { .. } | Operation::DeleteGroup { .. }
         );
-        let refused = self.answers.iter().any(|(request, answer)| {
+        let refused = self.answers.iter().any(|(request, response)| {
             *request == self.requests
                 && matches!(
-                    answer,
+                    response,
                     OffsetsAnswer::Commit(Err(_))
                         | OffsetsAnswer::Delete(Err(_))
                         | OffsetsAnswer::DeleteGroup(Err(_))
@@ -322,7 +327,7 @@ impl Host {
         }
         if let Operation::End { producer_id, is_committed } = operation {
             if after.staged.iter().any(|(id, _)| id == producer_id) {
-                return Err("offsets stay staged behind the marker".into());
+                return Err("offsets stay pending after the marker".into());
             }
             if !is_committed && before.committed != after.committed {
                 return Err("an aborted transaction has changed offsets".into());
@@ -338,32 +343,33 @@ impl Host {
 
     fn check(&mut self) -> Result<(), String> {
         let offsets = self.machine.inspect();
-        if !self.has_gathered {
+        if !self.has_buffered {
             let out = self.out.iter().flat_map(|(_, entries)| entries.iter().cloned());
             let log: Vec<_> = self.log.iter().cloned().chain((self.end..).zip(out)).collect();
             Model::of(&log).compare(&offsets)?;
         }
         let replicated = self.log.iter().filter(|(offset, _)| *offset < self.replicated);
         let replicated = Model::of(replicated);
-        let open: BTreeSet<Place> =
-            offsets.staged.iter().map(|(_, offset)| crate::model::place_of(offset)).collect();
+        let open: BTreeSet<PartitionKey> =
+            offsets.staged.iter().map(|(_, offset)| crate::model::key_of(offset)).collect();
         let fetched = self.fetch_all()?;
         for (group_id, [plain, stable]) in GROUPS.into_iter().zip(&fetched) {
-            for ((topic, partition), (plain, stable)) in each_place().zip(plain.iter().zip(stable))
+            for ((topic, partition), (plain, stable)) in
+                each_partition().zip(plain.iter().zip(stable))
             {
-                let place = (group_id.to_owned(), topic.to_owned(), partition);
-                let replicated = replicated.committed.get(&place).map(|known| known.offset);
+                let index = (group_id.to_owned(), topic.to_owned(), partition);
+                let replicated = replicated.committed.get(&index).map(|known| known.offset);
                 let fetched = match plain {
                     FetchedOffset::Committed { offset, .. } => Some(*offset),
                     _ => None,
                 };
                 if replicated != fetched {
                     return Err(format!(
-                        "{place:?}: {replicated:?} is replicated, not {fetched:?}"
+                        "{index:?}: {replicated:?} is replicated, not {fetched:?}"
                     ));
                 }
-                if open.contains(&place) != (*stable == FetchedOffset::Unstable) {
-                    return Err(format!("{place:?} is open, or not: {stable:?}"));
+                if open.contains(&index) != (*stable == FetchedOffset::Unstable) {
+                    return Err(format!("{index:?} is open, or not: {stable:?}"));
                 }
             }
         }
@@ -373,10 +379,10 @@ impl Host {
     /// The offsets of all partitions for each group, as a plain and as a stable fetch returns them.
     fn fetch_all(&self) -> Result<Vec<[Vec<FetchedOffset>; 2]>, String> {
         let (now, time) = self.now();
-        let partitions: Vec<_> = each_place()
+        let partitions: Vec<_> = each_partition()
             .map(|(topic, partition)| OffsetToFetch { topic, topic_id: TopicId::ZERO, partition })
             .collect();
-        // A copy whose log takes everything, so that stable fetches are answered.
+        // A copy whose log commits everything, so that stable fetches complete.
         let mut machine = self.machine.clone();
         let first = self.requests + 1;
         let kinds = GROUPS.into_iter().flat_map(|group_id| [(group_id, false), (group_id, true)]);
@@ -396,14 +402,14 @@ impl Host {
                     machine.appended(write.id(), Ok(self.end));
                     machine.committed(i64::MAX);
                 }
-                OffsetsEffect::Answer { request: RequestId(request), answer }
+                OffsetsEffect::Answer { request: RequestId(request), answer: response }
                     if request >= first =>
                 {
-                    let OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) = answer else {
-                        return Err(format!("a fetch is answered {answer:?}"));
+                    let OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) = response else {
+                        return Err(format!("a fetch returns {response:?}"));
                     };
-                    let place = (request - first) as usize;
-                    fetched[place / 2][place % 2] = offsets;
+                    let index = (request - first) as usize;
+                    fetched[index / 2][index % 2] = offsets;
                 }
                 _ => {}
             }
@@ -416,7 +422,7 @@ fn config() -> OffsetsConfig {
     OffsetsConfig::default().with_retention_ms(RETENTION_MS).with_metadata_max(METADATA_MAX)
 }
 
-fn each_place() -> impl Iterator<Item = (&'static str, i32)> {
+fn each_partition() -> impl Iterator<Item = (&'static str, i32)> {
     TOPICS.into_iter().flat_map(|topic| (0..2).map(move |partition| (topic, partition)))
 }
 
@@ -436,7 +442,7 @@ fn entries_of(write: &GroupWrite) -> Vec<Entry> {
     records.collect()
 }
 
-/// The log as it would be if staged offsets were committed when their transactions end.
+/// The log as it would be if transactional offsets were written when their transactions end.
 fn with_records_at_markers(log: &[(i64, Entry)]) -> Vec<(i64, Entry)> {
     let mut moved = Vec::new();
     let mut staged: Vec<(i64, Entry)> = Vec::new();

@@ -1,6 +1,6 @@
 //! The invariants of the [module's page](kafka_coordination::group::offsets), by their numbers.
 //!
-//! GO-19 is in `group_record.rs`, and GO-20 in `group/stories/replicated.rs`.
+//! GO-19 is in `group_record.rs`, and GO-20 in `group/scenarios/replicated.rs`.
 
 use crate::host::{Fault, Host};
 use crate::operation::{cases, operations};
@@ -14,15 +14,15 @@ use proptest::prelude::*;
 proptest! {
     #![proptest_config(cases(256))]
 
-    /// The [host](crate::host) looks for them after each step.
+    /// The [host](crate::host) checks them after each step.
     #[test]
-    fn go_1_to_14_and_17_offsets_are_what_the_log_says(operations in operations()) {
+    fn go_1_to_14_and_17_offsets_equal_the_replay_of_the_log(operations in operations()) {
         prop_assert_eq!(Host::new(Fault::None).run(&operations), Ok(()));
     }
 
-    /// Whether its metadata are too long decides on a partition, and on no other.
+    /// Metadata that is too long fails its own partition and no other.
     #[test]
-    fn go_15_and_16_each_partition_has_an_answer_of_its_own(
+    fn go_15_and_16_each_partition_has_a_result_of_its_own(
         metadata in vec(prop::sample::select(vec!["", "é", "😀😀", "😀😀é", "12345"]), 0..6),
     ) {
         let mut offsets = Offsets::new(OffsetsConfig::default().with_metadata_max(4));
@@ -41,27 +41,27 @@ proptest! {
         let commit = CommitOffsets { group_id: "g", caller, retention_ms: None, offsets: &parts };
         let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(0));
         offsets.commit(RequestId(1), &commit, None, now, time);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(effect) = offsets.poll_effect() {
             match effect {
                 OffsetsEffect::Append(write) => {
                     offsets.appended(write.id(), Ok(0));
                     offsets.committed(100);
                 }
-                OffsetsEffect::Answer { answer, .. } => answers.push(answer),
+                OffsetsEffect::Answer { answer: response, .. } => responses.push(response),
                 other => panic!("unexpected {other:?}"),
             }
         }
-        let [OffsetsAnswer::Commit(Ok(refused))] = answers.as_slice() else {
-            panic!("unexpected {answers:?}");
+        let [OffsetsAnswer::Commit(Ok(refused))] = responses.as_slice() else {
+            panic!("unexpected {responses:?}");
         };
         let committed: Vec<_> =
             offsets.inspect().committed.iter().map(|offset| offset.partition).collect();
-        for (place, metadata) in metadata.iter().enumerate() {
+        for (index, metadata) in metadata.iter().enumerate() {
             let is_long = metadata.encode_utf16().count() > 4;
             let code = if is_long { ErrorCode::OffsetMetadataTooLarge } else { ErrorCode::None };
-            prop_assert_eq!(refused.code(place), code);
-            prop_assert_eq!(committed.contains(&(place as i32)), !is_long);
+            prop_assert_eq!(refused.code(index), code);
+            prop_assert_eq!(committed.contains(&(index as i32)), !is_long);
         }
     }
 }
@@ -71,7 +71,7 @@ proptest! {
 
     /// The seed of hash tables orders groups and topics in memory.
     #[test]
-    fn go_18_no_answer_depends_on_the_order_in_memory(operations in operations()) {
+    fn go_18_no_response_depends_on_the_order_in_memory(operations in operations()) {
         let run = |seed| {
             let mut host = Host::new(Fault::None).with_hash_seed(seed);
             host.run(&operations).unwrap();

@@ -20,7 +20,7 @@ fn run(offsets: &mut Offsets) -> Option<OffsetsAnswer> {
                 offsets.appended(write.id(), Ok(0));
                 offsets.committed(i64::MAX);
             }
-            OffsetsEffect::Answer { answer, .. } => last = Some(answer),
+            OffsetsEffect::Answer { answer: response, .. } => last = Some(response),
             effect => panic!("{effect:?}"),
         }
     }

@@ -1,7 +1,9 @@
-//! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) beside a model of a few maps, over random operations.
+//! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) beside a model of a
+//! few maps, over random operations.
 //!
-//! The [`host`] has a log that refuses writes, answers late and replicates later still, groups that come and go, and a clock that also
-//! goes back. [`invariants`] says what must hold, [`faults`] that it would be noticed, [`decisions`] shows single cases.
+//! The [`host`] has a log that refuses writes, appends late and commits later still, groups that
+//! are created and deleted, and a clock that also goes back. [`invariants`] has the properties,
+//! [`faults`] shows that they can fail, and [`decisions`] has single cases.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,10 +27,10 @@
 mod compaction;
 mod coordinator;
 mod decisions;
+mod expiration;
 mod faults;
 mod host;
 mod invariants;
 mod limits;
 mod model;
 mod operation;
-mod sweeps;

@@ -1,4 +1,4 @@
-//! What a log of offsets says, by a few maps.
+//! The offsets in a log, replayed into a few maps.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::offsets::{InspectOffsets, InspectedOffset};
@@ -13,7 +13,7 @@ pub(crate) enum Entry {
 }
 
 /// Group, topic and partition.
-pub(crate) type Place = (String, String, i32);
+pub(crate) type PartitionKey = (String, String, i32);
 
 /// An offset as its record has it, and that record's offset in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub(crate) struct Known {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
-    pub(crate) committed: BTreeMap<Place, Known>,
-    pub(crate) staged: BTreeMap<(i64, Place), Known>,
+    pub(crate) committed: BTreeMap<PartitionKey, Known>,
+    pub(crate) staged: BTreeMap<(i64, PartitionKey), Known>,
 }
 
 impl Model {
@@ -42,40 +42,40 @@ impl Model {
         match entry {
             Entry::Marker { producer_id, is_committed } => {
                 let staged = std::mem::take(&mut self.staged);
-                for ((id, place), known) in staged {
+                for ((id, index), known) in staged {
                     if id != *producer_id {
-                        self.staged.insert((id, place), known);
+                        self.staged.insert((id, index), known);
                     } else if *is_committed
                         && self
                             .committed
-                            .get(&place)
+                            .get(&index)
                             .is_none_or(|other| other.record < known.record)
                     {
-                        self.committed.insert(place, known);
+                        self.committed.insert(index, known);
                     }
                 }
             }
             Entry::Record { producer_id, key, value } => {
                 let read = GroupRecord::decode(key, value.as_deref()).expect("a record");
                 let GroupRecord::OffsetCommit { key, value } = read else { return };
-                let place = (key.group_id.to_string(), key.topic.to_string(), key.partition);
+                let index = (key.group_id.to_string(), key.topic.to_string(), key.partition);
                 match (value, producer_id) {
                     (None, _) => {
-                        self.committed.remove(&place);
-                        self.staged.retain(|(_, other), _| *other != place);
+                        self.committed.remove(&index);
+                        self.staged.retain(|(_, other), _| *other != index);
                     }
                     (Some(value), None) => {
-                        self.committed.insert(place, Known::new(record, &value));
+                        self.committed.insert(index, Known::new(record, &value));
                     }
                     (Some(value), Some(producer_id)) => {
-                        self.staged.insert((*producer_id, place), Known::new(record, &value));
+                        self.staged.insert((*producer_id, index), Known::new(record, &value));
                     }
                 }
             }
         }
     }
 
-    /// Fails if the machine has other offsets, or in another order.
+    /// Fails if the state machine has other offsets, or in another order.
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
         let mut order = BTreeMap::new();
         let mut shown = |offset: &InspectedOffset, known: Option<&Known>| {
@@ -83,14 +83,14 @@ impl Model {
             order.insert(offset.sequence, record);
             known_of(offset, record)
         };
-        let committed: BTreeMap<Place, Known> = { offsets.committed.iter() }
-            .map(|offset| (place_of(offset), shown(offset, self.committed.get(&place_of(offset)))))
+        let committed: BTreeMap<PartitionKey, Known> = { offsets.committed.iter() }
+            .map(|offset| (key_of(offset), shown(offset, self.committed.get(&key_of(offset)))))
             .collect();
-        let staged: BTreeMap<(i64, Place), Known> = { offsets.staged.iter() }
+        let staged: BTreeMap<(i64, PartitionKey), Known> = { offsets.staged.iter() }
             .map(|(id, offset)| {
-                let place = (*id, place_of(offset));
-                let known = shown(offset, self.staged.get(&place));
-                (place, known)
+                let index = (*id, key_of(offset));
+                let known = shown(offset, self.staged.get(&index));
+                (index, known)
             })
             .collect();
         let actual = Self { committed, staged };
@@ -105,7 +105,7 @@ impl Model {
     }
 }
 
-pub(crate) fn place_of(offset: &InspectedOffset) -> Place {
+pub(crate) fn key_of(offset: &InspectedOffset) -> PartitionKey {
     (offset.group_id.to_string(), offset.topic.to_string(), offset.partition)
 }
 

@@ -1,9 +1,10 @@
-//! What happens to committed offsets, at random.
+//! Random operations on committed offsets.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// A partition of topic `x` or `y`, and what is committed there. There are few, so that much happens to each.
+/// A partition of topic `x` or `y`, and what is committed there. There are few, so that much
+/// happens to each.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part {
     pub(crate) topic: usize,
@@ -51,7 +52,7 @@ pub(crate) enum Operation {
     DeleteGroup {
         group: usize,
     },
-    Sweep,
+    Expire,
     DeleteTopic {
         topic: usize,
         id: u128,
@@ -61,7 +62,7 @@ pub(crate) enum Operation {
         group: usize,
         kind: Kind,
     },
-    /// The log takes the write that is out, or refuses it.
+    /// The log appends the write in flight, or refuses it.
     Appended {
         is_taken: bool,
     },
@@ -69,7 +70,8 @@ pub(crate) enum Operation {
     Clock {
         ms: i64,
     },
-    /// The coordinator moves. The log was compacted: these bits say what of it that may go is gone.
+    /// The coordinator moves. The bits select which of the removable records compaction has
+    /// removed.
     Reload {
         dropped: u64,
     },
@@ -118,7 +120,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         3 => (group.clone(), vec(part(), 1..4))
             .prop_map(|(group, parts)| Operation::Delete { group, parts }),
         1 => group.clone().prop_map(|group| Operation::DeleteGroup { group }),
-        4 => Just(Operation::Sweep),
+        4 => Just(Operation::Expire),
         1 => (0..2_usize, 1..3_u128).prop_map(|(topic, id)| Operation::DeleteTopic { topic, id }),
         2 => (group, kind()).prop_map(|(group, kind)| Operation::Group { group, kind }),
         8 => prop::bool::weighted(0.7).prop_map(|is_taken| Operation::Appended { is_taken }),
@@ -132,9 +134,9 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     vec(operation(), 1..60)
 }
 
-/// So many cases, or as many as the environment variable `PROPTEST_CASES` says.
+/// The given number of cases, unless `PROPTEST_CASES` is set.
 pub(crate) fn cases(cases: u32) -> ProptestConfig {
-    let asked = std::env::var("PROPTEST_CASES").ok();
-    let cases = asked.and_then(|it| it.parse().ok()).unwrap_or(cases);
+    let requested = std::env::var("PROPTEST_CASES").ok();
+    let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);
     ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(cases) }
 }

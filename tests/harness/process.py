@@ -1,4 +1,4 @@
-"""Child processes that are spoken to line by line, and never outlive the driver."""
+"""Child processes that are driven line by line, and never outlive the driver."""
 
 import atexit
 import os
@@ -12,17 +12,17 @@ _processes = []
 
 
 class Died(Exception):
-    """The process ended, or said nothing in time."""
+    """The process ended, or printed nothing in time."""
 
 
 class Silent(Died):
-    """The process said nothing in time."""
+    """The process printed nothing in time."""
 
 
 class Process:
-    """A child whose output arrives as a queue of lines; what it says on standard error goes to a file.
+    """A child whose output arrives as a queue of lines; its standard error goes to a log file.
 
-    With `logged` all that it says does.
+    With `logged`, its standard output does too.
     """
 
     def __init__(self, name, command, log, directory=None, logged=False):
@@ -39,6 +39,7 @@ class Process:
                 text=True,
                 bufsize=1,
             )
+        self.pid = self._child.pid
         _processes.append(self)
         self._lines = queue.Queue()
         threading.Thread(target=self._read, daemon=True).start()
@@ -65,13 +66,13 @@ class Process:
         try:
             line = self._lines.get(timeout=max(0, deadline - time.monotonic()))
         except queue.Empty:
-            raise Silent(f"{self.name} said nothing in time; {self.last_words()}") from None
+            raise Silent(f"{self.name} printed nothing in time; {self.last_words()}") from None
         if line is None:
             raise Died(f"{self.name} ended early; {self.last_words()}")
         return line
 
     def processor_seconds(self):
-        """What the process has used of the processors so far, in the kernel too."""
+        """The user and system CPU time of the process so far."""
         # The second field is the program's name, in parentheses, with any characters.
         fields = Path(f"/proc/{self._child.pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
@@ -95,11 +96,11 @@ class Process:
 
     def last_words(self):
         tail = self._log.read_text(errors="replace").splitlines()[-5:]
-        return " | ".join(tail) or "it left no word"
+        return " | ".join(tail) or "its log is empty"
 
 
 @atexit.register
 def kill_all():
-    """Ends every process that was started, those that ended by themselves aside."""
+    """Kills every started process that is still running."""
     while _processes:
         _processes.pop().kill()

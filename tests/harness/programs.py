@@ -1,4 +1,4 @@
-"""What must be there before anything starts: installed programs, the project's own examples, and a limit of time."""
+"""Prerequisites of a run: installed programs, the project's own examples, and a time limit."""
 
 import json
 import os
@@ -52,7 +52,7 @@ def build(example, features="wire"):
 
 
 def limit(seconds):
-    """Lets the run end by itself, its children with it, at a signal as much as at the time limit."""
+    """Exits cleanly, killing the children, on a signal or at the time limit."""
 
     def stop(number, _):
         sys.exit(f"stopped by {signal.Signals(number).name}")

@@ -1,4 +1,4 @@
-"""What was checked, and how it came out."""
+"""The results of the checks."""
 
 
 class Report:

@@ -1,14 +1,15 @@
-//! Each place in the source where the crate leaves Kafka's ways has a row in `docs/deviations.md`, and each row a place.
+//! Each deviation from Kafka in the source has a row in `docs/deviations.md`, and each row names
+//! items and tests that exist.
 
-use super::{numbered, source};
+use super::{files, numbered, source};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// What the docs of such a place say.
+/// The marker of a deviation in a comment.
 const MARK: &str = "Deviation:";
 
-/// The name that a line defines: of a function, a type, a constant, a module, a variant or a field.
+/// The name of the function, type, constant, module, variant or field that a line defines.
 fn defined_name(line: &str) -> Option<&str> {
     const BEFORE: [&str; 12] = [
         "pub",
@@ -47,7 +48,7 @@ fn module(path: &Path) -> String {
     folder.unwrap_or(stem).to_string_lossy().into_owned()
 }
 
-/// What the doc comment in line `at` is about, or the function around a comment within one.
+/// The item that the doc comment in line `at` documents, or the function around a plain comment.
 fn marked_name(path: &Path, text: &str, at: usize) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim_start).collect();
     let (before, after) = lines.split_at(at);
@@ -73,49 +74,99 @@ fn marked_name(path: &Path, text: &str, at: usize) -> String {
     item.and_then(|line| defined_name(line)).unwrap_or_default().to_owned()
 }
 
-/// The places that the source marks: the room, the name and where it stands.
+/// The `Deviation:` notes in the source: the top-level module, the item and the location of each.
 fn marked() -> Vec<(String, String, String)> {
     let mut found = Vec::new();
     for (path, text) in source() {
-        let room = path.components().next().map(|room| room.as_os_str().to_string_lossy());
-        let room = room.unwrap_or_default().trim_end_matches(".rs").to_owned();
+        let module = path.components().next().map(|it| it.as_os_str().to_string_lossy());
+        let module = module.unwrap_or_default().trim_end_matches(".rs").to_owned();
         for (number, line) in numbered(&text) {
             if line.trim_start().starts_with("//") && line.contains(MARK) {
                 let name = marked_name(&path, &text, number);
-                found.push((room.clone(), name, format!("src/{}:{number}", path.display())));
+                found.push((module.clone(), name, format!("src/{}:{number}", path.display())));
             }
         }
     }
     found
 }
 
-/// The rows of the page: the room of the section, and the names in the last column, without what stands before `::`.
-fn rows(page: &str) -> Vec<(String, Vec<String>)> {
-    let (mut room, mut found) = (String::new(), Vec::new());
+/// A row of the page, with the module of its heading.
+struct Row<'a> {
+    module: &'a str,
+    kafka: &'a str,
+    why: &'a str,
+    /// The last segment of each path in the column "where".
+    items: Vec<&'a str>,
+    tests: &'a str,
+}
+
+fn code_spans(markdown: &str) -> impl Iterator<Item = &str> {
+    markdown.split('`').skip(1).step_by(2)
+}
+
+fn rows(page: &str) -> Vec<Row<'_>> {
+    let (mut module, mut found) = ("", Vec::new());
     for line in page.lines() {
-        if let Some(heading) = line.strip_prefix("## ") {
-            room = heading.trim_matches('`').into();
+        if line.starts_with('#') {
+            module = code_spans(line).next().unwrap_or_default();
         }
-        let Some(row) = line.strip_prefix("| ").and_then(|row| row.strip_suffix(" |")) else {
+        let Some(cells) = line.strip_prefix('|').and_then(|it| it.strip_suffix('|')) else {
             continue;
         };
-        let place = row.rsplit(" | ").next().unwrap_or_default();
-        let names = place.split('`').skip(1).step_by(2);
-        let names = names.map(|name| name.rsplit("::").next().unwrap_or_default().to_owned());
-        found.push((room.clone(), names.collect()));
+        match cells.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+            ["Kafka" | "---", ..] => {}
+            [kafka, _, why, items, tests] => {
+                let items = code_spans(items).filter_map(|it| it.rsplit("::").next()).collect();
+                found.push(Row { module, kafka, why, items, tests });
+            }
+            _ => assert!(module.is_empty(), "a row needs five columns: {line}"),
+        }
     }
-    found.retain(|(_, names): &(String, Vec<String>)| !names.is_empty());
     found
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn page() -> String {
+    fs::read_to_string(root().join("docs/deviations.md")).unwrap()
+}
+
+/// The names of all functions that have the attribute `#[test]`.
+fn test_functions() -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for (_, text) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it))) {
+        for after in text.split("#[test]\n").skip(1) {
+            let function = after.lines().find(|line| line.trim_start().starts_with("fn "));
+            found.extend(function.and_then(defined_name).map(str::to_owned));
+        }
+    }
+    found
+}
+
+/// Whether a folder of vectors has a pinned rule, or a scenario with a label, of this name.
+fn has_vectors(folder: &str, label: &str) -> bool {
+    let contains = |path: &Path, string: String| {
+        fs::read_to_string(path).is_ok_and(|contents| contents.contains(&string))
+    };
+    let pins = root().join(format!("tests/conformance/pins/{folder}.txt"));
+    let vectors = fs::read_dir(root().join("tests/golden").join(folder)).into_iter().flatten();
+    contains(&pins, format!("rule {label}:"))
+        || vectors
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"))
+            .any(|path| contains(&path, format!("\"{label}\"")))
 }
 
 #[test]
 fn each_deviation_has_a_row() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/deviations.md");
-    let rows = rows(&fs::read_to_string(page).unwrap());
+    let page = page();
+    let rows = rows(&page);
     let mut missing: Vec<String> = Vec::new();
-    for (room, name, place) in marked() {
-        if !rows.iter().any(|(section, names)| *section == room && names.contains(&name)) {
-            missing.push(format!("no row in the section `{room}` for `{name}` ({place})"));
+    for (module, name, location) in marked() {
+        if !rows.iter().any(|row| row.module == module && row.items.contains(&name.as_str())) {
+            missing.push(format!("no row under `{module}` for `{name}` ({location})"));
         }
     }
     let mut defined = BTreeSet::new();
@@ -123,17 +174,34 @@ fn each_deviation_has_a_row() {
         defined.extend(text.lines().filter_map(defined_name).map(str::to_owned));
         defined.insert(module(&path));
     }
-    for (room, name) in rows.iter().flat_map(|(room, names)| names.iter().map(move |it| (room, it)))
-    {
-        if !defined.contains(name) {
-            missing.push(format!("nothing is called `{name}`, which the section `{room}` names"));
+    for row in &rows {
+        for name in row.items.iter().filter(|name| !defined.contains(**name)) {
+            missing.push(format!("no item `{name}`, which a row under `{}` names", row.module));
         }
     }
     assert!(missing.is_empty(), "docs/deviations.md:\n{}", missing.join("\n"));
 }
 
 #[test]
-fn the_search_for_deviations_finds_what_they_are_about() {
+fn each_deviation_has_a_reason_and_a_test() {
+    let (page, functions) = (page(), test_functions());
+    let mut missing: Vec<String> = Vec::new();
+    for Row { kafka, why, items, tests, .. } in rows(&page) {
+        if why.is_empty() || items.is_empty() || code_spans(tests).next().is_none() {
+            missing.push(format!("no reason, item or test: {kafka}"));
+        }
+        let exists = |test: &str| match test.split_once(": ") {
+            Some((folder, label)) => has_vectors(folder, label),
+            None => functions.contains(test),
+        };
+        let unknown = code_spans(tests).filter(|test| !exists(test));
+        missing.extend(unknown.map(|test| format!("no test `{test}`: {kafka}")));
+    }
+    assert!(missing.is_empty(), "docs/deviations.md:\n{}", missing.join("\n"));
+}
+
+#[test]
+fn deviation_notes_rows_and_tests_are_parsed() {
     let name = |path: &str, text: &str| {
         let at = text.lines().position(|line| line.contains(MARK)).unwrap() + 1;
         marked_name(Path::new(path), text, at)
@@ -149,10 +217,9 @@ fn the_search_for_deviations_finds_what_they_are_about() {
     assert_eq!(name("a/mod.rs", "//! Deviation: a.\nmod x;\n"), "a");
     let text = "pub fn outer() {\n    let fnord = 1;\n    // Deviation: a.\n    if x {}\n}\nfn next() {}\n";
     assert_eq!(name("a.rs", text), "outer");
-    assert_eq!(
-        rows(
-            "## `a`\n| Kafka | here | why | where |\n| --- | --- | --- | --- |\n| b | `c` | | `D::e`, `f` |\n"
-        ),
-        [("a".to_owned(), vec!["e".to_owned(), "f".to_owned()])]
-    );
+    let page = "### `a`: b\n| Kafka | here | why | where | test |\n| --- |\n| b | `c` | | `D::e`, `f` | `g` |";
+    let [row] = &rows(page)[..] else { panic!("one row") };
+    assert_eq!((row.module, row.why, &row.items[..], row.tests), ("a", "", &["e", "f"][..], "`g`"));
+    assert!(has_vectors("transactions", "X-1") && !has_vectors("transactions", "X-0"));
+    assert!(!test_functions().contains("test_functions"));
 }

@@ -1,4 +1,4 @@
-//! Draws states and their transitions as an SVG that a page of the docs can hold: it takes the page's colour and width.
+//! Draws states and their transitions as an inline SVG that takes the colour and width of its page.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ const STEP: f64 = 148.0;
 const LANE: f64 = 21.0;
 const LETTER: f64 = 5.9;
 
-/// A transition on its way: up from a state, along a lane, and down to the other state.
+/// The route of a transition: up from a state, along a lane, and down to the other state.
 struct Arrow<'a> {
     from: f64,
     to: f64,
@@ -26,8 +26,8 @@ impl Arrow<'_> {
     }
 }
 
-/// Draws the states in a row, in their order. Transitions to the right are above them, those to the left below. The note is for
-/// what is so in every state.
+/// Draws the states in a row, in their order. Transitions to the right are above them, those to the
+/// left below. The note is for what is so in every state.
 pub(crate) fn draw(
     title: &str,
     states: &[&str],

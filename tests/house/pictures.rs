@@ -1,7 +1,7 @@
-//! The pictures in the docs show what the tables say that the code is held against.
+//! The pictures in the docs are drawn from the tables against which the code is tested.
 //!
-//! Each is a file in `docs/pictures`, which a module includes into its docs. `DRAW=1 cargo test --test house pictures` draws
-//! them anew.
+//! Each is a file in `docs/pictures`, which a module includes into its docs.
+//! `DRAW=1 cargo test --test house pictures` redraws them.
 
 use super::diagram::{Transition, draw};
 use kafka_coordination::topology::{
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Holds a picture in the docs to what is drawn of a table.
+/// Compares a picture in the docs with the drawing of a table.
 fn hold(name: &str, picture: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/pictures").join(name);
     if std::env::var_os("DRAW").is_some() {
@@ -31,7 +31,7 @@ fn file_with(directory: &str, line: &str) -> String {
     text
 }
 
-/// What the record of a streams group says of its description.
+/// The stored topology epoch of a streams group.
 #[test]
 fn stored_epochs() {
     const NOTE: &str = "The plugin is only called while the record says Uncertain.";
@@ -67,7 +67,7 @@ fn stored_epochs() {
     hold("stored_epoch.svg", &picture);
 }
 
-/// The states of a replica's epoch, by the table that the simulation has to come by as a whole.
+/// The states of a replica, from the table of transitions that the simulation has to cover.
 #[test]
 fn epoch_states() {
     const STATES: [&str; 6] =

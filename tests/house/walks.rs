@@ -1,28 +1,31 @@
-//! `CONTRIBUTING.md` names the files through which some requests go, in the order in which they are read. They exist, and calls
-//! go along them.
+//! `CONTRIBUTING.md` names the files through which some requests go, in the order in which they are
+//! read. They exist, and calls go along them.
 
 use super::{has_word, library_lines};
 use std::fs;
 use std::path::Path;
 
+const JOINING_HEARTBEAT: &str = "A consumer that joins";
+
 /// The walks, and how many files each may take.
-const WALKS: [(&str, usize); 5] = [
+const WALKS: [(&str, usize); 6] = [
     ("A vote received", 5),
     ("`AddRaftVoter`", 10),
     ("An incremental fetch", 8),
     ("An appended batch", 6),
     ("A committed offset", 8),
+    (JOINING_HEARTBEAT, 12),
 ];
 
 /// A file on a walk.
 struct Stop<'a> {
     file: &'a str,
-    /// Those of its functions that the walk comes by, and whether the host calls them.
+    /// The functions of the file that the request passes, and whether the host calls them.
     functions: Vec<(&'a str, bool)>,
 }
 
-/// The walks on a page, each under a heading: a numbered list of files, each with its functions behind a colon. What the host
-/// calls is bold.
+/// The walks on a page, each under a heading: a numbered list of files, each with its functions
+/// behind a colon. What the host calls is bold.
 fn walks(page: &str) -> Vec<(&str, Vec<Stop<'_>>)> {
     let mut walks: Vec<(&str, Vec<Stop<'_>>)> = Vec::new();
     for line in page.lines() {
@@ -69,11 +72,12 @@ fn function(text: &str, name: &str) -> Option<String> {
 fn calls(functions: &[String], name: &str) -> bool {
     // The first line is the head.
     let mut lines = functions.iter().flat_map(|function| function.lines().skip(1));
-    lines.any(|line| has_word(line, name) && line.contains(&format!("{name}(")))
+    let calls = [format!("{name}("), format!("{name}::<")];
+    lines.any(|line| has_word(line, name) && calls.iter().any(|call| line.contains(call)))
 }
 
-/// What is wrong with a walk: a file or a function that is not there, a function that no other one calls, or a file that is not
-/// reached from those before it.
+/// What is wrong with a walk: a file or a function that is not there, a function that no other one
+/// calls, or a file that is not reached from those before it.
 fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut found = Vec::new();
     let mut bodies: Vec<Vec<String>> = Vec::new();
@@ -130,6 +134,23 @@ fn calls_go_along_the_walks() {
         let found = faults(&stops, |file| fs::read_to_string(root.join(file)).ok());
         assert!(found.is_empty(), "{title}: {}", found.join("; "));
     }
+}
+
+#[test]
+fn a_joining_heartbeat_looks_its_group_up_once() {
+    const LOOKUPS: [&str; 4] = ["groups.key(", "groups.find(", "groups.find_mut(", "find_modern"];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
+    let (_, stops) = walks(&page).into_iter().find(|walk| walk.0 == JOINING_HEARTBEAT).unwrap();
+    let mut found = Vec::new();
+    for Stop { file, functions } in stops {
+        let text = fs::read_to_string(root.join(file)).unwrap();
+        for (name, _) in functions {
+            let body = function(&text, name).unwrap().replace('\n', "");
+            found.extend(LOOKUPS.iter().flat_map(|it| body.matches(it)).map(|_| name));
+        }
+    }
+    assert_eq!(found, ["group_to_join"]);
 }
 
 #[test]

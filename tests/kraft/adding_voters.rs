@@ -74,7 +74,7 @@ fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
 }
 
 #[test]
-fn a_voter_that_cannot_be_asked_is_not_added() {
+fn a_voter_that_cannot_be_probed_is_not_added() {
     let cases = [
         (ProbeOutcome::NotSent, ErrorCode::RequestTimedOut, Connection::Free),
         (

@@ -1,5 +1,5 @@
-//! What operators and controllers ask of a leader: other voters, a higher level of `kraft.version`,
-//! how the quorum is.
+//! Administrative requests to a leader: voter changes, upgrades of `kraft.version`, and
+//! `DescribeQuorum`.
 
 use crate::host::{Host, LISTENER, config, endpoints, key, voter};
 use crate::peers::{answer, fetch_of};
@@ -17,7 +17,7 @@ use kafka_coordination::{ErrorCode, RequestId, Timestamp};
 
 const LEVELS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
 
-/// The leader of voters 1, 2 and 3, which have all that it has, as has observer 4.
+/// The leader of voters 1, 2 and 3, which have caught up, as has observer 4.
 fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
@@ -38,7 +38,7 @@ fn everyone_fetches(host: &mut Host) {
 
 fn add(host: &mut Host, id: i32) -> RequestId {
     host.effects.clear();
-    host.ask_for_voter(id)
+    host.request_add_voter(id)
 }
 
 /// Voter `id` reports that endpoint.
@@ -55,7 +55,7 @@ fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     };
     let request_id = host.request_id();
     host.replica.handle_update_voter(request_id, &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     request_id
 }
 
@@ -63,7 +63,7 @@ fn unreachable() -> Endpoints {
     Endpoints::new([Endpoint::new(LISTENER, "192.0.2.1", 9_000)])
 }
 
-/// Where a node was asked since the last look what it supports.
+/// The endpoints that were probed with `ApiVersions` since the last poll.
 fn asked(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
@@ -74,10 +74,10 @@ fn asked(host: &Host) -> Option<(Correlation, i32)> {
 }
 
 /// The response to a change since the last poll.
-fn answered(host: &Host, asked: RequestId) -> Option<&Result<(), ChangeError>> {
+fn answered(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
-            if *request == asked =>
+            if *request == requested =>
         {
             Some(result)
         }
@@ -115,7 +115,7 @@ fn a_broker_does_not_become_a_voter() {
     {
         let mut host = leader();
         let request = add(&mut host, 4);
-        let (correlation, to) = asked(&host).expect("it is asked what it supports");
+        let (correlation, to) = asked(&host).expect("it is probed");
         assert_eq!(to, 4);
         host.respond(correlation, response.clone());
         let refused = answered(&host, request).map(|result| result.clone().unwrap_err());
@@ -132,7 +132,7 @@ fn a_voter_is_not_updated_to_where_a_broker_listens() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
     let request = update(&mut host, 2, endpoints(7));
-    let (correlation, _) = asked(&host).expect("it is asked what it supports");
+    let (correlation, _) = asked(&host).expect("it is probed");
     host.respond(correlation, Response::Broker);
     assert_eq!(answered(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
@@ -227,16 +227,16 @@ fn a_leader_upgrades_the_level_and_writes_the_voters() {
 fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::only_leader();
     add(&mut host, 4);
-    let (first, _) = asked(&host).expect("it is asked what it supports");
+    let (first, _) = asked(&host).expect("it is probed");
     host.after(2_000);
     assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
     add(&mut host, 5);
-    let (second, _) = asked(&host).expect("it is asked what it supports");
+    let (second, _) = asked(&host).expect("it is probed");
 
     let supported_versions = Some(SupportedVersions::ALL);
     let response = Response::ApiVersions { error: ErrorCode::None, supported_versions };
     host.respond(first, response.clone());
-    assert_eq!(host.replies(), [], "replica 5 was asked and has not answered");
+    assert_eq!(host.replies(), [], "replica 5 has not responded to its probe");
     host.respond(second, response);
     assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
 }

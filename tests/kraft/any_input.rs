@@ -1,4 +1,4 @@
-//! What holds of one replica whatever comes.
+//! The invariants of one replica under arbitrary input.
 
 use crate::operations::follow;
 use proptest::prelude::*;
@@ -6,12 +6,13 @@ use proptest::prelude::*;
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 4096, ..ProptestConfig::default() })]
     #[test]
-    fn a_replica_stays_sound_whatever_comes(bytes in prop::collection::vec(any::<u8>(), 0..3_000)) {
+    fn a_replica_keeps_its_invariants_under_any_input(bytes in prop::collection::vec(any::<u8>(), 0..3_000)) {
         follow(&bytes);
     }
 }
 
-/// A voter is to be added, which waits for what it supports, and the clock goes back by 2^56 ms.
+/// The addition of a voter waits for its `ApiVersions` response, and the clock goes back by 2^56
+/// ms.
 #[test]
 fn what_waits_goes_on_waiting_when_the_clock_goes_back() {
     let bytes = b"\x39\xf6\xca\xca\x29\xca\xca\xe3\xe6\x00\x01\x38\xff\xff\xff\x71\x71\x94\x38\xff\x94\x4a\x94\x38";

@@ -1,4 +1,4 @@
-//! What a leader writes, when, and what becomes of it when it leads no more.
+//! What a leader writes, when, and what happens to pending appends when it loses the leadership.
 
 use crate::host::{Host, config, static_storage, storage};
 use crate::peers::{Leave, fetch_of};
@@ -13,7 +13,7 @@ fn records(count: usize, bytes: usize) -> Vec<Bytes> {
     vec![Bytes::from(vec![7; bytes]); count]
 }
 
-/// The batches that were written since the last look: first and last offset, and whether they are
+/// The batches that were written since the last poll: first and last offset, and whether they are
 /// control batches.
 fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     let effects = std::mem::take(&mut host.effects);
@@ -27,8 +27,7 @@ fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     written.collect()
 }
 
-/// The only voter, which leads epoch 6 and whose log ends at 13; its records wait 50 ms for
-/// company.
+/// The only voter, which leads epoch 6 and whose log ends at 13, with a linger time of 50 ms.
 fn lingering() -> Host {
     let mut config = config();
     config.append_linger_ms = 50;
@@ -85,8 +84,8 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
         (vec![Prepare, Schedule, Wait(50)], vec![(13, 13, false)]),
         (vec![Prepare, Wait(49), Schedule, Wait(1)], vec![(13, 13, false)]),
         (vec![Prepare, Wait(80), Schedule, Wait(0)], vec![(13, 13, false)]),
-        // A full batch does not wait, but for being scheduled; with it goes the one that is not
-        // full.
+        // A full batch does not linger once it is scheduled, and is written together with the
+        // partial one.
         (vec![Prepare, Prepare, Prepare, Wait(0)], vec![]),
         (
             vec![Prepare, Prepare, Prepare, Schedule, Wait(0)],
@@ -197,7 +196,7 @@ fn control_records_wait_for_what_is_prepared_before_them() {
 
 /// Kafka reports a commit that a crash can roll back.
 #[test]
-fn what_is_on_its_way_to_the_disk_of_the_only_voter_is_not_committed() {
+fn unflushed_records_of_the_only_voter_are_not_committed() {
     let mut host = lingering();
     prepare(&mut host, 1).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
@@ -211,7 +210,7 @@ fn what_is_on_its_way_to_the_disk_of_the_only_voter_is_not_committed() {
     assert!(!effects.contains(&ReplicaEffect::HighWatermark(14)), "{effects:?}");
     assert_eq!(host.replica.log().high_watermark(), 13);
     host.replica.flushed(14, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(14)), "{:?}", host.effects);
 }
 

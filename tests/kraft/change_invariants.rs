@@ -1,5 +1,4 @@
-//! What holds of changes of voters after each step, whatever is asked in which order: one test an
-//! invariant.
+//! The invariants of voter changes under random requests: one test per invariant.
 
 use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, on_disk, update_voter};
 use crate::seed::cases;
@@ -132,7 +131,7 @@ where
         // Each request gets exactly one response in the end, which the quorum checks.
         run.quorum.step_down();
         for request in &run.requests {
-            prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no answer", request);
+            prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no response", request);
         }
         Ok(())
     });

@@ -36,7 +36,7 @@ fn a_batch_that_is_not_the_next_is_refused() {
 
 // A deposed leader drops its uncommitted records, and those of the new leader take their place.
 #[test]
-fn records_that_take_the_place_of_truncated_ones_are_read() {
+fn records_that_replace_truncated_ones_are_read() {
     let mut log = ControlLog::new(VoterSet::empty());
     log.on_control_batch(0, &[leader_change(), version(), voters_record([1, 2, 3])]).unwrap();
     log.on_control_batch(3, &[voters_record([1, 2])]).unwrap();
@@ -69,7 +69,7 @@ fn a_snapshot_keeps_the_voters_that_it_must_hold() {
 }
 
 #[test]
-fn a_history_shares_its_sets_with_whom_it_gives_them_to() {
+fn a_history_shares_its_sets_with_its_callers() {
     let mut log = ControlLog::new(VoterSet::empty());
     let one = VoterSet::new([voter(1)]);
     log.on_control_batch(0, &[ControlRecord::Voters(one.clone())]).unwrap();
@@ -106,4 +106,13 @@ fn no_truncation_takes_the_bootstrap_checkpoint_away() {
         log.truncate_to(end_offset);
         assert_eq!((log.next_offset(), log.voters_offset()), (0, Some(-1)));
     }
+}
+
+#[test]
+fn a_snapshot_without_voters_restores_the_static_voters() {
+    let mut log = ControlLog::new(voters([1, 2]));
+    log.on_control_batch(0, &[version(), voters_record([1])]).unwrap();
+    assert!(log.ignores_static_voters());
+    log.load_snapshot(5, []).unwrap();
+    assert_eq!((log.ignores_static_voters(), log.voters()), (false, &voters([1, 2])));
 }

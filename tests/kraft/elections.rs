@@ -17,13 +17,13 @@ use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, Voter
 use kafka_coordination::kraft::{Correlation, ElectionState, Fatal, ReplicaEffect, Storage};
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// A voter of three that asks for pre-votes in epoch 5, and has sent its requests to 2 and 3.
+/// A voter of three that has sent pre-vote requests to 2 and 3 in epoch 5.
 fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.after(1_000);
     assert_eq!(host.kind(), (Prospective, 5));
-    let asked = questions(&mut host, true);
-    (host, asked)
+    let requested = questions(&mut host, true);
+    (host, requested)
 }
 
 /// The same, which has voted for itself in epoch 6.
@@ -31,19 +31,20 @@ fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [two, _]) = prospective();
     host.respond(two, voted(true, 5));
     assert_eq!(host.kind(), (Candidate, 6));
-    let asked = questions(&mut host, false);
-    (host, asked)
+    let requested = questions(&mut host, false);
+    (host, requested)
 }
 
-/// What it asks 2 and 3.
+/// Its requests to 2 and 3.
 fn questions(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
-    let asked = host.sent();
+    let requested = host.sent();
     let epoch = host.kind().1;
-    let [(two, to_two, Request::Vote(one)), (three, to_three, Request::Vote(other))] = &asked[..]
+    let [(two, to_two, Request::Vote(one)), (three, to_three, Request::Vote(other))] =
+        &requested[..]
     else {
-        panic!("{asked:?}")
+        panic!("{requested:?}")
     };
     assert_eq!((to_two.id, to_three.id), (2, 3));
     for vote in [one, other] {
@@ -83,7 +84,7 @@ fn a_leader_first_writes_its_voters_and_granting_voters() {
 
 /// testVoteResponseIgnoredAfterBecomingFollower.
 #[test]
-fn a_vote_is_none_once_there_is_a_leader() {
+fn a_vote_is_ignored_once_there_is_a_leader() {
     let (mut host, [two, three]) = candidate();
     host.begun(3, 6);
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(3)));
@@ -136,11 +137,11 @@ fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
     let mut host = Host::start(config(), disk);
     host.after(1_000);
     host.tick();
-    let asked: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
-    assert_eq!(asked.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
-    host.respond(asked[0].0, voted(true, 5));
+    let requested: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
+    assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
+    host.respond(requested[0].0, voted(true, 5));
     assert_eq!(host.kind(), (Prospective, 5), "two of four");
-    host.respond(asked[2].0, voted(true, 5));
+    host.respond(requested[2].0, voted(true, 5));
     assert_eq!(host.kind(), (Candidate, 6));
 }
 
@@ -167,7 +168,7 @@ fn a_voter_without_known_endpoints_gets_no_request() {
 }
 
 #[test]
-fn a_vote_of_another_epoch_is_none() {
+fn a_vote_of_another_epoch_is_ignored() {
     let (mut host, [two, _]) = candidate();
     host.respond(two, voted(true, 5));
     assert_eq!(host.kind(), (Candidate, 6));
@@ -176,9 +177,9 @@ fn a_vote_of_another_epoch_is_none() {
     assert_eq!(host.kind(), (Unattached, 7));
 }
 
-/// Kafka asks it again at once, and again, until the election is over.
+/// Kafka retries at once, repeatedly, until the election is over.
 #[test]
-fn a_voter_that_is_taken_for_another_is_asked_again_after_a_rest() {
+fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
     let (mut host, [two, _]) = candidate();
     host.respond(two, Response::Vote(answer(ErrorCode::InvalidVoterKey, None, 6, false)));
     host.tick();
@@ -208,7 +209,7 @@ fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committe
     };
     let expected = ["append 10..12", "flush 13", "committed 13", "Some(1) leads 6"];
     assert_eq!(kinds(&host.effects), expected);
-    // Nothing is left to be done by the time.
+    // No timer is due.
     assert_eq!(host.replica.next_deadline(), None);
     host.tick();
 }
@@ -244,7 +245,7 @@ fn a_leader_that_is_named_without_endpoints_does_not_end_the_epochs_votes() {
         leader_endpoints: Endpoints::empty(),
     };
     host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     let state = host.replica.inspect().state();
     assert_eq!((state.kind(), state.leader_id()), (Unattached, Some(9)));
     // An epoch that has a leader has no vote left to give.
@@ -252,7 +253,7 @@ fn a_leader_that_is_named_without_endpoints_does_not_end_the_epochs_votes() {
     let id = host.request_id();
     let request = BeginQuorumEpochRequest { leader_endpoints: endpoints(9), ..request };
     host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     assert_eq!(host.replica.role(), Follower);
 }
 
@@ -293,7 +294,7 @@ fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     }
     assert!(host.effects.contains(&ReplicaEffect::ShutdownCompleted { is_graceful: false }));
     assert!(host.sent().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
-    // Two voters are asked again after each timeout of two seconds.
+    // Two voters get a new request after each timeout of two seconds.
     assert!(wakes < 100, "{wakes}");
 }
 

@@ -39,7 +39,7 @@ fn fetch_as(
     };
     let (random, now) = (&mut Least, host.now);
     host.replica.handle_fetch(id, header, &request, log_end.0, random, now);
-    host.carry_out();
+    host.execute_effects();
     host.replies()
 }
 
@@ -53,10 +53,10 @@ fn fetch(
     fetch_as(host, &header(), log_end, leader_epoch, max_wait_ms, high_watermark)
 }
 
-/// The error, whether there are records, where the logs part, and what is committed.
+/// The error, whether there are records, the diverging epoch, and the high watermark.
 fn reported(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
-    let [Reply::Fetch(answer)] = replies else { panic!("{replies:?}") };
-    let Some(partition) = &answer.partition else { return (answer.error, false, None, None) };
+    let [Reply::Fetch(response)] = replies else { panic!("{replies:?}") };
+    let Some(partition) = &response.partition else { return (response.error, false, None, None) };
     let body = &partition.body;
     (partition.error, body.records.is_some(), body.diverging, body.high_watermark)
 }
@@ -65,7 +65,7 @@ pub(super) type Served = PartitionAnswer<FetchedRecords<Option<ReadRecords>>>;
 
 pub(super) fn served(reply: &Reply) -> Served {
     match reply {
-        Reply::Fetch(answer) => answer.partition.clone().expect("it is about the partition"),
+        Reply::Fetch(response) => response.partition.clone().expect("it is about the partition"),
         reply => panic!("{reply:?}"),
     }
 }
@@ -91,10 +91,10 @@ fn state(host: &Host, id: i32) -> Option<&ReplicaState> {
     }
 }
 
-/// Asks for a vote in a later epoch that is not granted, whatever the rest of the response.
+/// Sends a vote request of a later epoch, which is not granted.
 fn refused_vote(host: &mut Host, epoch: i32) -> bool {
     host.effects.clear();
-    host.ask_for_vote(&VoteRequest {
+    host.handle_vote_request(&VoteRequest {
         voter: Some(key(1)),
         candidate: key(2),
         epoch,
@@ -171,9 +171,9 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
         let mut request = fetch_of(2, (13, 6), 6);
         request.max_wait_ms = 0;
         host.replica.handle_fetch(id, &header, &request, 13, &mut Least, host.now);
-        host.carry_out();
-        let Reply::Fetch(answer) = host.reply() else { panic!("{:?}", host.effects) };
-        let ids: Vec<_> = answer.nodes.iter().map(|node| node.id).collect();
+        host.execute_effects();
+        let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
+        let ids: Vec<_> = response.nodes.iter().map(|node| node.id).collect();
         assert_eq!(ids, if version >= 17 { vec![1] } else { vec![] });
         assert_eq!(served(host.reply()).body.high_watermark, Some(13));
     }
@@ -182,7 +182,7 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
 /// KAFKA-16535: within a batch a replica has what is before it.
 /// testDescribeQuorumNonMonotonicFollowerFetch.
 #[test]
-fn a_replica_that_asks_from_within_a_batch_has_what_is_before_it() {
+fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
     let mut host = Host::leader();
     append(&mut host, 2);
     host.serve(&fetch_of(2, (15, 6), 6));
@@ -191,8 +191,8 @@ fn a_replica_that_asks_from_within_a_batch_has_what_is_before_it() {
     assert_eq!(caught_up, Some(host.now));
     host.now = host.now.saturating_add(10);
     let replies = host.serve_within(&fetch_of(2, (14, 6), 6), 13);
-    let answer = served(&replies[0]);
-    let read = answer.body.records.expect("records are read from the batch on that holds it");
+    let response = served(&replies[0]);
+    let read = response.body.records.expect("records are read from the batch on that holds it");
     assert_eq!(read.from, 14);
     let two = state(&host, 2).expect("a voter");
     assert_eq!((two.end_offset(), two.last_fetch()), (Some(13), Some(host.now)));
@@ -236,16 +236,16 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
         (false, (15, 3), (None, None, true)),
     ] {
         let mut host = leader(starts_at_0);
-        let answer = answer(&mut host, &fetch_of(2, log_end, 6)).expect("there is an answer");
-        assert_eq!(answer.error, ErrorCode::None);
-        let body = answer.body;
+        let response = answer(&mut host, &fetch_of(2, log_end, 6)).expect("there is a response");
+        assert_eq!(response.error, ErrorCode::None);
+        let body = response.body;
         let reported = (body.diverging, body.snapshot, body.records.is_some());
         assert_eq!(reported, expected, "{log_end:?}, {starts_at_0}");
         assert_eq!(body.log_start_offset, if starts_at_0 { 0 } else { 5 });
     }
     // testFetchRequestWithLargerLastFetchedEpoch.
-    let answer = answer(&mut leader(false), &fetch_of(2, (15, 7), 6));
-    assert_eq!(answer.map(|answer| answer.error), Some(ErrorCode::InvalidRequest));
+    let response = answer(&mut leader(false), &fetch_of(2, (15, 7), 6));
+    assert_eq!(response.map(|response| response.error), Some(ErrorCode::InvalidRequest));
 }
 
 /// testBootstrapCheckpointIsNotReturnedOnFetch.
@@ -253,8 +253,8 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
 fn the_bootstrap_checkpoint_is_never_handed_out() {
     let mut host = Host::leader();
     assert_eq!(host.replica.log().latest_snapshot(), Some(OffsetAndEpoch::BOOTSTRAP));
-    let answer = answer(&mut host, &fetch_of(2, (0, 0), 6)).expect("there are records");
-    assert_eq!((answer.body.snapshot, answer.body.records.is_some()), (None, true));
+    let response = answer(&mut host, &fetch_of(2, (0, 0), 6)).expect("there are records");
+    assert_eq!((response.body.snapshot, response.body.records.is_some()), (None, true));
 }
 
 /// The leader's endpoint is that of the listener which received the request.
@@ -274,9 +274,9 @@ fn the_leader_is_named_where_the_sender_reaches_it() {
         host.effects.clear();
         let (id, request) = (host.request_id(), fetch_of(2, (10, 4), 6));
         host.replica.handle_fetch(id, &header, &request, 10, &mut Least, host.now);
-        host.carry_out();
-        let Reply::Fetch(answer) = host.reply() else { panic!("{:?}", host.effects) };
-        let hosts: Vec<_> = answer.nodes.iter().map(|node| node.host.as_str()).collect();
+        host.execute_effects();
+        let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
+        let hosts: Vec<_> = response.nodes.iter().map(|node| node.host.as_str()).collect();
         assert_eq!(hosts, expected.into_iter().collect::<Vec<_>>());
         assert_eq!(served(host.reply()).leader_id, Some(1));
     }
@@ -295,17 +295,17 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
         let replies = host.serve(&fetch_of(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
         for reply in replies {
-            let answer = served(&reply);
-            assert_eq!((answer.error, answer.body.high_watermark), (ErrorCode::None, Some(13)));
+            let response = served(&reply);
+            assert_eq!((response.error, response.body.high_watermark), (ErrorCode::None, Some(13)));
         }
         for (known, waits) in
             [(Unsupported, true), (At(13), true), (At(14), true), (At(12), false), (Unknown, false)]
         {
             by_observer.high_watermark = known;
-            let answer = answer(&mut host, &by_observer);
-            assert_eq!(answer.is_none(), waits, "{known:?}");
-            if let Some(answer) = answer {
-                assert_eq!((answer.body.high_watermark, answer.body.records), (Some(13), None));
+            let response = answer(&mut host, &by_observer);
+            assert_eq!(response.is_none(), waits, "{known:?}");
+            if let Some(response) = response {
+                assert_eq!((response.body.high_watermark, response.body.records), (Some(13), None));
             }
         }
     }
@@ -341,13 +341,13 @@ fn delayed_fetches_complete_in_order_of_arrival() {
     assert!(records.iter().all(|it| *it == Some(read)));
     host.effects.clear();
     host.after(500);
-    assert_eq!(host.replies(), [], "none is answered again");
+    assert_eq!(host.replies(), [], "none gets a second response");
 }
 
 /// testPurgatoryFetchCompletedByFollowerTransition, KAFKA-10677. Kafka lets them wait when it only
 /// sees a later epoch, and then responds as if it still led.
 #[test]
-fn fetches_that_wait_are_sent_away_with_the_leadership() {
+fn delayed_fetches_fail_when_the_leadership_ends() {
     let leave: [(Leave, Option<i32>, i32); 3] = [
         (|host| _ = host.begun(2, 7), Some(2), 7),
         (|host| assert!(!refused_vote(host, 7)), None, 7),
@@ -368,13 +368,15 @@ fn fetches_that_wait_are_sent_away_with_the_leadership() {
         assert_eq!(answer(&mut host, &waiting), None);
         leave(&mut host);
         let replies = host.effects.iter().filter_map(|effect| match effect {
-            ReplicaEffect::Reply { reply: Reply::Fetch(answer), .. } => answer.partition.clone(),
+            ReplicaEffect::Reply { reply: Reply::Fetch(response), .. } => {
+                response.partition.clone()
+            }
             _ => None,
         });
         let replies: Vec<_> = replies.collect();
-        let [answer] = &replies[..] else { panic!("{replies:?}") };
-        assert_eq!(answer.error, ErrorCode::NotLeaderOrFollower);
-        assert_eq!((answer.leader_id, answer.epoch), (leader_id, epoch));
-        assert_eq!(answer.body.records, None);
+        let [response] = &replies[..] else { panic!("{replies:?}") };
+        assert_eq!(response.error, ErrorCode::NotLeaderOrFollower);
+        assert_eq!((response.leader_id, response.epoch), (leader_id, epoch));
+        assert_eq!(response.body.records, None);
     }
 }

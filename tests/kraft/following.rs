@@ -1,4 +1,4 @@
-//! What a follower fetches, and what it makes of the responses.
+//! What a follower fetches, and how it handles the responses.
 
 use crate::host::{Host, config, key, nothing_fetched, storage, voter};
 use crate::peers::Leave;
@@ -23,7 +23,7 @@ pub(super) fn batch(base_offset: i64, last_offset: i64, epoch: i32) -> LogBatch 
     LogBatch { base_offset, last_offset, epoch, content }
 }
 
-fn control(base_offset: i64, epoch: i32, records: Vec<ControlRecord>) -> LogBatch {
+pub(super) fn control(base_offset: i64, epoch: i32, records: Vec<ControlRecord>) -> LogBatch {
     let last_offset = base_offset + i64::try_from(records.len()).expect("a few") - 1;
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(records) };
@@ -37,7 +37,7 @@ pub(super) fn records(
     FetchedRecords { records: batches, ..nothing_fetched(Some(high_watermark)) }
 }
 
-fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>> {
+pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>> {
     let diverging = Some(OffsetAndEpoch::new(offset, epoch));
     FetchedRecords { diverging, ..nothing_fetched(None) }
 }
@@ -52,8 +52,8 @@ pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), Kno
     (correlation, to, log_end, fetch.high_watermark)
 }
 
-/// Executes the cut that is asked for.
-fn cut(host: &mut Host) -> i64 {
+/// Executes the requested truncation.
+pub(super) fn truncate(host: &mut Host) -> i64 {
     let end = host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Truncate { end_offset } => Some(*end_offset),
         _ => None,
@@ -105,7 +105,7 @@ fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
     assert_eq!(host.delivered(), [(0, 4)]);
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::At(4));
-    // What is committed and not here yet is committed here up to the end.
+    // A high watermark beyond the local log is capped at the log end offset.
     host.respond(correlation, fetched(2, 5, nothing_fetched(Some(99))));
     assert_eq!(host.delivered(), [(4, 10)]);
     assert!(!flushes(&host), "nothing came");
@@ -144,19 +144,19 @@ fn a_log_becomes_that_of_the_leader() {
     }
     let election = led_by(2);
     let mut host = Host::start(config(), storage(&[1, 2, 3], &own, election));
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for _ in 0..4 {
         let (correlation, _, (offset, epoch), _) = next_fetch(&mut host);
-        asked.push((offset, epoch));
+        requested.push((offset, epoch));
         let LogPosition::Diverging(end) = leader.position(offset, epoch) else {
             let rest = [(4, 6, 3), (7, 9, 5)].map(|(base, last, epoch)| batch(base, last, epoch));
             host.respond(correlation, fetched(2, 5, records(rest.to_vec(), 0)));
             break;
         };
         host.respond(correlation, fetched(2, 5, diverging(end.offset, end.epoch)));
-        cut(&mut host);
+        truncate(&mut host);
     }
-    assert_eq!(asked, [(10, 4), (6, 2), (4, 2)]);
+    assert_eq!(requested, [(10, 4), (6, 2), (4, 2)]);
     assert_eq!(host.replica.log(), &{
         let mut same = leader.clone();
         same.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
@@ -164,23 +164,23 @@ fn a_log_becomes_that_of_the_leader() {
     });
 }
 
-/// KAFKA-10706: a replica that led and wrote nothing has an epoch at the end of its log that has to
-/// go.
+/// KAFKA-10706: a replica that led and wrote nothing has an empty epoch at the end of its log,
+/// which has to be truncated.
 #[test]
-fn an_epoch_without_records_is_cut_off_too() {
+fn an_epoch_without_records_is_truncated_too() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
     disk.log.start_epoch(5);
     let mut host = Host::start(config(), disk);
     let (correlation, _, log_end, _) = next_fetch(&mut host);
     assert_eq!(log_end, (10, 5));
     host.respond(correlation, fetched(2, 5, diverging(12, 4)));
-    assert_eq!(cut(&mut host), 10);
+    assert_eq!(truncate(&mut host), 10);
     assert_eq!(next_fetch(&mut host).2, (10, 4), "it does not ask the same again");
 }
 
-/// Kafka does not read again what takes the place of what was cut off, until it restarts.
+/// Kafka does not read the records that replace truncated ones until it restarts.
 #[test]
-fn voters_in_records_that_take_the_place_of_others_count() {
+fn voters_in_records_that_replace_truncated_ones_count() {
     let with_four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
     let without_us = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
@@ -190,7 +190,7 @@ fn voters_in_records_that_take_the_place_of_others_count() {
     let ids = |host: &Host| host.replica.latest_voters().voters.ids().collect::<Vec<_>>();
     assert_eq!(ids(&host), [1, 2, 3, 4]);
     host.fetch(2, diverging(10, 4));
-    cut(&mut host);
+    truncate(&mut host);
     assert_eq!(ids(&host), [1, 2, 3]);
     host.fetch(2, records(vec![control(10, 5, vec![without_us])], 0));
     assert_eq!(ids(&host), [2, 3]);
@@ -220,7 +220,7 @@ fn records_of_a_leader_that_is_followed_no_more_are_not_taken() {
     }
 }
 
-/// What is asked next, and how much of the fetch timeout is left, by what came.
+/// The next request, and the remaining fetch timeout, for each response.
 #[test]
 fn each_response_makes_progress_or_backs_off_the_connection() {
     const LEFT: i64 = 1_000;
@@ -255,7 +255,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         let EpochState::Follower(follower) = state else { panic!("{case}: {state:?}") };
         assert_eq!(follower.remaining_fetch_ms(host.now), left, "{case}");
         if case == "cut" {
-            cut(&mut host);
+            truncate(&mut host);
         }
         let (_, to, (offset, _), _) = next_fetch(&mut host);
         assert_eq!(Some((to.id, offset)), next, "{case}");
@@ -350,7 +350,7 @@ fn batches_that_do_not_continue_the_log_are_not_taken() {
 }
 
 #[test]
-fn a_log_that_parts_from_the_leaders_is_cut_before_the_next_fetch() {
+fn a_diverging_log_is_truncated_before_the_next_fetch() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
@@ -382,7 +382,7 @@ fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
     host.respond(correlation, fetched(2, 5, diverging(7, 4)));
     let expected = Fatal::Diverged { offset: 7, high_watermark: 10 };
     assert_eq!(host.replica.fatal(), Some(&expected));
-    // It does nothing more, whatever comes.
+    // It does nothing more, under any input.
     host.effects.clear();
     host.after(100_000);
     assert_eq!(host.effects, []);
@@ -402,7 +402,7 @@ fn a_high_watermark_below_0_is_none() {
 }
 
 #[test]
-fn no_election_starts_while_the_log_is_being_cut() {
+fn no_election_starts_during_a_truncation() {
     let mut host = Host::follower();
     host.fetch(2, diverging(7, 4));
     assert!(
@@ -428,7 +428,7 @@ fn no_election_starts_while_the_log_is_being_cut() {
 }
 
 #[test]
-fn an_observer_that_is_a_voter_once_the_log_is_cut_stands_for_election() {
+fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], election);
     let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
@@ -443,7 +443,7 @@ fn an_observer_that_is_a_voter_once_the_log_is_cut_stands_for_election() {
         host.effects
     );
 
-    // The epoch continues before the log is cut.
+    // The epoch changes before the log is truncated.
     let request = VoteRequest {
         voter: Some(key(1)),
         candidate: key(3),
@@ -451,7 +451,7 @@ fn an_observer_that_is_a_voter_once_the_log_is_cut_stands_for_election() {
         log_end: OffsetAndEpoch::new(9, 4),
         is_pre_vote: false,
     };
-    host.ask_for_vote(&request);
+    host.handle_vote_request(&request);
     host.replica.truncated(10, &mut Least, host.now);
     host.tick();
     assert!(!host.replica.is_observer());
@@ -462,7 +462,7 @@ fn an_observer_that_is_a_voter_once_the_log_is_cut_stands_for_election() {
 }
 
 #[test]
-fn what_is_committed_does_not_become_less_with_a_new_leader() {
+fn the_high_watermark_does_not_fall_with_a_new_leader() {
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(9)));
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(9)));

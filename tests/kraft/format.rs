@@ -19,25 +19,25 @@ const DIRECTORY: &str = "K90IZ-0DRNazJ49kCZ1EMQ";
 
 const OTHER_DIRECTORY: &str = "aUARLskQTCW4qCZDtS_cwA";
 
-fn voter(text: &str) -> Result<DynamicVoter, ParseVoterError> {
-    text.replace("DIR", DIRECTORY).parse()
+fn voter(string: &str) -> Result<DynamicVoter, ParseVoterError> {
+    string.replace("DIR", DIRECTORY).parse()
 }
 
-fn first_voters(text: &str) -> Result<DynamicVoters, ParseVotersError> {
-    text.replace("DIR", DIRECTORY).parse()
+fn first_voters(string: &str) -> Result<DynamicVoters, ParseVotersError> {
+    string.replace("DIR", DIRECTORY).parse()
 }
 
 #[test]
 fn a_voter_is_an_id_a_host_a_port_and_a_directory() {
-    for (text, host) in [
+    for (string, host) in [
         ("2@localhost:8020:DIR", "localhost"),
         ("2@10.0.0.1:8020:DIR", "10.0.0.1"),
         ("2@[fe80::1%eth0]:8020:DIR", "fe80::1%eth0"),
         (" 2@h:8020:DIR\n", "h"),
         ("+2@h:+8020:DIR", "h"),
     ] {
-        let voter = voter(text).unwrap();
-        assert_eq!((voter.node_id(), voter.host(), voter.port()), (2, host, 8_020), "{text}");
+        let voter = voter(string).unwrap();
+        assert_eq!((voter.node_id(), voter.host(), voter.port()), (2, host, 8_020), "{string}");
         assert_eq!(voter.directory_id().to_string(), DIRECTORY);
     }
     let written = voter("2@[fe80::1]:8020:DIR").unwrap().to_string();
@@ -50,7 +50,7 @@ fn a_voter_is_an_id_a_host_a_port_and_a_directory() {
 
 #[test]
 fn each_mistake_in_a_voter_has_its_error() {
-    let error = |text| voter(text).unwrap_err();
+    let error = |string| voter(string).unwrap_err();
     assert_eq!(error("2h:8020:DIR"), ParseVoterError::NoAt);
     assert_eq!(error("@h:8020:DIR"), ParseVoterError::EmptyNodeId);
     assert!(matches!(error("x@h:8020:DIR"), ParseVoterError::NodeId(_)));
@@ -65,8 +65,8 @@ fn each_mistake_in_a_voter_has_its_error() {
     // An IPv6 address without brackets.
     assert!(matches!(error("2@::1:8020:DIR"), ParseVoterError::Port(_)));
     for port in [-1, 0, 65_536] {
-        let text = format!("2@h:{port}:{DIRECTORY}");
-        assert_eq!(voter(&text), Err(ParseVoterError::PortOutOfRange { port }));
+        let string = format!("2@h:{port}:{DIRECTORY}");
+        assert_eq!(voter(&string), Err(ParseVoterError::PortOutOfRange { port }));
     }
     assert_eq!(
         error("2@h:8020:"),
@@ -288,8 +288,8 @@ fn plan(request: &FormatRequest<'_>) -> Result<FormatPlan, FormatError> {
 }
 
 fn controllers() -> InitialQuorum {
-    let text = format!("1@a:9093:{DIRECTORY},2@b:9093:{OTHER_DIRECTORY}");
-    InitialQuorum::Controllers(text.parse().unwrap())
+    let string = format!("1@a:9093:{DIRECTORY},2@b:9093:{OTHER_DIRECTORY}");
+    InitialQuorum::Controllers(string.parse().unwrap())
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn static_voters_and_first_voters_exclude_each_other() {
 }
 
 #[test]
-fn a_broker_needs_no_word_on_voters_and_gets_no_checkpoint() {
+fn a_broker_needs_no_initial_voters_and_gets_no_checkpoint() {
     let node = node(ProcessRoles::Broker);
     let formatted = plan(&request(&node, InitialQuorum::Unspecified)).unwrap();
     assert_eq!(formatted.checkpoint_directory(), None);
@@ -386,7 +386,7 @@ fn a_controller_of_a_dynamic_quorum_needs_an_initial_quorum_option() {
 }
 
 #[test]
-fn what_every_node_needs_is_asked_for() {
+fn mandatory_options_are_required() {
     let plain = node(ProcessRoles::Controller);
     let fails = |change: fn(&mut FormatRequest<'_>), error| {
         let mut request = request(&plain, InitialQuorum::NoControllers);

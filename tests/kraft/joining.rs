@@ -1,5 +1,5 @@
-//! What a follower asks of its leader beside records, and when. The period is two fetch timeouts,
-//! 4000 ms.
+//! The requests of a follower other than fetches, and when it sends them. The period is two fetch
+//! timeouts, 4000 ms.
 
 use crate::host::{Host, config, endpoints, key, nothing_fetched, static_storage, storage, voter};
 use crate::peers::{fetched, led_by};
@@ -28,9 +28,13 @@ fn following(config: ReplicaConfig, mut storage: Storage) -> Host {
 
 /// The leader serves fetches for this long. Returns the other requests, each with its time in
 /// milliseconds.
-pub(crate) fn asked_within(host: &mut Host, ms: i64, answer: &Response) -> Vec<(i64, Request)> {
+pub(crate) fn requests_within(
+    host: &mut Host,
+    ms: i64,
+    response: &Response,
+) -> Vec<(i64, Request)> {
     const STEP_MS: i64 = 500;
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for step in 1..=ms / STEP_MS {
         host.after(STEP_MS);
         for _ in 0..2 {
@@ -40,8 +44,8 @@ pub(crate) fn asked_within(host: &mut Host, ms: i64, answer: &Response) -> Vec<(
                 if matches!(request, Request::Fetch(_)) {
                     host.respond(correlation, fetched(leader_id, epoch, nothing_fetched(None)));
                 } else {
-                    asked.push((step * STEP_MS, request));
-                    host.respond(correlation, answer.clone());
+                    requested.push((step * STEP_MS, request));
+                    host.respond(correlation, response.clone());
                 }
             }
             host.tick();
@@ -49,7 +53,7 @@ pub(crate) fn asked_within(host: &mut Host, ms: i64, answer: &Response) -> Vec<(
             assert!(due > host.now, "it does not spin");
         }
     }
-    asked
+    requested
 }
 
 fn joining(voters: &[i32]) -> (ReplicaConfig, Storage) {
@@ -89,9 +93,9 @@ fn moved() -> ReplicaConfig {
 fn a_controller_adds_itself_to_the_voters_again_and_again() {
     let (config, storage) = joining(&[2, 3]);
     let mut host = following(config, storage);
-    let asked =
-        asked_within(&mut host, 2 * PERIOD_MS, &Response::AddVoter(ErrorCode::RequestTimedOut));
-    let keys: Vec<_> = asked
+    let requested =
+        requests_within(&mut host, 2 * PERIOD_MS, &Response::AddVoter(ErrorCode::RequestTimedOut));
+    let keys: Vec<_> = requested
         .iter()
         .map(|(at, request)| match request {
             Request::AddVoter(add) => (*at, add.voter, add.endpoints.clone()),
@@ -110,32 +114,33 @@ fn a_replica_that_may_not_join_only_fetches() {
         config.can_become_voter = can_become_voter;
         let mut host = following(config, storage);
         assert_eq!(
-            asked_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)),
+            requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)),
             []
         );
     }
     // A voter has joined already.
     let (config, storage) = joining(&[1, 2, 3]);
     let mut host = following(config, storage);
-    assert_eq!(asked_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)), []);
+    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)), []);
     assert!(host.replica.next_deadline().is_some_and(|due| due > host.now), "it does not spin");
 }
 
 #[test]
-fn a_voter_whose_update_is_refused_asks_again() {
+fn a_voter_whose_update_is_refused_retries() {
     let mut control = ControlLog::new(VoterSet::new([1, 2, 3].map(voter)));
     assert_eq!(control.next_read(None, 0, 0), NextRead::Nothing);
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let mut host = following(config(), storage);
     // Kafka terminates on an invalid request.
-    let asked = asked_within(&mut host, PERIOD_MS, &updated(ErrorCode::InvalidRequest, 2, 5));
-    assert_eq!(asked.len(), 1);
+    let requested =
+        requests_within(&mut host, PERIOD_MS, &updated(ErrorCode::InvalidRequest, 2, 5));
+    assert_eq!(requested.len(), 1);
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// KIP-1186, KAFKA-19078: the directory that it had first goes, and then it comes itself.
+/// KIP-1186, KAFKA-19078: its old directory is removed first, and then it is added.
 #[test]
-fn a_controller_with_a_new_disk_takes_the_place_of_what_it_was() {
+fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let old = ReplicaKey { directory_id: DirectoryId::from_u128(0xdead), ..key(1) };
     let mut own = voter(1);
     own.key = old;
@@ -149,10 +154,10 @@ fn a_controller_with_a_new_disk_takes_the_place_of_what_it_was() {
     let mut host = start(config, Storage { control, ..disk(&[]) });
     let removed = Response::RemoveVoter(ErrorCode::None);
     assert_eq!(
-        asked_within(&mut host, PERIOD_MS, &removed),
+        requests_within(&mut host, PERIOD_MS, &removed),
         [(PERIOD_MS, Request::RemoveVoter(old))]
     );
-    // The records come of what it asked for.
+    // The records are the result of its request.
     let (correlation, ..) = host.only_sent();
     let rest = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let content =
@@ -161,9 +166,9 @@ fn a_controller_with_a_new_disk_takes_the_place_of_what_it_was() {
     let body = FetchedRecords { records, ..nothing_fetched(Some(11)) };
     host.respond(correlation, fetched(2, 5, body));
     let added = Response::AddVoter(ErrorCode::None);
-    let asked = asked_within(&mut host, 2 * PERIOD_MS, &added);
-    let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &asked[..] else {
-        panic!("{asked:?}")
+    let requested = requests_within(&mut host, 2 * PERIOD_MS, &added);
+    let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requested[..] else {
+        panic!("{requested:?}")
     };
     assert_eq!((add.voter, &add.endpoints), (key(1), &endpoints(1)));
     assert_eq!(second - first, PERIOD_MS, "as long as it is no voter");
@@ -178,15 +183,15 @@ fn voters_of_the_configuration_are_not_joined() {
     let disk = static_storage(&[2, 3], &[(9, 4)], led_by(2));
     let mut host = start(config, disk);
     let added = Response::AddVoter(ErrorCode::None);
-    assert_eq!(asked_within(&mut host, 3 * PERIOD_MS, &added), []);
+    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &added), []);
 }
 
 /// KAFKA-16534, KAFKA-17751, KAFKA-19605: nor does it wake for it.
 #[test]
 fn a_voter_whose_entry_is_current_sends_no_update() {
     let mut host = start(config(), disk(&[1, 2, 3]));
-    let answer = updated(ErrorCode::None, 2, 5);
-    assert_eq!(asked_within(&mut host, 3 * PERIOD_MS, &answer), []);
+    let response = updated(ErrorCode::None, 2, 5);
+    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &response), []);
 }
 
 /// testFollowerSendsUpdateVoterWhenDifferent.
@@ -209,9 +214,9 @@ fn an_update_waits_for_the_fetch_that_is_on_its_way_and_is_as_good_as_one() {
     host.respond(fetch, fetched(2, 5, nothing_fetched(None)));
     host.tick();
     let (update, to, request) = host.only_sent();
-    let Request::UpdateVoter(asked) = request else { panic!("{request:?}") };
-    assert_eq!((to.id, asked.leader_epoch, asked.voter), (2, 5, key(1)));
-    assert_eq!(asked.endpoints, config.quorum.local_endpoints);
+    let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
+    assert_eq!((to.id, requested.leader_epoch, requested.voter), (2, 5, key(1)));
+    assert_eq!(requested.endpoints, config.quorum.local_endpoints);
     host.after(700);
     assert_eq!(host.sent(), []);
     host.respond(update, updated(ErrorCode::None, 2, 5));
@@ -226,12 +231,12 @@ fn an_update_waits_for_the_fetch_that_is_on_its_way_and_is_as_good_as_one() {
 fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
         let mut host = start(config(), static_disk());
-        let asked = asked_within(&mut host, 3 * PERIOD_MS, &updated(error, 2, 5));
-        assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
+        let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 2, 5));
+        assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
         host.begun(3, 6);
         host.effects.clear();
-        let asked = asked_within(&mut host, 3 * PERIOD_MS, &updated(error, 3, 6));
-        assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
+        let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 3, 6));
+        assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     }
 }
 
@@ -239,8 +244,9 @@ fn a_static_voter_sends_its_update_to_each_leader_once() {
 #[test]
 fn an_update_response_that_names_another_leader_makes_its_follower() {
     let mut host = start(moved(), disk(&[1, 2, 3]));
-    let asked = asked_within(&mut host, PERIOD_MS, &updated(ErrorCode::NotLeaderOrFollower, 3, 6));
-    assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
+    let requested =
+        requests_within(&mut host, PERIOD_MS, &updated(ErrorCode::NotLeaderOrFollower, 3, 6));
+    assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
     let (_, to, request) = host.only_sent();
@@ -251,8 +257,8 @@ fn an_update_response_that_names_another_leader_makes_its_follower() {
 #[test]
 fn a_change_after_the_period_is_sent_after_the_next() {
     let mut host = start(config(), disk(&[1, 2, 3]));
-    let answer = updated(ErrorCode::None, 2, 5);
-    assert_eq!(asked_within(&mut host, PERIOD_MS, &answer), []);
+    let response = updated(ErrorCode::None, 2, 5);
+    assert_eq!(requests_within(&mut host, PERIOD_MS, &response), []);
     let mut moved = voter(1);
     moved.endpoints = endpoints(9);
     let voters = ControlRecord::Voters(VoterSet::new([moved, voter(2), voter(3)]));
@@ -261,13 +267,13 @@ fn a_change_after_the_period_is_sent_after_the_next() {
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let (fetch, ..) = host.only_sent();
     host.respond(fetch, fetched(2, 5, FetchedRecords { records, ..nothing_fetched(None) }));
-    let asked = asked_within(&mut host, PERIOD_MS, &answer);
-    assert!(matches!(asked[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{asked:?}");
+    let requested = requests_within(&mut host, PERIOD_MS, &response);
+    assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }
 
 /// A request to join that gets an expected response is repeated one period after the response.
 #[test]
-fn a_replica_waits_for_what_comes_of_its_request_to_join() {
+fn a_replica_waits_for_the_result_of_its_request_to_join() {
     for (error, wait_ms) in [
         (ErrorCode::None, 4_000),
         (ErrorCode::RequestTimedOut, 4_000),
@@ -279,8 +285,8 @@ fn a_replica_waits_for_what_comes_of_its_request_to_join() {
         config.auto_join = true;
         config.request_timeout_ms = 10_000;
         let mut host = start(config, disk(&[2, 3]));
-        let answer = Response::AddVoter(error);
-        assert_eq!(asked_within(&mut host, PERIOD_MS - 500, &answer), []);
+        let response = Response::AddVoter(error);
+        assert_eq!(requests_within(&mut host, PERIOD_MS - 500, &response), []);
         let (fetch, ..) = host.only_sent();
         host.now = host.now.saturating_add(500);
         host.respond(fetch, fetched(2, 5, nothing_fetched(None)));
@@ -288,13 +294,13 @@ fn a_replica_waits_for_what_comes_of_its_request_to_join() {
         let (join, _, request) = host.only_sent();
         assert!(matches!(request, Request::AddVoter(_)), "{request:?}");
         host.now = host.now.saturating_add(1_000);
-        host.respond(join, answer.clone());
-        // A connection rests for 20 ms.
+        host.respond(join, response.clone());
+        // A connection backs off for 20 ms.
         host.now = host.now.saturating_add(20);
-        let asked = asked_within(&mut host, wait_ms, &answer);
+        let requested = requests_within(&mut host, wait_ms, &response);
         assert!(
-            matches!(asked[..], [(at, Request::AddVoter(_))] if at == wait_ms),
-            "{error}: {asked:?}"
+            matches!(requested[..], [(at, Request::AddVoter(_))] if at == wait_ms),
+            "{error}: {requested:?}"
         );
     }
 }

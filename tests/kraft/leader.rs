@@ -128,7 +128,7 @@ fn times_before_a_clock_that_starts_now_are_described_as_never() {
     assert_eq!(reported.voters[0].last_fetch_timestamp, 7);
 }
 
-/// Kafka takes 0 and before for never.
+/// Kafka treats times up to 0 as never.
 #[test]
 fn a_clock_that_starts_at_0_is_as_good_as_any() {
     let mut quorum = Quorum::new([1, 2, 3]);

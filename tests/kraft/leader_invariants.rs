@@ -1,4 +1,4 @@
-//! What holds of a leader's books after each step, whatever replicas do: one test an invariant.
+//! The invariants of a leader's state under random operations: one test per invariant.
 
 use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER, on_disk};
 use crate::seed::cases;
@@ -20,15 +20,15 @@ const START: i64 = 10;
 /// What happens to a leader.
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many records are appended, and these are the voters then.
+    /// Appends this many records, with these voters.
     Append { records: i64, voters: Option<Vec<ReplicaKey>> },
-    /// All but so many records are flushed.
+    /// Flushes all but this many records.
     Flush { but: i64 },
-    /// A replica fetches so many records before the end.
+    /// A replica fetches from this many records before the end.
     Fetch { replica: ReplicaKey, before_end: i64 },
     /// A replica fetches a snapshot.
     Snapshot { replica: ReplicaKey },
-    /// Time goes by.
+    /// Time passes.
     Wait { ms: i64 },
 }
 

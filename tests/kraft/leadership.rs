@@ -58,14 +58,14 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
 fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    assert_eq!(host.sent().len(), 2, "they have just been told");
+    assert_eq!(host.sent().len(), 2, "they have just been notified");
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
 }
 
 /// Replicas whose fetches are delayed at the leader, and which are silent meanwhile, get
 /// `BeginQuorumEpoch`.
 #[test]
-fn a_fetch_that_waits_is_no_sign_of_life_when_its_time_is_over() {
+fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
     let mut host = known();
     host.serve(&fetch_of(2, (13, 6), 6));
     let mut waiting = fetch_of(2, (13, 6), 6);
@@ -114,8 +114,8 @@ fn a_redirected_fetch_does_not_count_as_a_fetch() {
     for _ in 0..6 {
         host.after(500);
         let replies = host.serve(&fetch_of(2, (99, 6), 6));
-        let [Reply::Fetch(answer)] = &replies[..] else { panic!("{replies:?}") };
-        let diverging = answer.partition.as_ref().and_then(|it| it.body.diverging);
+        let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
+        let diverging = response.partition.as_ref().and_then(|it| it.body.diverging);
         assert_eq!(diverging, (host.kind().0 == Leader).then_some(OffsetAndEpoch::new(13, 6)));
     }
     assert_eq!(host.kind(), (Resigned, 6));
@@ -123,7 +123,7 @@ fn a_redirected_fetch_does_not_count_as_a_fetch() {
 
 /// testLeaderShouldResignLeadershipIfNotGetFetchSnapshotRequestFromMajorityVoters.
 #[test]
-fn a_fetch_of_a_snapshot_is_a_sign_of_life() {
+fn a_snapshot_fetch_counts_for_check_quorum() {
     let run = |by: Option<i32>| {
         let mut host = known();
         host.serve(&fetch_of(2, (13, 6), 6));
@@ -143,7 +143,7 @@ fn a_fetch_of_a_snapshot_is_a_sign_of_life() {
             let random = &mut Least;
             let replica = &mut host.replica;
             replica.handle_fetch_snapshot(request_id, &header(), &request, Some(99), random, now);
-            host.carry_out();
+            host.execute_effects();
         }
         host.tick();
         host.kind().0
@@ -163,10 +163,10 @@ fn a_voter_that_is_removed_may_still_respond() {
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
     host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     host.tick();
     assert_eq!(host.replica.latest_voters().voters.ids().collect::<Vec<_>>(), [1, 2]);
-    let (three, to, _) = begun.last().expect("both were told");
+    let (three, to, _) = begun.last().expect("both were notified");
     assert_eq!(to.id, 3);
     let response = answer(ErrorCode::None, Some(1), 6, ());
     host.respond(*three, Response::BeginQuorumEpoch(response));

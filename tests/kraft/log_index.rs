@@ -1,4 +1,4 @@
-//! Where two logs stand beside each other.
+//! Comparing two logs by their epochs and offsets.
 
 use kafka_coordination::kraft::log::LogPosition::{self, Diverging, Snapshot, Valid};
 use kafka_coordination::kraft::log::{LogIndex, OffsetAndEpoch};
@@ -62,13 +62,13 @@ fn a_leader_that_has_not_written_yet_has_its_epoch_at_the_end() {
     let mut log = log(LogIndex::new(), &[(4, 1)]);
     log.start_epoch(3);
     assert_eq!(log.end(), end(5, 3));
-    // What it would have written is cut off with its epoch.
+    // Its empty epoch is truncated.
     log.truncate_to(5).expect("nothing is committed");
     assert_eq!(log.end(), end(5, 1));
 }
 
 #[test]
-fn a_log_is_cut_where_the_leaders_parts_from_it() {
+fn a_log_is_truncated_where_it_diverges_from_the_leaders() {
     let log = log(LogIndex::new(), &[(4, 1), (9, 3)]);
     for (diverging, expected) in [
         (end(3, 1), 3),
@@ -111,7 +111,7 @@ fn what_is_committed_stays_so() {
 }
 
 #[test]
-fn a_snapshot_that_is_ahead_of_the_log_takes_its_place() {
+fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
     for (snapshot, is_ahead) in [
         (end(10, 3), false),
         (end(7, 3), false),
@@ -152,12 +152,12 @@ fn the_latest_snapshot_is_known() {
 
 /// After a start only the snapshots show what is committed.
 #[test]
-fn what_a_snapshot_has_is_not_cut_off() {
+fn the_log_is_not_truncated_below_a_snapshot() {
     let mut log = with_snapshot(log(LogIndex::new(), &[(4, 1), (9, 3)]), end(5, 1));
     assert_eq!((log.high_watermark(), log.committed_offset()), (0, 5));
     assert!(log.truncate_to(4).is_err());
     log.truncate_to(5).expect("the snapshot ends there");
     assert_eq!(log.end(), end(5, 1));
-    // One that is ahead of the log is still to take its place.
+    // A snapshot that is ahead of the log has yet to replace it.
     assert_eq!(with_snapshot(log, end(20, 4)).committed_offset(), 0);
 }

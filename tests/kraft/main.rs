@@ -2,7 +2,7 @@
 //!
 //! | What | Where |
 //! |---|---|
-//! | one replica, fed by hand | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts` |
+//! | one replica, fed by hand | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts`, `monitoring` |
 //! | one that leads | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
 //! | changes of voters, without a replica | `adding_voters`, `removing_voters`, `updating_voters`, `refused_changes`, `new_leaders`, `upgrade`, `leader` |
 //! | what is written | `voters`, `control_log`, `log_index`, `records`, `format` |
@@ -21,6 +21,8 @@
     reason = "a test program, which fails by panicking"
 )]
 
+#[path = "../support/events.rs"]
+mod events;
 #[path = "../support/replica.rs"]
 mod host;
 #[path = "../support/random.rs"]
@@ -41,6 +43,7 @@ mod leader;
 mod leader_invariants;
 mod leadership;
 mod log_index;
+mod monitoring;
 mod new_leaders;
 mod no_timeouts;
 mod operations;

@@ -1,5 +1,4 @@
-//! Timeouts of nothing, which Kafka's configuration allows: the replica does not turn round and
-//! round in one moment.
+//! Timeouts of zero, which Kafka's config allows: the replica does not spin.
 
 use crate::host::{Host, config, storage};
 use kafka_coordination::ErrorCode;
@@ -9,7 +8,7 @@ use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 /// Calls in one moment that are enough for everything that is due.
 const CALLS: usize = 20;
 
-/// Every choice of the timeouts that a replica has, from nothing up.
+/// Every combination of a replica's timeouts, from zero up.
 fn impatient() -> impl Iterator<Item = ReplicaConfig> {
     let few = [0, 1, 2, 1_000];
     let choices = few.into_iter().flat_map(move |election| {
@@ -37,12 +36,12 @@ fn grant(host: &mut Host) {
         let Request::Vote(vote) = request else { continue };
         let (error, leader_id) = (ErrorCode::None, None);
         let partition = PartitionAnswer { error, leader_id, epoch: vote.epoch, body: true };
-        let answer = Answer { error, partition: Some(partition), nodes: Vec::new() };
-        host.respond(correlation, Response::Vote(answer));
+        let response = Answer { error, partition: Some(partition), nodes: Vec::new() };
+        host.respond(correlation, Response::Vote(response));
     }
 }
 
-/// Lets everything happen that is due, over some time. Gives the roles that the replica had.
+/// Runs the timers for some time. Returns the roles that the replica had.
 fn live(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
     let mut kinds = Vec::new();
     for _ in 0..50 {

@@ -1,4 +1,4 @@
-//! Which peer is asked when, and which responses count. A request takes up to 30 s, and a
+//! Which peer gets a request when, and which responses count. A request takes up to 30 s, and a
 //! connection backs off for 100 ms.
 
 use crate::following::next_fetch;
@@ -49,7 +49,7 @@ fn unknown(epoch: i32) -> ElectionState {
 }
 
 #[test]
-fn bootstrap_servers_are_asked_one_after_another_each_after_its_rest() {
+fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
     let mut host = unattached(2);
     let (first, to) = asks(&mut host);
     assert_eq!(to, -2);
@@ -94,14 +94,14 @@ fn a_response_counts_once() {
 }
 
 #[test]
-fn while_the_leader_is_asked_no_bootstrap_server_is() {
+fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = observer(1, election);
     let (first, to) = asks(&mut host);
     assert_eq!(to, 2);
     waits(&mut host, 30_000);
     host.now = host.now.saturating_add(30_000);
-    // The request has timed out: another node is asked, and then this one again.
+    // The request has timed out: the next goes to another node, and then one to this node again.
     let (second, to) = asks(&mut host);
     assert_eq!(to, -2);
     host.respond(first, fetched(2, 5, nothing_fetched(Some(9))));
@@ -125,8 +125,7 @@ fn a_successful_response_allows_the_next_request_at_once() {
     }
 }
 
-/// A response that brings nothing new is not asked for again at the speed of the network, as Kafka
-/// does.
+/// A response without progress is followed by a backoff. Kafka retries immediately.
 #[test]
 fn a_useless_response_backs_off_the_connection() {
     for response in [not_leader(None, 5), not_leader(None, 4), not_leader(Some(3), 4)] {
@@ -139,24 +138,24 @@ fn a_useless_response_backs_off_the_connection() {
 
 /// testObserverHandleRetryFetchtToBootstrapServer, testObserverHandleRetryFetchToLeader.
 #[test]
-fn an_observer_asks_its_leader_and_a_bootstrap_server_in_turn_and_one_at_a_time() {
+fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     let mut config = config();
     config.request_timeout_ms = 500;
     let disk = storage(&[2, 3], &[(9, 4)], led_by(2));
     let mut host = Host::start(config, disk);
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     let mut correlations = Vec::new();
     host.effects.clear();
     for _ in 0..4 {
         host.tick();
         let (correlation, to, _) = host.only_sent();
-        asked.push(to.id);
+        requested.push(to.id);
         correlations.push(correlation);
         host.after(499);
         assert_eq!(host.sent(), [], "one is on its way");
         host.now = host.now.saturating_add(1);
     }
-    assert_eq!(asked, [2, -2, 2, -2]);
+    assert_eq!(requested, [2, -2, 2, -2]);
     // The bootstrap server's late response is ignored.
     host.respond(correlations[1], not_leader(Some(3), 7));
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
@@ -208,7 +207,7 @@ fn an_observer_that_knows_of_no_voters_follows_whom_a_bootstrap_server_names() {
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 4), Some(3)));
     host.tick();
     let (_, to, _) = host.only_sent();
-    assert_eq!(to, node(3), "the voters do not say where it is, but the answer did");
+    assert_eq!(to, node(3), "its endpoint is in the response, not among the voters");
 }
 
 #[test]
@@ -237,7 +236,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
         };
         let id = host.request_id();
         host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
-        host.carry_out();
+        host.execute_effects();
         assert_eq!(host.kind(), (Follower, 6));
         host.effects.clear();
         host.tick();

@@ -67,7 +67,7 @@ impl Host {
         self.replica.leader_id()
     }
 
-    /// The election states that were persisted since the last look.
+    /// The election states that were persisted since the last poll.
     pub(crate) fn persisted(&self) -> Vec<&ElectionState> {
         let persisted = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Persist(persist) => Some(&persist.election),
@@ -85,7 +85,7 @@ impl Host {
         reported.collect()
     }
 
-    /// What the state machine was given since the last look.
+    /// What the state machine was given since the last poll.
     pub(crate) fn delivered(&self) -> Vec<(i64, i64)> {
         let delivered = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Deliver { from, to } => Some((*from, *to)),
@@ -94,7 +94,7 @@ impl Host {
         delivered.collect()
     }
 
-    /// The requests that were sent since the last look, to whom.
+    /// The requests that were sent since the last poll, to whom.
     pub(crate) fn requests(&self) -> Vec<(i32, &Request)> {
         let sent = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Send { to, request, .. } => Some((to.id, request)),
@@ -116,9 +116,9 @@ impl Host {
 
     pub(crate) fn vote(&mut self, request: &VoteRequest) -> PartitionAnswer<bool> {
         self.effects.clear();
-        self.ask_for_vote(request);
+        self.handle_vote_request(request);
         match self.reply() {
-            Reply::Vote(answer) => answer.partition.clone().expect("it is about the partition"),
+            Reply::Vote(response) => response.partition.clone().expect("it is about the partition"),
             reply => panic!("{reply:?}"),
         }
     }
@@ -131,15 +131,15 @@ impl Host {
         log_end: (i64, i32),
         is_pre_vote: bool,
     ) -> bool {
-        let answer = self.vote(&VoteRequest {
+        let response = self.vote(&VoteRequest {
             voter: Some(key(1)),
             candidate: key(id),
             epoch,
             log_end: OffsetAndEpoch::new(log_end.0, log_end.1),
             is_pre_vote,
         });
-        assert_eq!(answer.error, ErrorCode::None);
-        answer.body
+        assert_eq!(response.error, ErrorCode::None);
+        response.body
     }
 
     /// Replica `leader_id` sends `BeginQuorumEpoch`.
@@ -156,14 +156,14 @@ impl Host {
         self.effects.clear();
         let id = self.request_id();
         self.replica.handle_begin_quorum_epoch(id, &header(), request, &mut Least, self.now);
-        self.carry_out();
-        let answers = self.effects.iter().filter_map(|effect| match effect {
-            ReplicaEffect::Reply { reply: Reply::BeginQuorumEpoch(answer), .. } => Some(answer),
+        self.execute_effects();
+        let responses = self.effects.iter().filter_map(|effect| match effect {
+            ReplicaEffect::Reply { reply: Reply::BeginQuorumEpoch(response), .. } => Some(response),
             _ => None,
         });
-        let answers: Vec<_> = answers.collect();
-        let [answer] = answers[..] else { panic!("{answers:?}") };
-        answer.partition.clone().expect("it is about the partition")
+        let responses: Vec<_> = responses.collect();
+        let [response] = responses[..] else { panic!("{responses:?}") };
+        response.partition.clone().expect("it is about the partition")
     }
 
     /// Replica `leader_id` sends `EndQuorumEpoch` with these preferred successors.
@@ -182,27 +182,27 @@ impl Host {
         };
         let id = self.request_id();
         self.replica.handle_end_quorum_epoch(id, &header(), &request, &mut Least, self.now);
-        self.carry_out();
+        self.execute_effects();
         match self.reply() {
-            Reply::EndQuorumEpoch(answer) => {
-                answer.partition.clone().expect("it is about the partition")
+            Reply::EndQuorumEpoch(response) => {
+                response.partition.clone().expect("it is about the partition")
             }
             reply => panic!("{reply:?}"),
         }
     }
 
-    /// A peer fetches; what it asks for is where a batch starts. Returns the immediate responses.
+    /// A peer fetches from a batch boundary. Returns the immediate responses.
     pub(crate) fn serve(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
         self.serve_within(request, request.log_end.offset)
     }
 
-    /// The same, if the batch that holds what it asks for starts at `base`.
+    /// The same, if the batch that contains the fetch offset starts at `base`.
     pub(crate) fn serve_within(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
         let (random, now) = (&mut Least, self.now);
         self.replica.handle_fetch(id, &header(), request, base, random, now);
-        self.carry_out();
+        self.execute_effects();
         let replies = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply, .. } => Some(reply.clone()),
             _ => None,
@@ -210,15 +210,15 @@ impl Host {
         replies.collect()
     }
 
-    /// Asks for votes, gets those of `voters`, and leads; the start of its epoch is written.
+    /// Wins an election with the votes of `voters`, and writes the start of its epoch.
     pub(crate) fn elect(&mut self, voters: &[i32]) {
         self.after(1_000);
-        for nominee in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
-            assert_eq!(self.kind().0, nominee);
+        for role in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
+            assert_eq!(self.kind().0, role);
             self.tick();
             let epoch = self.kind().1;
             for (correlation, to, _) in self.sent() {
-                if self.kind().0 == nominee && voters.contains(&to.id) {
+                if self.kind().0 == role && voters.contains(&to.id) {
                     self.respond(correlation, voted(true, epoch));
                 }
             }

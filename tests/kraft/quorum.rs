@@ -213,7 +213,7 @@ impl Quorum {
         request
     }
 
-    /// The one probe that is open comes back so.
+    /// Completes the pending probe with this result.
     pub(crate) fn probed(&mut self, outcome: ProbeOutcome) -> Connection {
         let probe = self.probes.pop().expect("a probe is open");
         self.probed_late(probe.id, outcome)
@@ -226,7 +226,7 @@ impl Quorum {
         connection
     }
 
-    /// Time goes by.
+    /// Time passes.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.changes.handle_timeout(&self.leader, self.now);
@@ -237,19 +237,19 @@ impl Quorum {
     pub(crate) fn step_down(&mut self) {
         self.changes.close(&self.leader);
         self.queued.clear();
-        self.carry_out();
+        self.execute_effects();
     }
 
-    /// Executes what is to be done, the append too.
+    /// Executes all effects, including the append.
     fn run(&mut self) {
-        self.carry_out();
+        self.execute_effects();
         if !self.holds_back {
             self.append();
         }
     }
 
-    /// Executes what is to be done; what is to be appended is only queued.
-    pub(crate) fn carry_out(&mut self) {
+    /// Executes all effects, but only queues the append.
+    pub(crate) fn execute_effects(&mut self) {
         while let Some(effect) = self.changes.poll_effect() {
             match effect {
                 ChangeEffect::Probe { id, voter_id, endpoint } => {
@@ -261,7 +261,7 @@ impl Quorum {
                 }
                 ChangeEffect::Answer { request, result, leader } => {
                     let before = self.answers.insert(request.0, Answer { result, leader });
-                    assert_eq!(before, None, "{request:?} was answered before");
+                    assert_eq!(before, None, "{request:?} had a response before");
                 }
                 other => panic!("{other:?}"),
             }
@@ -302,13 +302,13 @@ impl Quorum {
     fn on_high_watermark(&mut self) {
         let log = LogVoters::from(&self.log);
         self.changes.high_watermark_moved(&mut self.leader, log);
-        self.carry_out();
+        self.execute_effects();
     }
 
     /// The error code of a request's response; `None` while it waits.
     pub(crate) fn code(&self, request: RequestId) -> Option<ErrorCode> {
-        let answer = self.answers.get(&request.0)?;
-        Some(answer.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))
+        let response = self.answers.get(&request.0)?;
+        Some(response.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))
     }
 
     pub(crate) fn answer(&self, request: RequestId) -> &Answer {

@@ -1,5 +1,4 @@
-//! Control records, their batches and the control batches of snapshots: bytes, and what is no such
-//! bytes.
+//! Control records, their batches and the control batches of snapshots: valid and malformed bytes.
 
 use crate::quorum::voters;
 use kafka_coordination::Timestamp;
@@ -16,7 +15,7 @@ use kafka_coordination::kraft::voters::{
 };
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+    bytes.iter().fold(String::new(), |string, byte| format!("{string}{byte:02x}"))
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -97,7 +96,7 @@ fn every_prefix_of_a_value_is_refused() {
     assert_eq!(message.encode(2, &mut value), Err(EncodeError::Version { version: 2 }));
 }
 
-// Kafka reserves what a count claims before it looks whether so many elements can follow.
+// Kafka allocates for a count before it checks that the elements can follow.
 #[test]
 fn a_huge_count_takes_no_memory() {
     // 2147483646 voters; as many endpoints of the first; voters of a leader change.
@@ -210,7 +209,7 @@ fn a_number_of_more_than_five_bytes_is_refused() {
 }
 
 #[test]
-fn a_record_that_can_be_read_may_make_no_sense() {
+fn a_well_formed_record_may_be_invalid() {
     let level = bytes("0000000700");
     let read = ControlMessage::decode(&ControlRecordType::KRaftVersion.key(), &level).unwrap();
     let error = InvalidControlRecord::Version(UnknownKRaftVersion { level: 7 });

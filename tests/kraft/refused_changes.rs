@@ -244,7 +244,7 @@ fn the_first_error_is_returned() {
     situation.log.offset = Some(9);
     assert_eq!(codes(&situation).code(), ErrorCode::DuplicateVoter);
 
-    // An update looks at neither level nor voters before the voter is asked.
+    // An update checks neither level nor voters before the voter is probed.
     situation.log = log;
     let none = Endpoints::empty();
     let code =

@@ -13,7 +13,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::{ElectionState, Reply};
 
-/// Hands in one request of each kind. Gives the errors for the whole of each.
+/// Sends one request of each kind. Returns their top-level errors.
 fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
     let vote = |is_pre_vote| VoteRequest {
         voter: Some(key(1)),
@@ -56,14 +56,14 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
             4 => replica.handle_fetch(id, header, &fetch, 10, random, now),
             _ => replica.handle_fetch_snapshot(id, header, &snapshot, Some(9), random, now),
         }
-        host.carry_out();
+        host.execute_effects();
         let (error, is_looked_at) = match host.reply() {
-            Reply::Vote(answer) => (answer.error, answer.partition.is_some()),
-            Reply::BeginQuorumEpoch(answer) | Reply::EndQuorumEpoch(answer) => {
-                (answer.error, answer.partition.is_some())
+            Reply::Vote(response) => (response.error, response.partition.is_some()),
+            Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
+                (response.error, response.partition.is_some())
             }
-            Reply::Fetch(answer) => (answer.error, answer.partition.is_some()),
-            Reply::FetchSnapshot(answer) => (answer.error, answer.partition.is_some()),
+            Reply::Fetch(response) => (response.error, response.partition.is_some()),
+            Reply::FetchSnapshot(response) => (response.error, response.partition.is_some()),
             reply => panic!("{reply:?}"),
         };
         assert_eq!(is_looked_at, error.is_none(), "{request}");
@@ -75,8 +75,8 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
     errors
 }
 
-fn error_of<T>(answer: &Answer<T>) -> ErrorCode {
-    answer.partition.as_ref().map_or(answer.error, |partition| partition.error)
+fn error_of<T>(response: &Answer<T>) -> ErrorCode {
+    response.partition.as_ref().map_or(response.error, |partition| partition.error)
 }
 
 /// testVoteRequestClusterIdValidation and the same of the others.
@@ -105,9 +105,10 @@ fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
     assert_eq!(host.kind(), (Prospective, 5));
 }
 
-/// KAFKA-20895: among five the first in line needs two others, and Kafka's refuse it.
+/// KAFKA-20895: among five voters the preferred successor needs two pre-votes, and Kafka's
+/// followers reject them.
 #[test]
-fn the_first_in_line_gets_the_pre_votes_of_the_others() {
+fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     let disk = || {
         let election = ElectionState::with_elected_leader(5, 2, None, []);
         storage(&[1, 2, 3, 4, 5], &[(9, 4)], election.expect("an id"))
@@ -156,7 +157,7 @@ fn a_replica_without_id_follows_leaders_like_others() {
 }
 
 #[test]
-fn another_leader_of_the_same_epoch_is_sent_away() {
+fn another_leader_of_the_same_epoch_is_rejected() {
     let mut host = Host::follower();
     host.effects.clear();
     let id = host.request_id();
@@ -167,10 +168,10 @@ fn another_leader_of_the_same_epoch_is_sent_away() {
         leader_endpoints: endpoints(3),
     };
     host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     let replies = host.replies();
     assert!(
-        matches!(&replies[..], [Reply::BeginQuorumEpoch(answer)] if error_of(answer) == ErrorCode::InvalidRequest),
+        matches!(&replies[..], [Reply::BeginQuorumEpoch(response)] if error_of(response) == ErrorCode::InvalidRequest),
         "{replies:?}"
     );
     assert_eq!(host.replica.leader_id(), Some(2));
@@ -178,7 +179,7 @@ fn another_leader_of_the_same_epoch_is_sent_away() {
 }
 
 #[test]
-fn a_message_that_names_the_receiver_as_leader_is_sent_away() {
+fn a_message_that_names_the_receiver_as_leader_is_rejected() {
     let mut host = Host::unattached();
     host.effects.clear();
     let id = host.request_id();
@@ -189,17 +190,17 @@ fn a_message_that_names_the_receiver_as_leader_is_sent_away() {
         leader_endpoints: endpoints(1),
     };
     host.replica.handle_end_quorum_epoch(id, &header(), &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     let replies = host.replies();
     assert!(
-        matches!(&replies[..], [Reply::EndQuorumEpoch(answer)] if error_of(answer) == ErrorCode::InvalidRequest),
+        matches!(&replies[..], [Reply::EndQuorumEpoch(response)] if error_of(response) == ErrorCode::InvalidRequest),
         "{replies:?}"
     );
     assert_eq!((host.replica.epoch(), host.replica.fatal()), (5, None));
 }
 
 #[test]
-fn a_vote_request_of_the_receivers_own_id_is_sent_away() {
+fn a_vote_request_of_the_receivers_own_id_is_rejected() {
     let mut host = Host::unattached();
     host.effects.clear();
     let request = VoteRequest {
@@ -209,10 +210,10 @@ fn a_vote_request_of_the_receivers_own_id_is_sent_away() {
         log_end: OffsetAndEpoch::new(10, 4),
         is_pre_vote: false,
     };
-    host.ask_for_vote(&request);
+    host.handle_vote_request(&request);
     let replies = host.replies();
     assert!(
-        matches!(&replies[..], [Reply::Vote(answer)] if error_of(answer) == ErrorCode::InvalidRequest),
+        matches!(&replies[..], [Reply::Vote(response)] if error_of(response) == ErrorCode::InvalidRequest),
         "{replies:?}"
     );
     assert_eq!(host.replica.epoch(), 5);
@@ -232,11 +233,11 @@ fn a_replica_without_id_has_no_vote_to_give() {
         log_end: OffsetAndEpoch::new(10, 4),
         is_pre_vote: false,
     };
-    host.ask_for_vote(&request);
+    host.handle_vote_request(&request);
     assert_eq!(host.replica.fatal(), None);
     let replies = host.replies();
     assert!(
-        matches!(&replies[..], [Reply::Vote(answer)] if answer.partition.as_ref().is_some_and(|vote| !vote.body)),
+        matches!(&replies[..], [Reply::Vote(response)] if response.partition.as_ref().is_some_and(|vote| !vote.body)),
         "{replies:?}"
     );
 }
@@ -253,8 +254,8 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
         let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(1));
         let partition = PartitionAnswer { error, leader_id, epoch, body };
         let nodes = vec![node(1)];
-        let answer = Answer { error: ErrorCode::None, partition: Some(partition), nodes };
-        host.respond(correlation, Response::Fetch(answer));
+        let response = Answer { error: ErrorCode::None, partition: Some(partition), nodes };
+        host.respond(correlation, Response::Fetch(response));
         assert_eq!(host.replica.fatal(), None);
         let state = host.replica.inspect().state();
         assert_eq!((state.kind(), state.epoch()), (Unattached, epoch));
@@ -286,10 +287,10 @@ fn a_snapshot_asked_for_by_the_leader_itself_or_beyond_its_end_is_refused() {
         };
         let (random, now) = (&mut Least, host.now);
         host.replica.handle_fetch_snapshot(id, &header(), &request, Some(100), random, now);
-        host.carry_out();
+        host.execute_effects();
         let replies = host.replies();
         assert!(
-            matches!(&replies[..], [Reply::FetchSnapshot(answer)] if error_of(answer) == expected),
+            matches!(&replies[..], [Reply::FetchSnapshot(response)] if error_of(response) == expected),
             "{replies:?}"
         );
     }
@@ -305,13 +306,13 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         assert_eq!(to, node(2));
         let partition =
             PartitionAnswer { error, leader_id: Some(3), epoch: 5, body: nothing_fetched(None) };
-        let answer =
+        let response =
             Answer { error: ErrorCode::None, partition: Some(partition), nodes: vec![node(3)] };
-        host.respond(correlation, Response::Fetch(answer));
+        host.respond(correlation, Response::Fetch(response));
         assert_eq!(host.replica.fatal(), None);
         let state = host.replica.inspect().state();
         assert_eq!((state.kind(), state.leader_id()), (Follower, Some(2)));
-        // Another node is asked meanwhile, and the leader again after its backoff.
+        // Another node gets a request meanwhile, and the leader again after its backoff.
         host.tick();
         let (correlation, to, _) = host.only_sent();
         assert!(to.id < 0, "{to:?}");

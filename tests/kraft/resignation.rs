@@ -45,7 +45,7 @@ fn ends(host: &Host) -> Vec<(i32, Vec<i32>)> {
 
 /// KAFKA-10677, testResignWillCompleteFetchPurgatory.
 #[test]
-fn a_fetch_that_waits_is_sent_away_while_the_leader_is_still_named() {
+fn a_delayed_fetch_fails_while_the_leader_is_still_named() {
     let mut host = Host::leader();
     host.serve(&fetch_of(2, (13, 6), 6));
     let waiting = FetchRecordsRequest {
@@ -56,8 +56,8 @@ fn a_fetch_that_waits_is_sent_away_while_the_leader_is_still_named() {
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
     assert_eq!(host.kind(), (Resigned, 6));
-    let Reply::Fetch(answer) = host.reply() else { panic!("{:?}", host.effects) };
-    let partition = answer.partition.as_ref().expect("it is about the partition");
+    let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
+    let partition = response.partition.as_ref().expect("it is about the partition");
     assert_eq!(partition.error, ErrorCode::NotLeaderOrFollower);
     assert_eq!((partition.leader_id, partition.epoch), (Some(1), 6));
     assert_eq!(partition.body.high_watermark, None);
@@ -188,13 +188,13 @@ fn a_voter_that_knows_of_no_leader_leaves_when_one_is_found_or_its_time_is_over(
 
 /// KAFKA-17332, KAFKA-17608, testRemoveVoterIsLeader.
 #[test]
-fn a_leader_that_is_removed_hands_on_and_is_an_observer_then() {
+fn a_removed_leader_resigns_and_becomes_an_observer() {
     let mut host = Host::leader();
     host.serve(&fetch_of(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(1) };
     host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     host.tick();
     assert_eq!((host.kind(), host.replica.log().end_offset()), ((Leader, 6), 14));
     assert!(host.replica.is_observer());
@@ -220,8 +220,8 @@ fn a_leader_that_shuts_down_serves_no_fetch() {
     let mut host = Host::leader();
     host.replica.shut_down(5_000, host.now);
     let replies = host.serve(&fetch_of(2, (10, 4), 6));
-    let [Reply::Fetch(answer)] = &replies[..] else { panic!("{replies:?}") };
-    let partition = answer.partition.as_ref().expect("it is about the partition");
+    let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
+    let partition = response.partition.as_ref().expect("it is about the partition");
     assert_eq!((partition.error, partition.leader_id), (ErrorCode::BrokerNotAvailable, Some(1)));
 }
 
@@ -243,7 +243,7 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
     };
     let id = host.request_id();
     host.replica.handle_add_voter(id, &request, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     assert!(matches!(host.only_sent().2, Request::ApiVersions));
     host.replica.shut_down(5_000, host.now);
     host.tick();

@@ -1,4 +1,4 @@
-//! Snapshots: made, handed out, and taken part by part.
+//! Snapshots: created, served, and fetched chunk by chunk.
 
 use crate::host::{Host, config, header, key, node, nothing_fetched, storage, voter};
 use crate::peers::{answer, fetch_of, fetched, led_by, with};
@@ -37,14 +37,14 @@ fn serve(
     host.effects.clear();
     let (id, now) = (host.request_id(), host.now);
     host.replica.handle_fetch_snapshot(id, &header(), request, Some(100), &mut Least, now);
-    host.carry_out();
+    host.execute_effects();
     match host.reply() {
-        Reply::FetchSnapshot(answer) => answer.partition.clone().expect("it is looked at"),
+        Reply::FetchSnapshot(response) => response.partition.clone().expect("it is looked at"),
         reply => panic!("{reply:?}"),
     }
 }
 
-/// A follower that is sent to the snapshot and has asked for its first part.
+/// A follower that was redirected to the snapshot and has requested its first chunk.
 fn downloading() -> (Host, Correlation) {
     let mut host = Host::follower();
     host.now = host.now.saturating_add(1_000);
@@ -92,7 +92,7 @@ fn bytes_from(position: i64, length: usize, size: i64) -> Response {
 /// testFetchSnapshotRequestMissingSnapshot, testFetchSnapshotRequestBootstrapSnapshot,
 /// testFetchSnapshotRequestWithInvalidPosition, testFetchSnapshotRequestWithOlderEpoch and newer.
 #[test]
-fn a_part_that_cannot_be_handed_out_is_refused() {
+fn a_chunk_that_cannot_be_served_is_refused() {
     let (_, snapshot) = leader();
     let at = |position| request(snapshot, position, 10);
     for (request, error) in [
@@ -106,29 +106,29 @@ fn a_part_that_cannot_be_handed_out_is_refused() {
         (FetchSnapshotRequest { leader_epoch: 7, ..at(0) }, ErrorCode::UnknownLeaderEpoch),
     ] {
         let (mut host, _) = leader();
-        let answer = serve(&mut host, &request);
-        assert_eq!(answer.error, error, "{request:?}");
-        assert_eq!((answer.leader_id, answer.epoch), (Some(1), 6));
-        assert_eq!(answer.body.bytes, None);
+        let response = serve(&mut host, &request);
+        assert_eq!(response.error, error, "{request:?}");
+        assert_eq!((response.leader_id, response.epoch), (Some(1), 6));
+        assert_eq!(response.body.bytes, None);
     }
     // testFetchSnapshotRequestAsFollower.
     let mut host = with(led_by(2), &[1, 2, 3]);
     let request = FetchSnapshotRequest { leader_epoch: 5, ..at(0) };
-    let answer = serve(&mut host, &request);
-    assert_eq!((answer.error, answer.leader_id), (ErrorCode::NotLeaderOrFollower, Some(2)));
+    let response = serve(&mut host, &request);
+    assert_eq!((response.error, response.leader_id), (ErrorCode::NotLeaderOrFollower, Some(2)));
 }
 
 /// testFetchSnapshotRequestAsLeader, testPartialFetchSnapshotRequestAsLeader.
 #[test]
-fn parts_of_any_size_make_up_the_snapshot() {
+fn chunks_of_any_size_make_up_the_snapshot() {
     for max_bytes in [1, 7, 50, 99, 100, 101, i32::MAX] {
         let (mut host, snapshot) = leader();
         let mut position = 0;
         while position < 100 {
-            let answer = serve(&mut host, &request(snapshot, position, max_bytes));
-            assert_eq!((answer.error, answer.body.size), (ErrorCode::None, 100));
-            let read = answer.body.bytes.expect("a part");
-            assert_eq!((read.position, answer.body.position), (position, position));
+            let response = serve(&mut host, &request(snapshot, position, max_bytes));
+            assert_eq!((response.error, response.body.size), (ErrorCode::None, 100));
+            let read = response.body.bytes.expect("a part");
+            assert_eq!((read.position, response.body.position), (position, position));
             assert!(read.length > 0 && read.length <= usize::try_from(max_bytes).expect("a size"));
             position += i64::try_from(read.length).expect("a size");
         }
@@ -214,9 +214,9 @@ fn a_snapshot_of_a_former_leader_is_dropped() {
     }
 }
 
-/// testFetchSnapshotResponseFromOlderEpoch; Kafka asks again without a rest.
+/// testFetchSnapshotResponseFromOlderEpoch; Kafka retries without a backoff.
 #[test]
-fn a_part_is_asked_for_again_if_the_leader_does_not_know_the_epoch_yet() {
+fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
     for error in [ErrorCode::UnknownLeaderEpoch, ErrorCode::PositionOutOfRange] {
         let epoch = if error == ErrorCode::UnknownLeaderEpoch { 4 } else { 5 };
         let (mut host, correlation) = downloading();
@@ -283,7 +283,7 @@ fn a_snapshot_is_fetched_with_as_much_as_is_configured_at_a_time() {
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_the_log() {
+fn a_snapshot_replaces_the_log() {
     let (mut host, correlation) = downloading();
     host.respond(correlation, bytes_from(0, 60, 100));
     host.effects.clear();
@@ -299,7 +299,7 @@ fn a_snapshot_takes_the_place_of_the_log() {
     let four = VoterSet::new([1, 2, 3, 4].map(voter));
     let records = vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four)];
     host.replica.snapshot_installed(SNAPSHOT, records, &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     assert!(host.effects.contains(&ReplicaEffect::LoadSnapshot(SNAPSHOT)), "{:?}", host.effects);
     assert_eq!(host.replica.control_log().voters().len(), 4);
     assert_eq!((host.replica.log().start_offset(), host.replica.log().high_watermark()), (50, 50));
@@ -311,7 +311,7 @@ fn a_snapshot_takes_the_place_of_the_log() {
 
 /// Kafka terminates on each of these.
 #[test]
-fn parts_that_were_not_asked_for_are_not_taken() {
+fn chunks_that_were_not_requested_are_ignored() {
     let other = OffsetAndEpoch::new(51, 5);
     let wrong = [
         bytes_from(10, 10, 100),
@@ -330,7 +330,7 @@ fn parts_that_were_not_asked_for_are_not_taken() {
         host.respond(correlation, response);
         assert_eq!(host.effects, []);
         assert_eq!(host.replica.fatal(), None);
-        // The bytes_from is asked for again, once the connection has rested.
+        // The chunk is requested again after the backoff.
         host.after(20);
         let sent = host.sent();
         assert!(
@@ -343,7 +343,7 @@ fn parts_that_were_not_asked_for_are_not_taken() {
     }
 }
 
-/// Kafka loads it, and ends on finding that it cannot take the log's place.
+/// Kafka loads it, and terminates because it cannot replace the log.
 #[test]
 fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
     for snapshot in
@@ -371,7 +371,7 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
 /// The follower has led epoch 4, in which nothing was committed. The earlier leader, which leads
 /// again, has the committed records only in a snapshot. Kafka terminates on this.
 #[test]
-fn a_longer_snapshot_of_an_earlier_epoch_takes_the_place_of_what_was_never_committed() {
+fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
@@ -388,7 +388,7 @@ fn a_longer_snapshot_of_an_earlier_epoch_takes_the_place_of_what_was_never_commi
     );
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(snapshot)), "{:?}", host.effects);
     host.replica.snapshot_installed(snapshot, Vec::new(), &mut Least, host.now);
-    host.carry_out();
+    host.execute_effects();
     assert_eq!(host.replica.log(), &LogIndex::after_snapshot(snapshot));
 }
 
@@ -432,7 +432,7 @@ fn a_snapshot_is_installed_although_its_leader_is_followed_no_more() {
         log_end: SNAPSHOT,
         is_pre_vote: false,
     };
-    host.ask_for_vote(&request);
+    host.handle_vote_request(&request);
     assert_eq!(host.replica.role(), Unattached);
     host.effects.clear();
     host.replica.snapshot_installed(SNAPSHOT, Vec::new(), &mut Least, host.now);

@@ -75,8 +75,8 @@ fn an_observer_never_asks_for_votes() {
     for _ in 0..10 {
         host.after(2_000);
         assert_eq!(host.kind(), (Follower, 5));
-        let asked = host.requests();
-        assert!(matches!(asked[..], [(_, Request::Fetch(_))]), "{asked:?}");
+        let requested = host.requests();
+        assert!(matches!(requested[..], [(_, Request::Fetch(_))]), "{requested:?}");
         host.effects.clear();
     }
 }

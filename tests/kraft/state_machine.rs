@@ -91,7 +91,7 @@ fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned
 /// testLateRegisteredListenerCatchesUp,
 /// testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances.
 #[test]
-fn what_is_committed_is_given_from_the_start_on_as_it_becomes_known() {
+fn committed_records_are_delivered_from_the_start() {
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
@@ -122,7 +122,7 @@ fn a_state_machine_has_one_thing_to_do_at_a_time() {
 
 /// testHandleCommitCallbackFiresInVotedState, testHandleCommitCallbackFiresInCandidateState.
 #[test]
-fn what_was_known_to_be_committed_is_given_without_a_leader_too() {
+fn committed_records_are_delivered_without_a_leader_too() {
     let busy = || {
         let mut host = slow_follower();
         host.fetch(2, nothing_fetched(Some(4)));
@@ -214,7 +214,7 @@ fn a_state_machine_that_reports_its_offset_gets_the_rest() {
 
 /// Records that only the leader has are not delivered to its state machine.
 #[test]
-fn what_is_not_committed_is_not_given() {
+fn uncommitted_records_are_not_delivered() {
     let mut host = Host::leader();
     let records = vec![Bytes::from_static(b"record")];
     host.replica.prepare_append(6, records, host.now).expect("it leads");
@@ -227,7 +227,7 @@ fn what_is_not_committed_is_not_given() {
 
 /// Kafka's continues by one record then, and loses the others of the batch.
 #[test]
-fn a_state_machine_that_took_nothing_is_given_it_again() {
+fn a_delivery_that_was_not_applied_is_repeated() {
     let mut host = slow_follower();
     host.fetch(2, nothing_fetched(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
@@ -242,7 +242,7 @@ fn a_state_machine_that_took_nothing_is_given_it_again() {
 /// A leader that was just elected, or has resigned, reports no high watermark. Records that were
 /// known to be committed are still delivered.
 #[test]
-fn what_was_known_to_be_committed_is_given_by_leaders_too() {
+fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     let mut host = slow_follower();
     host.fetch(2, nothing_fetched(Some(4)));
     host.fetch(2, nothing_fetched(Some(9)));

@@ -168,7 +168,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let add = quorum.add_key(key(4));
     assert_eq!(quorum.code(add), Some(ErrorCode::RequestTimedOut));
     quorum.advance(1_000);
-    // What is refused for another reason takes no place.
+    // A request that is refused for another reason preempts nothing.
     let duplicate = quorum.add_key(key(3));
     assert_eq!(quorum.code(duplicate), Some(ErrorCode::DuplicateVoter));
     assert_eq!(quorum.code(update), None);
@@ -176,7 +176,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let add = quorum.add_key(key(4));
     assert_eq!(quorum.answer(update).result, Err(ChangeError::ChangePending));
     assert_eq!(quorum.answer(update).leader.clone().unwrap().id, LEADER);
-    // The voter asks again, and waits for its turn.
+    // The voter retries, and waits for its turn.
     let update = quorum.update(&update_voter(key(2)));
     assert_eq!(quorum.code(update), Some(ErrorCode::RequestTimedOut));
     let _ = quorum.probed(SUPPORTED);

@@ -23,7 +23,7 @@ impl Quorum {
     ) -> Result<bool, UpgradeError> {
         let log = LogVoters::from(&self.log);
         let upgraded = self.changes.upgrade_version(epoch, level, mode, &mut self.leader, log);
-        self.carry_out();
+        self.execute_effects();
         upgraded
     }
 
@@ -109,7 +109,7 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
             let epoch = quorum.leader.epoch();
             let leader = &mut quorum.leader;
             let _ = quorum.changes.upgrade_version(epoch, *level, *mode, leader, log);
-            quorum.carry_out();
+            quorum.execute_effects();
         }
         Step::Add { id } => {
             let sent = quorum.probes.len();
@@ -187,7 +187,7 @@ fn voters_are_collected_and_then_written_with_the_level() {
 }
 
 #[test]
-fn at_level_0_another_disk_takes_the_place_of_the_first() {
+fn at_level_0_another_disk_replaces_the_first() {
     let mut quorum = Quorum::static_fenced([1, 2]);
     quorum.collect(2);
     let request = quorum.update(&update_voter(on_disk(2, 5)));

@@ -1,5 +1,4 @@
-//! What holds of voter sets, their bytes and their history, whatever is done to them: one test an
-//! invariant.
+//! The invariants of voter sets, their encoding and their history: one test per invariant.
 
 use crate::quorum::{on_disk, voters};
 use crate::seed::cases;
@@ -263,7 +262,7 @@ impl Log {
         self.end()
     }
 
-    /// Has the machine read up to an end.
+    /// Has the state machine read up to an end.
     fn read(&self, machine: &mut ControlLog, end: i64) {
         let latest = self.snapshots.last_key_value();
         let latest = latest.map(|(&end, _)| OffsetAndEpoch::new(end, i32::from(end > 0)));
@@ -309,7 +308,7 @@ enum Event {
     Truncate {
         below_end: i64,
     },
-    /// A snapshot of a leader takes the log's place.
+    /// A leader's snapshot replaces the log.
     Install {
         beyond_end: i64,
         records: Vec<ControlRecord>,

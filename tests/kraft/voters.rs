@@ -10,7 +10,7 @@ use rand_pcg::Pcg64;
 use rand_pcg::rand_core::SeedableRng;
 use std::collections::HashSet;
 
-/// The sets of these two sizes with so many voters in common.
+/// The sets of these two sizes with this many voters in common.
 fn with_common(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
     (voters(0..a), voters((a - common)..(a - common + b)))
 }
@@ -20,7 +20,7 @@ fn tried(a: &VoterSet, b: &VoterSet) -> bool {
     let majorities = |set: &VoterSet| {
         let keys: Vec<_> = set.keys().collect();
         let subsets = (0_u32..1 << keys.len()).map(move |bits| {
-            let chosen = keys.iter().enumerate().filter(move |(place, _)| bits >> place & 1 == 1);
+            let chosen = keys.iter().enumerate().filter(move |(index, _)| bits >> index & 1 == 1);
             chosen.map(|(_, key)| *key).collect::<HashSet<_>>()
         });
         let majority = set.majority();
@@ -35,8 +35,8 @@ fn a_directory_id_is_read_as_kafka_reads_it() {
     let id = DirectoryId::from_u128(0x0007_0000_0000_0000_0065).unwrap();
     let parse = str::parse::<DirectoryId>;
     assert_eq!(id.to_string(), "AAAAAAAAAAcAAAAAAAAAZQ");
-    for text in ["AAAAAAAAAAcAAAAAAAAAZQ", "AAAAAAAAAAcAAAAAAAAAZQ==", "AAAAAAAAAAcAAAAAAAAAZR"] {
-        assert_eq!(parse(text), Ok(id), "{text}");
+    for string in ["AAAAAAAAAAcAAAAAAAAAZQ", "AAAAAAAAAAcAAAAAAAAAZQ==", "AAAAAAAAAAcAAAAAAAAAZR"] {
+        assert_eq!(parse(string), Ok(id), "{string}");
     }
     assert_eq!(parse("AAAAAAAAAAAAAAAAAAAAAA"), Err(ParseDirectoryIdError::Zero));
     assert_eq!(parse("AAAAAAAAAAcAAAAAAAAAZQ="), Err(ParseDirectoryIdError::Length { length: 23 }));

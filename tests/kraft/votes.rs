@@ -30,7 +30,7 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
     for (mut host, claimed) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
         host.tick();
         host.effects.clear();
-        host.ask_for_vote(&request);
+        host.handle_vote_request(&request);
         let [ReplicaEffect::Persist(persist), others @ ..] = &host.effects[..] else {
             panic!("{:?}", host.effects)
         };
@@ -45,7 +45,7 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
 
 /// hashicorp/raft 609: a node that kept requesting votes kept all others from starting an election.
 #[test]
-fn pre_votes_put_no_election_off() {
+fn pre_votes_delay_no_election() {
     let mut host = Host::unattached();
     for ms in [0, 600, 399] {
         host.after(ms);
@@ -73,7 +73,7 @@ fn pre_votes_put_no_election_off() {
 
 /// KAFKA-20895: a follower that had fetched rejected pre-votes although its leader had resigned.
 #[test]
-fn a_leader_that_has_resigned_is_not_defended_against_pre_votes() {
+fn pre_votes_are_granted_after_the_leader_has_resigned() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[1, 2, 3, 4, 5], &[(9, 4)], election));
     host.fetch(2, nothing_fetched(None));
@@ -98,7 +98,7 @@ fn a_leader_that_has_resigned_is_not_defended_against_pre_votes() {
 /// A replica that was made a voter without knowing it decides whether another one is elected when
 /// the leader is gone.
 #[test]
-fn an_observer_does_not_defend_a_leader_that_is_silent() {
+fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], election));
     host.fetch(2, nothing_fetched(None));
@@ -122,8 +122,8 @@ fn a_pre_vote_meant_for_another_replica_is_refused() {
         log_end: OffsetAndEpoch::new(10, 4),
         is_pre_vote: true,
     };
-    let answer = host.vote(&request);
-    assert_eq!((answer.error, answer.body), (ErrorCode::InvalidVoterKey, false));
+    let response = host.vote(&request);
+    assert_eq!((response.error, response.body), (ErrorCode::InvalidVoterKey, false));
 }
 
 /// testGrantVotesWhenShuttingDown.
@@ -151,11 +151,11 @@ fn a_vote_is_durable_before_its_response() {
         log_end: OffsetAndEpoch::new(10, 4),
         is_pre_vote: false,
     };
-    host.ask_for_vote(&request);
-    let place = |wanted: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(wanted);
-    let persisted = place(
+    host.handle_vote_request(&request);
+    let index = |wanted: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(wanted);
+    let persisted = index(
         |effect| matches!(effect, ReplicaEffect::Persist(persist) if persist.election.voted_key() == Some(key(2))),
     );
-    let answered = place(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
+    let answered = index(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
     assert!(persisted.is_some() && persisted < answered, "{:?}", host.effects);
 }

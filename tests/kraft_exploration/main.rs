@@ -5,9 +5,9 @@
 //! logs, votes and fetches are a model.
 //!
 //! The bounds are the number of replicas, of epochs that an election may start and of changes that
-//! a leader takes up. They bound the rest: a log is a first record, one for each election and one
-//! for each change, at most; and a crash, or a leader that is cut off, matters only if an election
-//! follows. Everything that is written is on disk at once.
+//! a leader accepts. They bound the rest: a log has at most a first record, one for each election
+//! and one for each change; and a crash, or a partitioned leader, matters only if an election
+//! follows. Every write is durable at once.
 
 #![allow(
     clippy::indexing_slicing,
@@ -43,8 +43,7 @@ fn explore(bounds: Bounds, recorded: usize) {
     assert!(states >= recorded, "{states} of {recorded} states");
 }
 
-/// What the leaders of a model break that leave out a rule, as far as it goes until the first
-/// break.
+/// The first invariant that a model violates if its leaders omit a rule.
 fn broken(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();

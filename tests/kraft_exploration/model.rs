@@ -10,11 +10,11 @@ use std::hash::{Hash, Hasher};
 pub(crate) struct Bounds {
     /// Replicas: at most five.
     pub(crate) replicas: usize,
-    /// The first so many of them vote at the start.
+    /// The number of initial voters.
     pub(crate) voters: usize,
     /// The last epoch that an election may start, from 1 on.
     pub(crate) epochs: u8,
-    /// Requests that a leader takes up.
+    /// The number of changes that leaders accept.
     pub(crate) requests: u8,
     pub(crate) fault: Fault,
 }
@@ -34,7 +34,7 @@ pub(crate) enum Fault {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Quorum {
     pub(crate) replicas: Vec<Replica>,
-    /// Requests that were taken up.
+    /// The changes that were accepted.
     pub(crate) requests: u8,
     /// What some leader has committed.
     pub(crate) committed: Log,
@@ -49,11 +49,11 @@ pub(crate) enum Action {
     Elect { candidate: usize, granting: u8 },
     /// A replica fetches all that it lacks; the leader learns what it had.
     Fetch { replica: usize, leader: usize },
-    /// A leader takes up a change, and a new voter has caught up with it.
+    /// A leader accepts a change, and a new voter has caught up with it.
     Change { leader: usize, change: Change },
     /// A leader writes what is queued.
     Write { leader: usize },
-    /// The time of a leader's change is over.
+    /// A leader's change times out.
     Expire { leader: usize },
 }
 
@@ -230,9 +230,9 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     is_changed || known != Some(end)
 }
 
-/// By what will happen alone, and the same whichever replicas that were alike at the start play
-/// which part. What a leader keeps and does not decide by, as its check-quorum interval, is left
-/// out.
+/// Hashes only what affects later steps, and is invariant under permutations of replicas that were
+/// alike at the start. State on which a leader does not decide, such as its check-quorum interval,
+/// is omitted.
 impl Hash for Quorum {
     fn hash<H: Hasher>(&self, state: &mut H) {
         crate::symmetry::least(self).hash(state);

@@ -53,7 +53,7 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
 
 fn one_leader(state: &Quorum) -> bool {
     let epochs: Vec<_> = state.leaders().map(|(_, replica)| replica.epoch).collect();
-    (1..epochs.len()).all(|place| !epochs[..place].contains(&epochs[place]))
+    (1..epochs.len()).all(|index| !epochs[..index].contains(&epochs[index]))
 }
 
 /// Voters that follow each other in a log, and those by which the newest leader commits beside the

@@ -56,8 +56,8 @@ impl Replica {
 
     /// The last voters in the log, and where they are.
     pub(crate) fn voters(&self) -> (i64, u8) {
-        let place = self.log.iter().rposition(|entry| entry.voters.is_some()).unwrap();
-        (i64::try_from(place).unwrap(), self.log[place].voters.unwrap())
+        let index = self.log.iter().rposition(|entry| entry.voters.is_some()).unwrap();
+        (i64::try_from(index).unwrap(), self.log[index].voters.unwrap())
     }
 
     /// Whether a candidate with this log may have this replica's vote.

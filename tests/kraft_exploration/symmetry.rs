@@ -8,12 +8,12 @@ use std::sync::LazyLock;
 
 type Bytes = Vec<u8>;
 
-/// The orders of the numbers below 0, 1, 2 and so on.
+/// The permutations of `0..n`, for each `n`.
 static ORDERS: LazyLock<Vec<Vec<Vec<usize>>>> =
     LazyLock::new(|| (0..=REPLICAS).map(orders).collect());
 
-/// The least of the encodings of a state under all ways to rename replicas that were alike at the
-/// start, those that voted and those that did not, by which what each knows comes in order.
+/// The smallest encoding of a state under all permutations of the initial voters and of the initial
+/// observers that sort the replicas by their own state.
 pub(crate) fn least(state: &Quorum) -> Bytes {
     let voters = state.committed[0].voters.unwrap().count_ones() as usize;
     let replicas = state.replicas.iter().enumerate();
@@ -35,7 +35,7 @@ pub(crate) fn least(state: &Quorum) -> Bytes {
     least.unwrap()
 }
 
-/// The orders that sort these.
+/// The permutations that sort these keys.
 fn sorted(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
     let orders = ORDERS[signatures.len()].iter();
     orders.filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
@@ -45,9 +45,9 @@ fn orders(count: usize) -> Vec<Vec<usize>> {
     let mut found = vec![Vec::new()];
     for next in 0..count {
         let insert = |order: &Vec<usize>| {
-            let insert = |place| {
+            let insert = |index| {
                 let mut order = order.clone();
-                order.insert(place, next);
+                order.insert(index, next);
                 order
             };
             (0..=next).map(insert).collect::<Vec<_>>()
@@ -57,7 +57,7 @@ fn orders(count: usize) -> Vec<Vec<usize>> {
     found
 }
 
-/// What a replica knows, whatever it and the others are called.
+/// A replica's state, independent of all replica ids.
 fn signature(id: usize, replica: &Replica) -> Bytes {
     let mut out = vec![replica.epoch, u8::from(replica.leading.is_some())];
     for entry in &replica.log {

@@ -4,11 +4,13 @@
 //! | --- | --- |
 //! | `repairs` | the defects of Kafka that the crate does not have |
 //! | `host_errors` | invalid input, late results and limits |
+//! | `layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | steps, allocations and memory |
 //! | `properties` | the invariants, over random operations |
 //! | `operations` | those operations and invariants, shared with the fuzz target |
 
 #![allow(
+    clippy::expect_used,
     clippy::indexing_slicing,
     clippy::panic,
     clippy::std_instead_of_alloc,
@@ -20,8 +22,14 @@
 mod costs;
 mod host;
 mod host_errors;
+mod layer;
+#[path = "../support/metadata_log.rs"]
+#[allow(dead_code, reason = "no snapshot is loaded here")]
+mod metadata_log;
 mod operations;
 mod properties;
 mod repairs;
+#[path = "../support/replicas.rs"]
+mod replicas;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -1,4 +1,4 @@
-//! One producer for hosts that keep it elsewhere: the decision on its entry, and its bytes.
+//! One producer's entry, for hosts that store it elsewhere: its validation and its bytes.
 
 use crate::log::{data, marker, transactional};
 use kafka_coordination::Timestamp;
@@ -12,7 +12,7 @@ const CLIENT: Circumstances<'_> =
     Circumstances { verify: Verify::Off, ..Circumstances::new(Origin::Client) };
 
 #[test]
-fn a_row_is_read_judged_and_written_back() {
+fn a_row_is_read_validated_and_written_back() {
     let mut row = ProducerEntry::UNKNOWN;
     let first = data(1, 0, 0, 4, 100);
     assert_eq!(judge(&row, &first, &CLIENT), Ok(ProducerVerdict::New));
@@ -51,7 +51,7 @@ fn a_row_is_read_judged_and_written_back() {
     assert_eq!((row.epoch(), row.window().len()), (1, 0));
 }
 
-/// An entry with something of everything.
+/// An entry with every field in use.
 fn full() -> ProducerEntry {
     let batch = |last_sequence, last_offset, offset_delta, timestamp| CachedBatch {
         last_sequence,
@@ -83,7 +83,7 @@ fn the_bytes_of_an_entry_stay_readable() {
 }
 
 #[test]
-fn an_entry_comes_back_from_its_bytes_and_from_no_others() {
+fn an_entry_round_trips_and_other_bytes_are_refused() {
     let bytes = full().to_bytes();
     assert_eq!(ProducerEntry::from_bytes(&bytes), Ok(full()));
     for length in 0..bytes.len() {

@@ -1,4 +1,4 @@
-//! Producers that are forgotten: by age, and at the limit.
+//! Expiration and eviction of producers.
 
 use crate::log::{Fate, Log, data, marker, timed, transactional};
 use core::time::Duration;
@@ -15,7 +15,7 @@ fn aged(expiration_ms: i32) -> ProducerConfig {
 }
 
 #[test]
-fn at_the_bound_those_that_expire_first_make_room() {
+fn at_the_limit_those_that_expire_first_are_evicted() {
     let mut log = Log::bounded(32);
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
@@ -27,7 +27,7 @@ fn at_the_bound_those_that_expire_first_make_room() {
 }
 
 #[test]
-fn among_equals_the_lower_ids_make_room() {
+fn among_equals_the_lower_ids_are_evicted() {
     let mut log = Log::bounded(4);
     for producer in [3, 1, 2, 4, 5, 6] {
         assert_eq!(log.client(&data(producer, 0, 0, 0, producer * 10)), ACCEPTED, "{producer}");
@@ -74,7 +74,7 @@ fn an_append_of_several_batches_keeps_to_the_bound() {
 }
 
 #[test]
-fn a_bound_of_none_is_refused() {
+fn a_limit_of_zero_is_refused() {
     assert!(ProducerConfig::default().with_producers_max(0).is_err());
     assert!(ProducerConfig::default().with_expiration_ms(-1).is_err());
     assert!(ProducerConfig::default().with_transaction_timeout_max_ms(-1).is_err());
@@ -120,7 +120,7 @@ fn forgotten(log: &mut Log) -> Vec<i64> {
 }
 
 #[test]
-fn what_is_forgotten_is_named_whatever_removed_it() {
+fn removed_producers_are_reported_whatever_removed_them() {
     let config = aged(1_000).with_producers_max(3).unwrap().with_forgotten_named(true);
     let mut log = Log::new(config);
     for producer in 0..3 {

@@ -9,7 +9,7 @@ use kafka_coordination::producer::{
     ProducerEntry, ProducerStateError, ProducerStates, ProducerVerdict, Verify,
 };
 
-/// A state with something of everything.
+/// A state with every field in use.
 fn full() -> ExportedProducers {
     let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
     assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 0))), Fate::Accepted);
@@ -29,7 +29,7 @@ fn enter(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateError
 }
 
 #[test]
-fn a_whole_state_enters() {
+fn a_valid_state_is_imported() {
     let state = full();
     let mut states = enter(&state).unwrap();
     assert_eq!(states.export(), state);
@@ -41,7 +41,7 @@ fn a_whole_state_enters() {
 }
 
 #[test]
-fn a_broken_state_does_not() {
+fn a_broken_state_is_not_imported() {
     let refused = |change: fn(&mut ExportedProducers)| {
         let mut state = full();
         change(&mut state);
@@ -83,7 +83,7 @@ fn a_broken_state_does_not() {
 }
 
 #[test]
-fn append_times_leave_and_enter() {
+fn append_times_are_exported_and_imported() {
     let config = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
     let mut states = ProducerStates::new(config.clone());
     let mut append = states.begin(Origin::Client);

@@ -8,7 +8,7 @@ use kafka_coordination::producer::{
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-/// What becomes of a batch.
+/// The outcome of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Accepted,

@@ -77,7 +77,7 @@ fn trust_needs_a_log_without_any_snapshot() {
 }
 
 #[test]
-fn damaged_snapshots_are_passed_over() {
+fn damaged_snapshots_are_skipped() {
     let mut states = listed(&[10, 20, 25]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[10]);
     let expected = [
@@ -140,7 +140,7 @@ fn without_a_snapshot_as_old_as_asked_for_the_oldest_is_loaded() {
 }
 
 #[test]
-fn a_snapshot_that_is_neither_loaded_nor_dropped_is_passed_over() {
+fn a_snapshot_that_is_neither_loaded_nor_dropped_is_skipped() {
     let mut states = listed(&[10]);
     let mut rebuild = states.rebuild([0, 10], 0, 15, MissingSnapshots::Scan, ReloadFrom::Newest);
     assert_eq!(rebuild.next_step(&mut states), Some(RebuildStep::Load(10)));

@@ -9,7 +9,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const ACCEPTED: Fate = Fate::Accepted;
 
 #[test]
-fn tentative_sequences_go_around() {
+fn tentative_sequences_wrap() {
     let mut log = Log::new(ProducerConfig::default());
     let guard = log.verify(1, MAX_SEQUENCE, 0, EpochBump::Unsupported);
     assert_eq!(log.verify(1, 0, 0, EpochBump::Unsupported), guard);

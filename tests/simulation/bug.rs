@@ -1,7 +1,7 @@
-//! What a faulty replica makes of what it gets and gives.
+//! How a planted fault distorts a replica's inputs and effects.
 
 use crate::fault::Fault;
-use crate::flight::Flights;
+use crate::in_flight::Flights;
 use crate::node::{Node, id};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::ControlRecord;
@@ -12,14 +12,14 @@ use kafka_coordination::kraft::voter_changes::majority_end_offset;
 use kafka_coordination::kraft::voters::{VoterNode, VoterSet};
 use kafka_coordination::kraft::{Correlation, ReplicaEffect, ReplicaRole};
 
-/// A request, as a faulty replica takes it.
+/// A request, as a faulty replica interprets it.
 pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
     let replica = node.replica.as_ref().expect("it is up");
     let log_end = replica.log().end();
     match request {
         Request::Vote(vote) if fault == Fault::GrantsToShorterLogs => {
             let VoteRequest { epoch, is_pre_vote, .. } = *vote;
-            // One that is not legal is not looked at.
+            // An invalid request is left unchanged.
             if log_end.epoch < epoch + i32::from(is_pre_vote) {
                 vote.log_end = vote.log_end.max(log_end);
             }
@@ -55,7 +55,7 @@ pub(crate) fn counted(node: &Node) -> Option<i64> {
     majority_end_offset(&mut ends).filter(|end| *end > 0)
 }
 
-/// An answer that the replica does not wait for, as a faulty one takes it: for the answer to what it asks now.
+/// A stale response, which a faulty replica treats as the response to its current request.
 pub(crate) fn late(
     fault: Fault,
     node: &Node,
@@ -65,20 +65,20 @@ pub(crate) fn late(
     let state = node.replica.as_ref()?.inspect().state();
     let mut response = response.clone();
     match &mut response {
-        Response::Vote(answer)
+        Response::Vote(result)
             if fault == Fault::CountsOldVotes && state.kind() == ReplicaRole::Candidate =>
         {
-            let vote = answer.partition.as_mut().filter(|vote| vote.body)?;
+            let vote = result.partition.as_mut().filter(|vote| vote.body)?;
             let out = vote_to(&node.flights, Some(from))?;
             (vote.epoch, vote.leader_id) = (state.epoch(), None);
             Some((out, response))
         }
-        Response::Fetch(answer)
+        Response::Fetch(result)
             if fault == Fault::TakesLateRecords && state.kind() == ReplicaRole::Follower =>
         {
-            let PartitionAnswer { leader_id, epoch, body, .. } = answer.partition.as_mut()?;
+            let PartitionAnswer { leader_id, epoch, body, .. } = result.partition.as_mut()?;
             (*epoch, *leader_id) = (state.epoch(), state.leader_id());
-            // The replica knows by itself what does not continue its log.
+            // The replica itself rejects batches that do not continue its log.
             let end = node.disk.end_offset();
             body.records.retain(|batch| batch.base_offset >= end);
             let mut out = node.flights.iter();
@@ -89,7 +89,7 @@ pub(crate) fn late(
     }
 }
 
-/// A vote that is asked for: of this node, or of anybody.
+/// A vote request: for this node, or for any.
 fn vote_to(flights: &Flights, node: Option<usize>) -> Option<Correlation> {
     let asks = |request: &Request| match request {
         Request::Vote(vote) => {
@@ -101,21 +101,21 @@ fn vote_to(flights: &Flights, node: Option<usize>) -> Option<Correlation> {
     flights.iter().find(|(_, request)| asks(request)).map(|(correlation, _)| correlation)
 }
 
-/// Another vote that one that was granted counts for.
+/// A second voter for which a granted vote is counted.
 pub(crate) fn other_vote(node: &Node, response: &Response) -> Option<Correlation> {
     let state = node.replica.as_ref()?.inspect().state();
-    let Response::Vote(answer) = response else { return None };
-    let is_granted = answer.partition.as_ref().is_some_and(|vote| vote.body);
+    let Response::Vote(result) = response else { return None };
+    let is_granted = result.partition.as_ref().is_some_and(|vote| vote.body);
     if !is_granted || state.kind() != ReplicaRole::Candidate {
         return None;
     }
     vote_to(&node.flights, None)
 }
 
-/// Records that a leader has sent, as a replica takes them that has read this far before.
+/// A leader's records, as seen by a replica that has already read up to this offset.
 pub(crate) fn overlook(node: &mut Node, response: &mut Response) {
-    let Response::Fetch(answer) = response else { return };
-    let Some(partition) = &mut answer.partition else { return };
+    let Response::Fetch(result) = response else { return };
+    let Some(partition) = &mut result.partition else { return };
     for batch in &mut partition.body.records {
         if batch.base_offset >= node.unread_below {
             continue;
@@ -129,7 +129,7 @@ pub(crate) fn overlook(node: &mut Node, response: &mut Response) {
     }
 }
 
-/// An effect, as a faulty node carries it out.
+/// An effect, as a faulty node executes it.
 pub(crate) fn effect(
     fault: Fault,
     node: &mut Node,
@@ -178,8 +178,8 @@ fn with_two_voters(batch: LogBatch, others: &[VoterNode]) -> LogBatch {
     LogBatch { content: BatchContent::Control(records.collect()), ..batch }
 }
 
-/// Whether a leader goes on that has removed itself.
-pub(crate) fn goes_on(node: &Node) -> bool {
+/// Whether a leader that has removed itself keeps leading.
+pub(crate) fn keeps_leading(node: &Node) -> bool {
     let state = node.replica.as_ref().map(|replica| replica.inspect().state());
     let is_to_resign =
         matches!(state, Some(EpochState::Leader(leader)) if leader.is_resignation_requested());

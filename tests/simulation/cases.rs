@@ -1,16 +1,16 @@
 //! The cases of a message and of a start, by what they mean for the epoch and its leader.
 
-/// What a replica starts as, and why: the first that fits.
+/// The initial state of a replica, and why. The first case that fits applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum First {
     /// The log is of a later epoch than what was persisted.
     OfLog,
     /// It led.
     Led,
-    /// It followed a leader whose place is known.
+    /// It followed a leader whose endpoints are known.
     Followed,
-    /// It followed a leader whose place is not known.
-    FollowedSomebody,
+    /// It followed a leader whose endpoints are unknown.
+    FollowedLeader,
     /// It was a candidate.
     Stood,
     /// It voted for another, or is no voter any more.
@@ -19,16 +19,16 @@ pub(crate) enum First {
     Plain,
 }
 
-/// A case of what a message says of the epoch and its leader.
+/// A case of the epoch and the leader in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Row {
-    /// No answer for the partition: the peer is not there.
+    /// No response for the partition: the peer is unreachable.
     Unavailable,
-    /// No answer for the partition, for another reason.
+    /// No response for the partition, for another reason.
     Unanswered,
-    /// A peer knows no pre-votes.
+    /// A peer does not support pre-votes.
     NoPreVotes,
-    /// The leader's endpoints are those of the voters, as the answer has none.
+    /// The leader's endpoints are those of the voters, as the response has none.
     EndpointsOfVoters,
     /// An older epoch.
     OldEpoch,
@@ -40,37 +40,37 @@ pub(crate) enum Row {
     Fenced,
     /// `NOT_LEADER_OR_FOLLOWER`
     NotLeader,
-    /// A success that names the leader, who was not known.
+    /// A success that names a leader that was not known.
     NamesLeader,
-    /// An error that names the leader, who was not known.
+    /// An error that names a leader that was not known.
     FailsAndNamesLeader,
-    /// A leader that was known by its id says where it is.
-    PlacesLeader,
+    /// The endpoints of a leader that was known only by its id.
+    LocatesLeader,
     /// `BROKER_NOT_AVAILABLE`
     BrokerNotAvailable,
     /// `INVALID_VOTER_KEY`
     InvalidVoterKey,
-    /// `INVALID_REQUEST`: Kafka's process ends, the crate's connection rests.
+    /// `INVALID_REQUEST`: Kafka terminates, the crate backs off.
     InvalidRequest,
-    /// A success, which is the handler's own matter.
+    /// A success, which the API's own handler processes.
     Success,
-    /// Any other error, which is the handler's own matter.
+    /// Any other error, which the API's own handler processes.
     OtherError,
-    /// Of a transition that a message may ask for.
+    /// A transition that a message may cause.
     Maybe(Sender, Maybe),
 }
 
-/// Who asks for a transition.
+/// The kind of message that causes a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Sender {
-    /// An answer.
+    /// A response.
     Answer,
     /// `BeginQuorumEpoch` or `EndQuorumEpoch`.
     Request,
 }
 
-/// What a message means for the state. That it contradicts the state no seed has: cluster and leader are sound; see
-/// `tests/kraft/requests.rs`.
+/// What a message means for the state. No seed has a message that contradicts the state; see
+/// `tests/kraft/requests.rs` for those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Maybe {
     /// Newer, with a leader.

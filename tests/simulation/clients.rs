@@ -1,4 +1,5 @@
-//! Those who want something of the cluster: a client that appends, an administrator, and state machines that make snapshots.
+//! The users of the cluster: a client that appends, an administrator, and state machines that take
+//! snapshots.
 
 use crate::cluster::Cluster;
 use crate::disk::Snapshot;
@@ -12,7 +13,7 @@ use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 
-/// What the administrator asks for.
+/// A request of the administrator.
 enum Change {
     Add(usize),
     Remove(ReplicaKey),
@@ -21,14 +22,14 @@ enum Change {
 impl Cluster {
     pub(crate) fn client_append(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.append_every, Event::Append);
-        let Some(place) = self.leader() else { return Ok(()) };
-        let count = 1 + self.dice.below(3);
+        let Some(index) = self.leader() else { return Ok(()) };
+        let count = 1 + self.rng.below(3);
         let values = (0..count).map(|_| {
             self.next_value += 1;
             Bytes::copy_from_slice(&self.next_value.to_be_bytes())
         });
         let values: Vec<_> = values.collect();
-        let (now, node) = (self.now, &mut self.nodes[place]);
+        let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("it leads");
         let epoch = replica.epoch();
@@ -37,35 +38,35 @@ impl Cluster {
             node.prepared.push((last + 1 - count, last));
             replica.schedule_append(clock).expect("it leads");
         }
-        self.settle(place)
+        self.settle(index)
     }
 
     /// Adds or removes a voter, or raises the level of `kraft.version`.
     pub(crate) fn administrator(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.change_every, Event::Change);
-        let Some(place) = self.leader().filter(|_| !self.is_healed) else { return Ok(()) };
-        let (now, node) = (self.now, &mut self.nodes[place]);
+        let Some(index) = self.leader().filter(|_| !self.is_healed) else { return Ok(()) };
+        let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("it leads");
         let voters = replica.control_log().voters().clone();
         if !replica.kraft_version().is_reconfiguration_supported() {
             if self.plan.home == Home::ConfigurationAtFirst {
                 let epoch = replica.epoch();
-                // It is refused until every voter has told of itself.
+                // It is refused until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
                 let upgrade =
                     replica.upgrade_kraft_version(epoch, level, UpgradeMode::Apply, clock);
-                self.note(|_| format!("change  at {place} of kraft.version: {upgrade:?}"));
-                return self.settle(place);
+                self.note(|_| format!("change  at {index} of kraft.version: {upgrade:?}"));
+                return self.settle(index);
             }
             return Ok(());
         }
-        let target = self.dice.below(self.nodes.len());
-        let has_voter = |place: usize| voters.is_voter(&self.nodes[place].key());
-        // A voter that has lost its disk counts for nothing: it goes before anybody else does.
+        let target = self.rng.below(self.nodes.len());
+        let has_voter = |index: usize| voters.is_voter(&self.nodes[index].key());
+        // A voter that has lost its disk is useless, so it is removed first.
         let lost = self
             .wiped
-            .filter(|place| voters.get(self.nodes[*place].id()).is_some() && !has_voter(*place));
+            .filter(|index| voters.get(self.nodes[*index].id()).is_some() && !has_voter(*index));
         let change = match lost {
             Some(lost) => voters.get(self.nodes[lost].id()).map(|voter| Change::Remove(voter.key)),
             None if self.plan.wipes => None,
@@ -74,10 +75,10 @@ impl Cluster {
             }
             None => Some(Change::Add(target)),
         };
-        change.map_or(Ok(()), |change| self.change(place, &change))
+        change.map_or(Ok(()), |change| self.change(index, &change))
     }
 
-    fn change(&mut self, place: usize, change: &Change) -> Result<(), String> {
+    fn change(&mut self, index: usize, change: &Change) -> Result<(), String> {
         let id = RequestId(self.next_request);
         self.next_request += 1;
         let added = match change {
@@ -85,7 +86,7 @@ impl Cluster {
             Change::Remove(_) => None,
         };
         let (now, listeners) = (self.now, self.plan.listeners);
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         let clock = node.clock(now);
         node.owed.insert(id, Owed { sender: None, request: None, since: clock });
         let replica = node.replica.as_mut().expect("it leads");
@@ -108,16 +109,16 @@ impl Cluster {
             (Change::Add(_), None) => return Ok(()),
         };
         let what = if added.is_some() { "added" } else { "removed" };
-        self.note(|_| format!("change  at {place}: {voter} is to be {what}"));
-        self.settle(place)
+        self.note(|_| format!("change  at {index}: {voter} is to be {what}"));
+        self.settle(index)
     }
 
     /// A node makes a snapshot of what its state machine has, and may delete what is before it.
     pub(crate) fn snapshot(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.snapshot_every, Event::Snapshot);
-        let place = self.dice.below(self.nodes.len());
-        let deletes = self.dice.happens(700);
-        let node = &mut self.nodes[place];
+        let index = self.rng.below(self.nodes.len());
+        let deletes = self.rng.happens(700);
+        let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let offset = node.machine.next_offset;
         let Some(epoch) = node.disk.epoch_of_end(offset) else { return Ok(()) };
@@ -131,15 +132,15 @@ impl Cluster {
         let mut records = vec![ControlRecord::KRaftVersion(version)];
         records.extend(voters.map(ControlRecord::Voters));
         let snapshot = Snapshot { control: records, digest: node.machine.digest };
-        self.ledger.snapshot_made(id, &snapshot)?;
+        self.safety.snapshot_made(id, &snapshot)?;
         node.disk.snapshots.insert(id, snapshot);
         if !replica.snapshot_made(id) {
-            return Err(format!("node {place} may make snapshot {id} and may not"));
+            return Err(format!("node {index} may make snapshot {id} and may not"));
         }
         if deletes && replica.delete_before(id) {
             node.disk.delete_before(id);
         }
-        self.note(|_| format!("log     node {place} makes snapshot {id}, deletes: {deletes}"));
+        self.note(|_| format!("log     node {index} makes snapshot {id}, deletes: {deletes}"));
         Ok(())
     }
 }

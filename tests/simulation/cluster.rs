@@ -1,15 +1,15 @@
-//! The cluster, and the order in which things happen to it.
+//! The cluster and its event loop.
 
 use crate::coverage::Coverage;
-use crate::dice::Dice;
 use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
-use crate::flight::Flights;
-use crate::ledger::Ledger;
+use crate::in_flight::Flights;
 use crate::local::{Cause, check_books};
 use crate::node::{Age, Machine, Node, config, key, static_voter, voter};
 use crate::plan::{Home, Plan};
+use crate::rng::Rng;
+use crate::safety::Safety;
 use crate::stuck::{Stuck, why_stuck};
 use crate::transitions::{self, State};
 use kafka_coordination::kraft::inside::EpochState;
@@ -20,18 +20,20 @@ use rand_pcg::Pcg64Mcg;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// Milliseconds in which a leader has to be found when the faults are over: thirty of the longest election time-outs. Of two
-/// candidates the one that does not hear of the other's epochs may lose many rounds.
+/// Milliseconds in which a leader has to be elected after the faults: thirty of the longest
+/// election timeouts. Of two candidates, the one that does not learn the other's epochs may lose
+/// many rounds.
 const ELECTION: i64 = 60_000;
 
-/// Milliseconds in which a cluster goes on that an operator has helped, or that has much to catch up on.
+/// The extra milliseconds for a cluster that an operator has repaired, or that has much to catch up
+/// on.
 const RECOVERY: i64 = 20_000;
-/// How often it is given that much more.
+/// The maximum number of such extensions.
 const MORE_TIME: u32 = 10;
 
-/// What a run has shown.
+/// The results of a run.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct Report {
     pub(crate) commits: u64,
     /// Milliseconds from the end of the faults to that of the run.
     pub(crate) recovery: i64,
@@ -44,58 +46,59 @@ pub(crate) struct Seen {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) plan: Plan,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) events: Events,
     pub(crate) now: i64,
     pub(crate) is_healed: bool,
-    /// Pairs of nodes that do not hear each other, one way.
+    /// One-way network partitions, as pairs of nodes.
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// The node that has lost a disk.
     pub(crate) wiped: Option<usize>,
-    pub(crate) ledger: Ledger,
+    pub(crate) safety: Safety,
     pub(crate) fault: Option<Fault>,
     pub(crate) faulty: usize,
     pub(crate) next_request: u64,
     pub(crate) next_value: u64,
-    /// What is handed to a replica now.
+    /// The input that a replica is handling.
     pub(crate) cause: Cause,
     /// The client's last value when the faults were over.
     pub(crate) last_value_before: Option<u64>,
-    /// The end of the first batch that is known to be committed of those that were appended after the faults.
+    /// The end of the first batch that is known to be committed of those that were appended after
+    /// the faults.
     goal: Option<i64>,
     has_led_since: bool,
-    pub(crate) seen: Seen,
+    pub(crate) seen: Report,
     trace: Option<Vec<String>>,
 }
 
 impl Cluster {
     pub(crate) fn new(seed: u64, fault: Option<Fault>, is_traced: bool) -> Self {
-        let mut dice = Dice::new(seed);
-        let plan = Plan::new(&mut dice);
-        Self::with(plan, dice, fault, is_traced)
+        let mut rng = Rng::new(seed);
+        let plan = Plan::new(&mut rng);
+        Self::with(plan, rng, fault, is_traced)
     }
 
-    pub(crate) fn with(plan: Plan, mut dice: Dice, fault: Option<Fault>, is_traced: bool) -> Self {
+    pub(crate) fn with(plan: Plan, mut rng: Rng, fault: Option<Fault>, is_traced: bool) -> Self {
         transitions::listen();
         let places = 0..plan.voters;
         let voters: VoterSet = if plan.home.is_static() {
             places.map(static_voter).collect()
         } else {
-            places.map(|place| voter(place, plan.listeners_known)).collect()
+            places.map(|index| voter(index, plan.listeners_known)).collect()
         };
         let nodes: Vec<_> =
-            (0..plan.nodes).map(|place| new_node(place, &voters, &plan, &mut dice)).collect();
+            (0..plan.nodes).map(|index| new_node(index, &voters, &plan, &mut rng)).collect();
         let mut cluster = Self {
-            faulty: dice.below(nodes.len()),
+            faulty: rng.below(nodes.len()),
             nodes,
             plan,
-            dice,
+            rng,
             events: Events::default(),
             now: 0,
             is_healed: false,
             cut: BTreeSet::new(),
             wiped: None,
-            ledger: Ledger::new(voters),
+            safety: Safety::new(voters),
             fault,
             next_request: 0,
             next_value: 0,
@@ -103,11 +106,11 @@ impl Cluster {
             last_value_before: None,
             goal: None,
             has_led_since: false,
-            seen: Seen::default(),
+            seen: Report::default(),
             trace: is_traced.then(Vec::new),
         };
         for node in 0..cluster.nodes.len() {
-            let at = cluster.dice.millis(500);
+            let at = cluster.rng.millis(500);
             cluster.events.push(at, Event::Start { node });
         }
         let plan = &cluster.plan;
@@ -119,17 +122,17 @@ impl Cluster {
         cluster
     }
 
-    pub(crate) fn into_seen(self) -> Seen {
+    pub(crate) fn into_report(self) -> Report {
         self.seen
     }
 
-    /// What happened, the last of it last.
+    /// The trace, oldest event first.
     pub(crate) fn trace(&self) -> String {
-        let mut text = format!("{:#?}\n", self.plan);
+        let mut string = format!("{:#?}\n", self.plan);
         for line in self.trace.iter().flatten() {
-            writeln!(text, "{line}").expect("a text takes lines");
+            writeln!(string, "{line}").expect("writing to a string cannot fail");
         }
-        text
+        string
     }
 
     pub(crate) fn note(&mut self, line: impl FnOnce(&Self) -> String) {
@@ -143,7 +146,7 @@ impl Cluster {
         self.fault.filter(|_| node == self.faulty)
     }
 
-    /// Lets happen what happens up to this time, or until the cluster has made progress after the faults.
+    /// Runs events up to this time, or until the cluster has made progress after the faults.
     pub(crate) fn run_until(&mut self, end: i64) -> Result<(), String> {
         while let Some((at, event)) = self.events.pop(end) {
             self.now = at;
@@ -162,10 +165,10 @@ impl Cluster {
         for node in self.nodes.iter().filter(|_| !has_own_books) {
             check_books(node)?;
         }
-        self.ledger.check_kept(&self.nodes)?;
+        self.safety.check_kept(&self.nodes)?;
         self.seen.recovery = self.now - self.plan.healed_at;
-        // An operator's help in one of the ways may uncover another one. Who has a long log to read needs more time, and is given it as
-        // long as it gets on.
+        // Repairing one stuck state may uncover another. A replica with a long log to fetch gets
+        // more time as long as it makes progress.
         let mut before: Option<Vec<i64>> = None;
         for _ in 0..MORE_TIME {
             if self.has_made_progress() {
@@ -191,7 +194,7 @@ impl Cluster {
         Err(format!("no progress to {:?}: {ends:#?}", self.goal))
     }
 
-    /// Why the cluster cannot go on, if all do that can.
+    /// Why the cluster is stuck, if it is.
     fn why_stuck(&self) -> Option<Stuck> {
         why_stuck(&self.nodes).filter(|stuck| match stuck {
             Stuck::Removed(_) | Stuck::Defended(_) => true,
@@ -199,12 +202,12 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn describe(&self, place: usize) -> String {
-        let node = &self.nodes[place];
-        let Some(replica) = &node.replica else { return format!("node {place} is down") };
+    pub(crate) fn describe(&self, index: usize) -> String {
+        let node = &self.nodes[index];
+        let Some(replica) = &node.replica else { return format!("node {index} is down") };
         let state = replica.inspect().state();
         format!(
-            "node {place} {:?} in {} of {:?}, log {}..{} of {} committed to {}, voters {:?}",
+            "node {index} {:?} in {} of {:?}, log {}..{} of {} committed to {}, voters {:?}",
             state.kind(),
             state.epoch(),
             state.leader_id(),
@@ -216,10 +219,11 @@ impl Cluster {
         )
     }
 
-    /// More is committed. A client whose records are, although it sent them after the faults, is served again.
+    /// Records a higher commit. The cluster has recovered once it commits records that were sent
+    /// after the faults.
     pub(crate) fn look_for_goal(&mut self) {
         if let Some(last) = self.last_value_before.filter(|_| self.goal.is_none()) {
-            self.goal = self.ledger.committed_after(last);
+            self.goal = self.safety.committed_after(last);
         }
     }
 
@@ -227,7 +231,8 @@ impl Cluster {
         self.have_made_progress(&[])
     }
 
-    /// Whether, after the faults, every node except these has something that was appended after them.
+    /// Whether, after the faults, every node except these has something that was appended after
+    /// them.
     fn have_made_progress(&self, except: &[usize]) -> bool {
         let Some(goal) = self.goal else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.place)).all(|node| {
@@ -247,7 +252,7 @@ impl Cluster {
         before.iter().zip(now).all(|(before, now)| *now >= goal || now > before)
     }
 
-    /// The nodes that lead, as far as they know, the latest last.
+    /// The nodes that consider themselves leaders, by ascending epoch.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |node: &&Node| {
             let replica = node.replica.as_ref();
@@ -266,7 +271,7 @@ impl Cluster {
         let is_late = self.now - self.plan.healed_at > ELECTION;
         if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
             let states = self.nodes.iter().map(|node| self.describe(node.place));
-            return Err(format!("nobody leads: {:#?}", states.collect::<Vec<_>>()));
+            return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
         }
         Ok(())
     }
@@ -281,7 +286,7 @@ impl Cluster {
             let until = self.nodes[to].paused_until;
             if until > self.now {
                 if matches!(event, Event::Wake { .. }) {
-                    self.nodes[to].woken_at = Some(until);
+                    self.nodes[to].wake_at = Some(until);
                 }
                 self.events.push(until, event);
                 return Ok(());
@@ -312,43 +317,43 @@ impl Cluster {
     }
 }
 
-fn new_node(place: usize, voters: &VoterSet, plan: &Plan, dice: &mut Dice) -> Node {
+fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node {
     let static_voters = if plan.home.is_static() { voters.clone() } else { VoterSet::empty() };
-    let mut disk = Disk::new(key(place), static_voters);
-    if !plan.home.is_static() && (place < plan.voters || !plan.strangers) {
+    let mut disk = Disk::new(key(index), static_voters);
+    if !plan.home.is_static() && (index < plan.voters || !plan.unknown_voters) {
         let version = ControlRecord::KRaftVersion(KRaftVersion::LATEST);
         let control = vec![version, ControlRecord::Voters(voters.clone())];
         disk.snapshots.insert(OffsetAndEpoch::BOOTSTRAP, Snapshot { control, digest: 0 });
     }
-    let skew = dice.millis(plan.skew) - i64::from(plan.skew) / 2;
-    let mut config = config(place, plan.nodes, plan.listeners);
+    let skew = rng.millis(plan.skew) - i64::from(plan.skew) / 2;
+    let mut config = config(index, plan.nodes, plan.listeners);
     config.auto_join = plan.auto_join;
-    config.append_linger_ms = dice.number(30);
-    // Of those that are not old, half are Kafka's if any is.
-    let age = match dice.number(1_000) {
+    config.append_linger_ms = rng.number(30);
+    // If the run has nodes that behave like Kafka, half of those with current versions do.
+    let age = match rng.number(1_000) {
         draw if draw < plan.old && plan.home == Home::Configuration => Age::WithoutDirectories,
         draw if draw < plan.old => Age::WithoutPreVotes,
         draw if draw < plan.old.midpoint(1_000) && plan.old > 0 => Age::Kafkas,
         _ => Age::New,
     };
     Node {
-        place,
+        place: index,
         age,
         config,
         disk,
         lost: None,
         replica: None,
         life: 0,
-        random: Pcg64Mcg::new(u128::from(dice.number(u32::MAX)) << 1 | 1),
+        random: Pcg64Mcg::new(u128::from(rng.number(u32::MAX)) << 1 | 1),
         skew,
-        origin: dice.millis(1_000_000),
+        origin: rng.millis(1_000_000),
         paused_until: 0,
         owed: BTreeMap::new(),
         flights: Flights::default(),
         machine: Machine::default(),
         prepared: Vec::new(),
         received: 0,
-        woken_at: None,
+        wake_at: None,
         state: State { kind: ReplicaRole::Unattached, epoch: 0, leader: None },
         generation: 0,
         shown: None,

@@ -1,4 +1,4 @@
-//! What all seeds together have to come by: every transition that there is, and every case of a message.
+//! What all seeds together have to cover: every transition, and every case of a message.
 
 use crate::cases::{First, Maybe, Row, Sender};
 use crate::transitions::State;
@@ -25,7 +25,7 @@ pub(crate) enum Into {
     AddsVote,
     /// To `Unattached` in the same epoch, whose leader becomes known by its id alone.
     ///
-    /// Kafka has no such transition: its process ends where the crate makes one.
+    /// Kafka has no such transition: it terminates instead.
     LearnsLeader,
 }
 
@@ -39,8 +39,9 @@ const fn cell(from: ReplicaRole, to: ReplicaRole, epochs: Epochs) -> Cell {
 
 /// Every transition that may be made; what is not here is an error.
 ///
-/// Not in the table, though a state's own guards would let it pass, is `Resigned` to `Follower` in the same epoch: a
-/// replica has resigned from an epoch that it led itself, and an epoch has one leader.
+/// Not in the table, though a state's own guards would let it pass, is `Resigned` to `Follower` in
+/// the same epoch: a replica has resigned from an epoch that it led itself, and an epoch has one
+/// leader.
 const CELLS: [Cell; 29] = [
     cell(Unattached, Unattached, Epochs::Higher),
     Cell(Unattached, Into::AddsVote),
@@ -73,7 +74,7 @@ const CELLS: [Cell; 29] = [
     cell(Resigned, Follower, Epochs::Higher),
 ];
 
-/// Those of them that a replica makes that is no voter.
+/// The transitions that an observer makes.
 const OBSERVERS: [Cell; 8] = [
     cell(Unattached, Unattached, Epochs::Higher),
     Cell(Unattached, Into::AddsVote),
@@ -135,7 +136,7 @@ const ROWS: [Row; 17] = [
     Row::NotLeader,
     Row::NamesLeader,
     Row::FailsAndNamesLeader,
-    Row::PlacesLeader,
+    Row::LocatesLeader,
     Row::BrokerNotAvailable,
     Row::InvalidVoterKey,
     Row::InvalidRequest,
@@ -157,13 +158,13 @@ const FIRSTS: [First; 7] = [
     First::OfLog,
     First::Led,
     First::Followed,
-    First::FollowedSomebody,
+    First::FollowedLeader,
     First::Stood,
     First::Voted,
     First::Plain,
 ];
 
-/// Something to see.
+/// A coverage point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Item {
     Transition(Cell),
@@ -183,7 +184,7 @@ impl fmt::Display for Item {
     }
 }
 
-/// How often each was seen.
+/// The hit count of each coverage point.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coverage(HashMap<Item, u64>);
 
@@ -217,18 +218,18 @@ impl Coverage {
         self.0.get(&item).copied().unwrap_or(0)
     }
 
-    /// All that there is to see, with how often it was.
+    /// All coverage points, with their hit counts.
     pub(crate) fn all(&self) -> Vec<(String, u64)> {
         items().map(|item| (item.to_string(), self.seen(item))).collect()
     }
 
-    /// What seeds should have come by, and have not.
+    /// The points that seeds should have covered, and have not.
     pub(crate) fn missed(&self) -> Vec<String> {
         let missed = items().filter(|item| !DIRECTED.contains(item) && self.seen(*item) == 0);
         missed.map(|item| item.to_string()).collect()
     }
 
-    /// What should have been made on purpose, and was not.
+    /// The points that directed scenarios should have covered, and have not.
     pub(crate) fn missed_on_purpose(&self) -> Vec<String> {
         let missed = DIRECTED.iter().filter(|item| self.seen(**item) == 0);
         missed.map(ToString::to_string).collect()
@@ -245,11 +246,13 @@ fn items() -> impl Iterator<Item = Item> {
     cells.chain(rows).chain(FIRSTS.map(Item::Start))
 }
 
-/// What sound clusters do not come by; scenarios make it on purpose.
+/// The points that correct clusters do not reach. Directed scenarios cover them.
 ///
-/// - That the epoch's leader becomes known by its id alone: who knows the leader has its endpoints or finds them among the
-///   voters, and who does not know the voters asks those who do.
-/// - A log of a later epoch than the election state beside it: a host does not lose the one and keep the other.
+/// - The epoch's leader becomes known only by its id: a replica that knows the leader has its
+///   endpoints or finds them among the voters, and one that does not know the voters fetches from
+///   replicas that do.
+/// - A log of a later epoch than the election state beside it: a host does not lose the one and
+///   keep the other.
 const DIRECTED: [Item; 8] = [
     Item::Transition(Cell(Unattached, Into::LearnsLeader)),
     Item::Transition(Cell(Prospective, Into::LearnsLeader)),

@@ -1,11 +1,11 @@
-//! What no seed comes by, or hardly one, made on purpose.
+//! Directed scenarios for cases that seeds reach rarely or never.
 
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
-use crate::dice::Dice;
 use crate::disk::Disk;
 use crate::node::{Age, key};
 use crate::plan::Plan;
+use crate::rng::Rng;
 use crate::stuck::{Stuck, why_stuck};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -17,11 +17,11 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::voters::{Endpoints, VoterSet};
 use kafka_coordination::kraft::{Correlation, ReplicaRole};
 
-/// Who sends everything.
+/// The sender of all messages.
 const PEER: usize = 1;
 
 /// A leader that no voter set names.
-const STRANGER: i32 = 99;
+const UNKNOWN_LEADER: i32 = 99;
 
 struct Scenario {
     cluster: Cluster,
@@ -31,7 +31,7 @@ struct Scenario {
 impl Scenario {
     /// A cluster in which one node is up.
     fn new(node: usize) -> Self {
-        let mut cluster = Cluster::with(Plan::calm(), Dice::new(1), None, false);
+        let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
         cluster.start(node).expect("it starts");
         Self { cluster, node }
     }
@@ -44,10 +44,10 @@ impl Scenario {
         self.cluster.nodes[self.node].state.epoch
     }
 
-    /// The name of a request that the node waits for.
+    /// The id of a request in flight.
     fn asked(&self) -> Correlation {
         let mut flights = self.cluster.nodes[self.node].flights.iter();
-        flights.next().map(|(correlation, _)| correlation).expect("it asks somebody")
+        flights.next().map(|(correlation, _)| correlation).expect("it has a request in flight")
     }
 
     fn ask(&mut self, request: Request) {
@@ -55,14 +55,14 @@ impl Scenario {
         self.cluster.request(PEER, self.node, 0, correlation, request).expect("it is sound");
     }
 
-    /// A leader says that it leads, and not where it is.
+    /// A `BeginQuorumEpoch` without the leader's endpoints.
     fn begin(&mut self, epoch: i32) {
-        let (leader_id, leader_endpoints) = (STRANGER, Endpoints::empty());
+        let (leader_id, leader_endpoints) = (UNKNOWN_LEADER, Endpoints::empty());
         let begin = BeginQuorumEpochRequest { voter: None, leader_id, epoch, leader_endpoints };
         self.ask(Request::BeginQuorumEpoch(begin));
     }
 
-    /// Somebody wants to lead, whose log is too short.
+    /// A vote request of a candidate whose log is too short.
     fn stand(&mut self, epoch: i32) {
         let vote = VoteRequest {
             voter: None,
@@ -82,12 +82,12 @@ impl Scenario {
 
     fn after(&mut self, ms: i64) {
         self.cluster.now += ms;
-        self.cluster.nodes[self.node].woken_at = Some(self.cluster.now);
+        self.cluster.nodes[self.node].wake_at = Some(self.cluster.now);
         self.cluster.wake(self.node).expect("it is sound");
     }
 
     fn coverage(self) -> Coverage {
-        self.cluster.into_seen().coverage
+        self.cluster.into_report().coverage
     }
 }
 
@@ -98,8 +98,8 @@ fn prospective() -> Scenario {
     scenario
 }
 
-/// Leaders that nobody knows where to find, of whom every role hears in every way.
-fn strangers() -> Vec<Scenario> {
+/// Leaders with unknown endpoints, announced to every role by every kind of message.
+fn unknown_voters() -> Vec<Scenario> {
     let mut newer = Scenario::new(0);
     newer.begin(5);
     let mut unattached = Scenario::new(0);
@@ -119,7 +119,7 @@ fn strangers() -> Vec<Scenario> {
     stands.begin(epoch);
 
     let mut told = prospective();
-    let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(STRANGER));
+    let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(UNKNOWN_LEADER));
     let partition = PartitionAnswer { error, leader_id, epoch: told.epoch(), body: false };
     let (error, nodes) = (ErrorCode::None, Vec::new());
     told.answer(Response::Vote(Answer { error, partition: Some(partition), nodes }));
@@ -127,14 +127,14 @@ fn strangers() -> Vec<Scenario> {
     let all = vec![newer, unattached, observer, asks, stands, told];
     for scenario in &all {
         let state = scenario.cluster.nodes[scenario.node].state;
-        assert_eq!((state.kind, state.leader), (ReplicaRole::Unattached, Some(STRANGER)));
+        assert_eq!((state.kind, state.leader), (ReplicaRole::Unattached, Some(UNKNOWN_LEADER)));
     }
     all
 }
 
 /// A node whose election state is lost, and its log is not.
 fn forgetful() -> Scenario {
-    let mut cluster = Cluster::with(Plan::calm(), Dice::new(1), None, false);
+    let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
     let node = &mut cluster.nodes[0];
     let snapshots = std::mem::take(&mut node.disk.snapshots);
     node.disk = Disk::new(node.key(), VoterSet::empty());
@@ -148,12 +148,12 @@ fn forgetful() -> Scenario {
     Scenario { cluster, node: 0 }
 }
 
-/// An observer has heard of a later epoch, and the leader of a calm cluster has not.
+/// An observer is in a later epoch than the leader of a cluster without faults.
 #[test]
 fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
     let observer = 3;
     for (age, is_served) in [(Age::New, true), (Age::WithoutPreVotes, false)] {
-        let mut cluster = Cluster::with(Plan::calm(), Dice::new(1), None, false);
+        let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
         cluster.nodes.iter_mut().for_each(|node| node.age = age);
         cluster.run_until(10_000).expect("it is sound");
         let leader = cluster.leader();
@@ -164,9 +164,9 @@ fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
         let mut cluster = scenario.cluster;
         cluster.run_until(10_050).expect("it is sound");
         assert_eq!(cluster.leader(), leader, "{age:?}: the same replica leads, or leads again");
-        let committed = cluster.ledger.committed();
+        let committed = cluster.safety.committed();
         cluster.run_until(15_000).expect("it is sound");
-        assert!(cluster.ledger.committed() > committed, "{age:?}: the leader commits");
+        assert!(cluster.safety.committed() > committed, "{age:?}: the leader commits");
         let replica = cluster.nodes[observer].replica.as_ref().expect("it is up");
         assert_eq!(replica.log().high_watermark() > committed, is_served, "{age:?}");
         match why_stuck(&cluster.nodes) {
@@ -180,9 +180,9 @@ fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
 }
 
 #[test]
-fn what_no_seed_comes_by_is_made_on_purpose() {
+fn directed_scenarios_cover_what_no_seed_reaches() {
     let mut coverage = Coverage::default();
-    for scenario in strangers().into_iter().chain([forgetful()]) {
+    for scenario in unknown_voters().into_iter().chain([forgetful()]) {
         coverage.add(scenario.coverage());
     }
     let missed = coverage.missed_on_purpose();

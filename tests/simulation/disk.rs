@@ -7,19 +7,19 @@ use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{ElectionState, Persist, Storage};
 use std::collections::BTreeMap;
 
-/// A snapshot: what control records it has, and what the state machine was.
+/// A snapshot: its control records and the state machine's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     pub(crate) control: Vec<ControlRecord>,
     pub(crate) digest: u64,
 }
 
-/// A disk, of which a crash takes what was not flushed.
+/// A disk. A crash loses what was not flushed.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     /// The voters of the configuration.
     static_voters: VoterSet,
-    /// Whose disk it is.
+    /// The replica that owns the disk.
     own_key: ReplicaKey,
     /// As it is read from its file.
     election: Option<ElectionState>,
@@ -66,7 +66,7 @@ impl Disk {
     /// The election state as a replica reads it when it starts.
     fn stored_election(&self, fault: Option<Fault>) -> Option<ElectionState> {
         let stored = self.election.clone()?;
-        // Whose vote it was, the file of a leader does not say.
+        // A leader's file does not record its vote.
         let has_led = stored.leader_id() == Some(self.own_key.id);
         if !has_led || fault != Some(Fault::LeadsAgain) {
             return Some(stored);
@@ -94,7 +94,7 @@ impl Disk {
         self.flushed = self.flushed.max(flushed);
     }
 
-    /// Cuts the log off. Gives where it ends.
+    /// Truncates the log. Returns the new end offset.
     pub(crate) fn truncate(&mut self, end_offset: i64) -> i64 {
         self.log.retain(|batch| batch.last_offset < end_offset);
         self.flushed = self.flushed.min(self.log.len());
@@ -105,17 +105,17 @@ impl Disk {
         self.start_offset
     }
 
-    /// Where a crash may not cut.
+    /// The offset below which a crash loses nothing.
     pub(crate) fn flushed_end(&self) -> i64 {
         self.log.get(self.flushed).map_or_else(|| self.end_offset(), |batch| batch.base_offset)
     }
 
-    /// Batches that a crash may take.
+    /// The number of batches that a crash may lose.
     pub(crate) fn unflushed(&self) -> usize {
         self.log.len() - self.flushed
     }
 
-    /// A crash takes so many batches.
+    /// A crash loses this many batches.
     pub(crate) fn lose(&mut self, batches: usize) {
         let kept = self.log.len() - batches;
         self.log.truncate(kept);
@@ -147,8 +147,8 @@ impl Disk {
 
     /// The batch that holds an offset.
     pub(crate) fn batch_at(&self, offset: i64) -> Option<&LogBatch> {
-        let place = self.log.partition_point(|batch| batch.last_offset < offset);
-        self.log.get(place).filter(|batch| batch.base_offset <= offset)
+        let index = self.log.partition_point(|batch| batch.last_offset < offset);
+        self.log.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
     /// Whether a batch ends there, and in which epoch.
@@ -157,7 +157,8 @@ impl Disk {
         Some(batch.epoch)
     }
 
-    /// What a replica finds that starts on this disk. A log that ends before the latest snapshot starts at its end.
+    /// The state that a replica recovers from this disk. A log that ends before the latest snapshot
+    /// starts at the snapshot's end.
     pub(crate) fn open(&mut self, fault: Option<Fault>) -> Storage {
         let epoch = self.log.last().map_or(0, |batch| batch.epoch);
         let end = OffsetAndEpoch::new(self.end_offset(), epoch);
@@ -179,13 +180,13 @@ impl Disk {
         Storage { election: self.stored_election(fault), control: self.control_log(fault), log }
     }
 
-    /// What the control records of the disk say.
+    /// The control records on the disk.
     pub(crate) fn control_log(&self, fault: Option<Fault>) -> ControlLog {
         let mut control = ControlLog::new(self.static_voters.clone());
         let latest = self.snapshots.last_key_value();
         let mut from = 0;
         if let Some((id, snapshot)) = latest.filter(|(id, _)| id.offset >= self.start_offset) {
-            // Of what the log has as well the log is read.
+            // Where the log and the snapshot overlap, the log is read.
             from = id.offset;
             control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is sound");
         }
@@ -194,11 +195,11 @@ impl Disk {
             let records = control_records(batch).unwrap_or_default();
             records.iter().any(|record| matches!(record, ControlRecord::Voters(_)))
         });
-        for (place, batch) in self.log.iter().enumerate() {
+        for (index, batch) in self.log.iter().enumerate() {
             if batch.base_offset < from {
                 continue;
             }
-            let is_overlooked = fault == Some(Fault::StaleVoters) && last_voters == Some(place);
+            let is_overlooked = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
             let records = control_records(batch).filter(|_| !is_overlooked);
             let read = match records {
                 Some(records) => control.on_control_batch(batch.base_offset, records),

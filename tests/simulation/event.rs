@@ -1,4 +1,4 @@
-//! What happens, and when.
+//! Events and their queue.
 
 use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::message::{Request, Response};
@@ -11,7 +11,7 @@ pub(crate) enum Event {
     Wake { node: usize },
     /// A request arrives.
     Request { from: usize, to: usize, life: u64, correlation: Correlation, request: Request },
-    /// A response arrives, at the life of the node that asked.
+    /// A response arrives, for the incarnation of the node that sent the request.
     Response { from: usize, to: usize, life: u64, correlation: Correlation, response: Response },
     /// A node's log is durable up to here.
     Flushed { node: usize, life: u64, end_offset: i64 },
@@ -21,9 +21,9 @@ pub(crate) enum Event {
     Fault,
     /// The client appends.
     Append,
-    /// Somebody changes voters.
+    /// The administrator changes voters.
     Change,
-    /// Somebody makes a snapshot.
+    /// A node takes a snapshot.
     Snapshot,
     /// The faults are over.
     Heal,

@@ -1,17 +1,18 @@
 //! Faults that are planted in one node, to see that the simulation finds them.
 //!
-//! The crate has no hooks for them. A fault of a rule of the crate is made at the border between replica and host: a
-//! message, an effect or an input is rewritten to what a replica without that rule would have sent, asked for or taken.
+//! The crate has no hooks for them. A fault in a rule of the crate is injected between replica and
+//! host: a message, an effect or an input is rewritten to what a replica without that rule would
+//! have sent, requested or accepted.
 
 /// What a faulty node does wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    // Of the host.
+    // Faults of the host.
     /// Election states are not made durable.
     VoteNotPersisted,
-    /// The log is said to be durable when it is not.
-    FlushLies,
-    /// The log is not cut off when it has to be.
+    /// The log is reported as flushed when it is not.
+    FalseFlush,
+    /// The log is not truncated when it has to be.
     NotTruncated,
     /// The last voters in the log are overlooked at the start.
     StaleVoters,
@@ -20,7 +21,7 @@ pub(crate) enum Fault {
     /// A snapshot is taken, and the log before it kept.
     SnapshotKeepsLog,
 
-    // Of votes.
+    // Faults of votes.
     /// Every vote that is refused is granted.
     AlwaysGrants,
     /// Votes are granted to shorter logs.
@@ -29,38 +30,40 @@ pub(crate) enum Fault {
     CountsVotesTwice,
     /// A vote of an earlier epoch counts.
     CountsOldVotes,
-    /// A leader that restarts stands in the epoch that it led.
+    /// A leader that restarts is a candidate in the epoch that it led.
     LeadsAgain,
 
-    // Of what is committed.
-    /// Followers are told that more is committed than is.
+    // Faults of commits.
+    /// Followers receive too high a high watermark.
     HighWatermarkAhead,
-    /// A fetch is taken for one from a later offset.
+    /// A fetch is counted with a later offset.
     FetchCountsForMore,
     /// What an observer has fetched counts.
     ObserversCount,
     /// What a voter has fetched counts, though it has lost its disk since.
     OtherDirectoryCounts,
-    /// A leader counts who has records of earlier epochs before it has one of its own.
+    /// A leader commits records of earlier epochs before one of its own.
     CommitsByCount,
-    /// A log is cut off below what is committed.
+    /// A log is truncated below the high watermark.
     TruncatesCommitted,
     /// The state machine is given more than what is committed.
     DeliversUncommitted,
 
-    // Of who is told what.
-    /// An answer counts that was given to an earlier question.
+    // Other faults.
+    /// A response to an earlier request counts.
     TakesLateRecords,
-    /// After a truncation control records are not read where the log was read before (as Kafka does).
+    /// After a truncation control records are not read where the log was read before (as Kafka
+    /// does).
     OverlooksVoters,
-    /// A change adds a second voter that nobody asked for.
+    /// A change adds a second voter that was not requested.
     TwoVotersAtOnce,
-    /// A leader that removed itself goes on to lead.
-    RemovedLeaderGoesOn,
+    /// A leader that removed itself keeps leading.
+    RemovedLeaderStays,
 }
 
 impl Fault {
-    /// Whether books that differ from the disk are the fault itself: it is to be found by what comes of it.
+    /// Whether the fault makes the replica's log index differ from the disk. It has to be found by
+    /// its consequences.
     pub(crate) const fn is_in_the_books(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! What a replica is told: time, messages, outcomes, and that it starts or is no more.
+//! The inputs of a replica: time, messages, I/O results, starts and crashes.
 
 use crate::bug;
 use crate::cases::First;
@@ -6,11 +6,11 @@ use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::fault::Fault;
-use crate::flight::{Expectation, Flights};
+use crate::in_flight::{Expectation, Flights};
 use crate::local::Cause;
-use crate::meaning::{self, Meaning};
-use crate::message::hand_in;
+use crate::message::deliver;
 use crate::node::{Machine, Node, Owed, directory};
+use crate::prediction::{self, Prediction};
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Resigned, Unattached};
@@ -20,9 +20,9 @@ use kafka_coordination::kraft::{Correlation, ElectionState, Replica, ReplicaEffe
 use kafka_coordination::{ErrorCode, Monotonic};
 
 impl Cluster {
-    pub(crate) fn start(&mut self, place: usize) -> Result<(), String> {
-        let fault = self.fault_of(place);
-        let (now, node) = (self.now, &mut self.nodes[place]);
+    pub(crate) fn start(&mut self, index: usize) -> Result<(), String> {
+        let fault = self.fault_of(index);
+        let (now, node) = (self.now, &mut self.nodes[index]);
         if node.replica.is_some() {
             return Ok(());
         }
@@ -36,36 +36,37 @@ impl Cluster {
         let clock = node.clock(now);
         let (first, state) = first_state(node, &storage);
         let replica = Replica::start(node.config.clone(), storage, &mut node.random, clock);
-        let replica = replica.map_err(|error| format!("node {place} does not start: {error}"))?;
+        let replica = replica.map_err(|error| format!("node {index} does not start: {error}"))?;
         // The start itself may make transitions.
         (node.state, node.generation, node.shown) = (state, 0, None);
         node.replica = Some(replica);
         self.seen.coverage.start(first);
-        self.note(|cluster| format!("start   {}", cluster.describe(place)));
-        self.settle(place)
+        self.note(|cluster| format!("start   {}", cluster.describe(index)));
+        self.settle(index)
     }
 
-    pub(crate) fn crash(&mut self, place: usize) -> Result<(), String> {
-        let fault = self.fault_of(place);
-        let (dice, node) = (&mut self.dice, &mut self.nodes[place]);
+    pub(crate) fn crash(&mut self, index: usize) -> Result<(), String> {
+        let fault = self.fault_of(index);
+        let (rng, node) = (&mut self.rng, &mut self.nodes[index]);
         if node.replica.take().is_none() {
             return Ok(());
         }
-        let mut lost = dice.below(node.disk.unflushed() + 1);
+        let mut lost = rng.below(node.disk.unflushed() + 1);
         if fault == Some(Fault::LosesLastBatch) {
             lost = (node.disk.unflushed() + 1).min(node.disk.log.len());
         }
         node.disk.lose(lost);
-        let down = dice.millis(3_000);
+        let down = rng.millis(3_000);
         let at = if self.is_healed { self.now } else { self.now + down };
-        self.events.push(at, Event::Start { node: place });
-        self.note(|_| format!("crash   node {place}, {lost} batches lost"));
-        self.ledger.check_kept(&self.nodes)
+        self.events.push(at, Event::Start { node: index });
+        self.note(|_| format!("crash   node {index}, {lost} batches lost"));
+        self.safety.check_kept(&self.nodes)
     }
 
-    /// A node loses its disk, and gets another one. The voters can do without it, and no other change is under way.
-    pub(crate) fn wipe(&mut self, place: usize) -> Result<(), String> {
-        let key = self.nodes[place].key();
+    /// A node loses its disk, and gets another one. The voters can do without it, and no other
+    /// change is in progress.
+    pub(crate) fn wipe(&mut self, index: usize) -> Result<(), String> {
+        let key = self.nodes[index].key();
         let can_be_spared = |node: &Node| {
             let control = node.disk.control_log(None);
             let voters = control.voters();
@@ -74,26 +75,26 @@ impl Cluster {
         if self.wiped.is_some() || !self.nodes.iter().all(can_be_spared) {
             return Ok(());
         }
-        self.crash(place)?;
-        self.wiped = Some(place);
-        let node = &mut self.nodes[place];
+        self.crash(index)?;
+        self.wiped = Some(index);
+        let node = &mut self.nodes[index];
         node.lost = Some((key, node.disk.flushed_end()));
-        node.config.quorum.local_directory_id = directory(place, 1);
+        node.config.quorum.local_directory_id = directory(index, 1);
         node.disk = Disk::new(node.key(), VoterSet::empty());
-        self.note(|_| format!("disk    node {place} has another one"));
-        self.ledger.check_kept(&self.nodes)
+        self.note(|_| format!("disk    node {index} has another one"));
+        self.safety.check_kept(&self.nodes)
     }
 
-    pub(crate) fn wake(&mut self, place: usize) -> Result<(), String> {
-        let (now, node) = (self.now, &mut self.nodes[place]);
-        if node.woken_at != Some(now) {
+    pub(crate) fn wake(&mut self, index: usize) -> Result<(), String> {
+        let (now, node) = (self.now, &mut self.nodes[index]);
+        if node.wake_at != Some(now) {
             return Ok(());
         }
-        node.woken_at = None;
+        node.wake_at = None;
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         replica.handle_timeout(&mut node.random, clock);
-        self.settle(place)
+        self.settle(index)
     }
 
     pub(crate) fn request(
@@ -115,21 +116,21 @@ impl Cluster {
             bug::request(fault, node, &mut request);
         }
         if matches!(request, Request::EndQuorumEpoch(_)) {
-            self.cause = Cause::LeaderAnswers;
+            self.cause = Cause::LeaderResponds;
         }
-        let meaning = meaning::of_request(node, &request);
+        let prediction = prediction::of_request(node, &request);
         let id = RequestId(self.next_request);
         self.next_request += 1;
-        let answer = hand_in(node, id, &request, age, now);
+        let response = deliver(node, id, &request, age, now);
         let since = node.clock(now);
         let owed = Owed { sender: Some((from, life, correlation)), request: Some(request), since };
-        match answer {
-            Some(answer) => self.respond(to, from, life, correlation, &answer),
+        match response {
+            Some(response) => self.respond(to, from, life, correlation, &response),
             None => {
                 node.owed.insert(id, owed);
             }
         }
-        self.understood(to, &meaning)?;
+        self.understood(to, &prediction)?;
         if fault == Some(Fault::CommitsByCount)
             && let Some(offset) = bug::counted(&self.nodes[to])
         {
@@ -155,20 +156,20 @@ impl Cluster {
         if fault == Some(Fault::OverlooksVoters) {
             bug::overlook(node, &mut response);
         }
-        let leader_answers = matches!(
+        let leader_responds = matches!(
             response,
             Response::Fetch(_) | Response::FetchSnapshot(_) | Response::UpdateVoter { .. }
         );
-        if leader_answers {
-            self.cause = Cause::LeaderAnswers;
+        if leader_responds {
+            self.cause = Cause::LeaderResponds;
         }
         let node = &mut self.nodes[to];
         match node.flights.answered(correlation, clock, timeout_ms) {
             Expectation::Yes(request) => {
-                let meaning = meaning::of_answer(node, &request, &response);
+                let prediction = prediction::of_response(node, &request, &response);
                 let again = response.clone();
                 node.take(correlation, response, clock);
-                self.understood(to, &meaning)?;
+                self.understood(to, &prediction)?;
                 let node = &mut self.nodes[to];
                 if fault == Some(Fault::CountsVotesTwice)
                     && let Some(other) = bug::other_vote(node, &again)
@@ -191,43 +192,43 @@ impl Cluster {
                 let entered = transitions::take();
                 let is_moved = replica.next_deadline() != before || !entered.is_empty();
                 if is_moved || replica.poll_effect().is_some() {
-                    return Err(format!("node {to} takes an answer that it does not wait for"));
+                    return Err(format!("node {to} accepts a stale response"));
                 }
             }
         }
         self.settle(to)
     }
 
-    /// A message has been handed in: the replica has done what it had to.
-    fn understood(&mut self, place: usize, meaning: &Meaning) -> Result<(), String> {
-        meaning.rows.iter().for_each(|row| self.seen.coverage.message(*row));
-        let entered = self.observe(place)?;
-        if meaning.forecast.is_met(&entered) {
+    /// Checks a replica's state after it has handled a message.
+    fn understood(&mut self, index: usize, prediction: &Prediction) -> Result<(), String> {
+        prediction.rows.iter().for_each(|row| self.seen.coverage.message(*row));
+        let entered = self.observe(index)?;
+        if prediction.forecast.is_met(&entered) {
             return Ok(());
         }
-        Err(format!("node {place} enters {entered:?}, but {meaning:?}"))
+        Err(format!("node {index} enters {entered:?}, but {prediction:?}"))
     }
 
     pub(crate) fn flushed(
         &mut self,
-        place: usize,
+        index: usize,
         life: u64,
         end_offset: i64,
     ) -> Result<(), String> {
-        let fault = self.fault_of(place);
-        let (now, node) = (self.now, &mut self.nodes[place]);
+        let fault = self.fault_of(index);
+        let (now, node) = (self.now, &mut self.nodes[index]);
         if node.life != life {
             return Ok(());
         }
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        // What was cut off meanwhile is not made durable.
+        // Records that were truncated meanwhile are not made durable.
         let end_offset = end_offset.min(node.disk.end_offset());
-        if fault != Some(Fault::FlushLies) {
+        if fault != Some(Fault::FalseFlush) {
             node.disk.flush(end_offset);
         }
         replica.flushed(end_offset, &mut node.random, clock);
-        self.settle(place)
+        self.settle(index)
     }
 }
 
@@ -238,7 +239,7 @@ impl Node {
     }
 }
 
-/// What a replica has to start as, from what is on its disk.
+/// The expected initial state of a replica, from its disk.
 fn first_state(node: &Node, storage: &Storage) -> (First, State) {
     let epoch_of_log = storage.log.last_fetched_epoch();
     let stored = storage.election.as_ref();
@@ -253,7 +254,7 @@ fn first_state(node: &Node, storage: &Storage) -> (First, State) {
     match (leader, voted) {
         (Some(leader), _) if leader == key.id => (First::Led, state(Resigned, Some(leader))),
         (Some(leader), _) if voters.endpoints(leader).is_empty() => {
-            (First::FollowedSomebody, state(Unattached, Some(leader)))
+            (First::FollowedLeader, state(Unattached, Some(leader)))
         }
         (Some(leader), _) => (First::Followed, state(Follower, Some(leader))),
         (None, Some(voted)) if voted.matches(&key) && voters.is_voter(&key) => {

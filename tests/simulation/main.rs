@@ -1,15 +1,17 @@
 //! Whole clusters of replicas on a virtual clock, network and disk, under faults of all kinds.
 //!
-//! One seed is one run: equal seeds give equal runs. After every event the invariants of [`ledger`] and [`local`] are held
-//! against the cluster; when the faults are over, it has to make progress within a bound, in the cases of [`stuck`] with the
-//! help of an [`operator`]. All seeds together have to come by everything that is listed in [`coverage`].
+//! One seed is one run: equal seeds give equal runs. After every event the invariants of [`safety`]
+//! and [`local`] are checked. After the faults the cluster has to make progress within a bound, in
+//! the cases of [`stuck`] with the help of an [`operator`]. All seeds together have to cover
+//! everything in [`coverage`].
 //!
-//! - `SIMULATION_SEEDS=100000` runs so many seeds instead of the default.
+//! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
 //! - `SIMULATION_FIRST_SEED=5000` starts at that seed, instead of one that follows from
 //!   `PROPTEST_RNG_SEED`, or 0.
 //! - `SIMULATION_SEED=17` runs that one and prints its trace.
 //!
-//! A seed that fails does not end the run: each is named when it fails, and the first one is explained at the end.
+//! A seed that fails does not end the run: each is named when it fails, and the first one is
+//! explained at the end.
 
 #![allow(
     clippy::expect_used,
@@ -25,22 +27,22 @@ mod cases;
 mod clients;
 mod cluster;
 mod coverage;
-mod dice;
 mod directed;
 mod disk;
 mod event;
 mod fault;
-mod flight;
 mod host;
+mod in_flight;
 mod inputs;
-mod ledger;
 mod local;
-mod meaning;
 mod message;
 mod network;
 mod node;
 mod operator;
 mod plan;
+mod prediction;
+mod rng;
+mod safety;
 #[path = "../support/seed.rs"]
 mod seed;
 mod stuck;
@@ -48,23 +50,23 @@ mod transitions;
 mod world;
 mod writes;
 
-use cluster::{Cluster, Seen};
+use cluster::{Cluster, Report};
 use coverage::Coverage;
 use fault::Fault;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Seeds that are run if nobody says how many.
+/// The default number of seeds.
 const SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 
-/// Seeds that come by everything; fewer may not.
+/// The number of seeds that reach full coverage; fewer may not.
 const SEEDS_TO_COVER: u64 = 2_000;
 
-/// At most so many of 1,000 clusters need an operator. About 40 do, and the bound is five
+/// At most this many of 1,000 clusters need an operator. About 40 do, and the bound is five
 /// standard deviations of a run of [`SEEDS_TO_COVER`] above that.
 const STUCK_PER_THOUSAND: u64 = 63;
 
-/// Milliseconds in which so many percent of the other clusters have a leader after the faults.
-/// They take about 1,500 and 3,800.
+/// Percentiles of the milliseconds until the other clusters have a leader after the faults. They
+/// take about 1,500 and 3,800.
 const ELECTIONS: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
 
 /// Seeds among which a planted fault has to be found.
@@ -74,24 +76,24 @@ const SEEDS_TO_FIND: u64 = 2_000;
 const TRACE: usize = 80;
 
 fn number(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {text}")))
+    let string = std::env::var(variable).ok()?;
+    Some(string.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {string}")))
 }
 
-/// Runs a seed. Gives what was wrong or what was seen, and the trace.
-fn run(seed: u64, fault: Option<Fault>, is_traced: bool) -> (Result<Seen, String>, String) {
+/// Runs a seed. Returns its failure or its results, and the trace.
+fn run(seed: u64, fault: Option<Fault>, is_traced: bool) -> (Result<Report, String>, String) {
     let mut cluster = Cluster::new(seed, fault, is_traced);
     let result = match catch_unwind(AssertUnwindSafe(|| cluster.run())) {
         Ok(result) => result,
         Err(_) => Err(String::from("panicked")),
     };
     let trace = cluster.trace();
-    (result.map(|()| cluster.into_seen()), trace)
+    (result.map(|()| cluster.into_report()), trace)
 }
 
-/// What was wrong with a seed, what led to it, and how to see all of it.
+/// The report of a failed seed: the error, the end of the trace, and the command for all of it.
 fn tell(seed: u64, failure: &str) -> String {
-    // Equal seeds give equal runs: the trace is made when somebody wants it.
+    // Equal seeds give equal runs, so the trace is made on demand.
     let (_, trace) = run(seed, None, true);
     let lines: Vec<_> = trace.lines().collect();
     let last = lines[lines.len().saturating_sub(TRACE)..].join("\n");
@@ -101,7 +103,7 @@ fn tell(seed: u64, failure: &str) -> String {
 }
 
 #[test]
-fn clusters_keep_what_they_promise() {
+fn clusters_keep_their_invariants() {
     if let Some(seed) = number("SIMULATION_SEED") {
         let (result, trace) = run(seed, None, true);
         eprintln!("{trace}");
@@ -145,7 +147,7 @@ fn clusters_keep_what_they_promise() {
         eprintln!("simulation: {times:>9} {item}");
     }
     assert!(commits > seeds, "next to nothing was committed");
-    // Fewer seeds say too little about shares.
+    // Fewer seeds are too small a sample for percentages.
     if seeds >= SEEDS_TO_COVER {
         check_elections(elections);
         assert!(
@@ -179,8 +181,8 @@ fn equal_seeds_give_equal_runs() {
     }
 }
 
-/// A planted fault is found, or the simulation would not find a like one of the crate's. A debug build, which is slow,
-/// begins at a seed that is known to find it.
+/// A planted fault must be found, or the simulation would not find a similar one in the crate. A
+/// debug build, which is slow, begins at a seed that is known to find it.
 fn finds(fault: Fault, known: u64) {
     let first = if cfg!(debug_assertions) { known } else { 0 };
     let mut seeds = (first..SEEDS_TO_FIND).chain(0..first);
@@ -206,7 +208,7 @@ macro_rules! planted {
 
 planted! {
     finds_a_vote_that_is_not_persisted: VoteNotPersisted at 1,
-    finds_an_acknowledgement_before_flush: FlushLies at 4,
+    finds_an_acknowledgement_before_flush: FalseFlush at 4,
     finds_a_truncation_that_does_not_happen: NotTruncated at 6,
     finds_voters_that_are_stale_after_a_restart: StaleVoters at 72,
     finds_a_log_that_loses_its_last_batch: LosesLastBatch at 38,
@@ -226,5 +228,5 @@ planted! {
     finds_records_that_are_taken_late: TakesLateRecords at 313,
     finds_voters_that_are_overlooked_after_a_truncation: OverlooksVoters at 15,
     finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 8,
-    finds_a_removed_leader_that_goes_on: RemovedLeaderGoesOn at 8,
+    finds_a_removed_leader_that_stays: RemovedLeaderStays at 8,
 }

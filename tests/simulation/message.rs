@@ -1,10 +1,10 @@
-//! Requests on their way into a replica, and its answers on their way back.
+//! Requests on their way into a replica, and its responses on their way back.
 
 use crate::bug::counted;
-use crate::dice::Dice;
 use crate::disk::control_records;
 use crate::fault::Fault;
 use crate::node::{Age, LISTENER, Node};
+use crate::rng::Rng;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::RequestId;
@@ -20,8 +20,8 @@ use kafka_coordination::kraft::{ChangeError, Reply};
 /// The bytes of every snapshot: what is in one, the cluster knows by its id.
 pub(crate) const SNAPSHOT_SIZE: usize = 2_500;
 
-/// Hands a request to a replica. Gives the answer of those that it does not see.
-pub(crate) fn hand_in(
+/// Passes a request to a replica. Returns the response if the host rejects the request itself.
+pub(crate) fn deliver(
     node: &mut Node,
     id: RequestId,
     request: &Request,
@@ -64,7 +64,8 @@ pub(crate) fn hand_in(
             let base = node.disk.batch_at(offset).map_or(offset, |batch| batch.base_offset);
             let mut fetch = fetch.clone();
             if is_kafkas && fetch.leader_epoch > replica.epoch() {
-                // It refuses this and does no more. So does a leader of the crate, if the log is ahead of its own.
+                // It refuses this and does no more. So does a leader of the crate, if the log is
+                // ahead of its own.
                 fetch.log_end = OffsetAndEpoch::new(i64::MAX, fetch.leader_epoch);
             }
             replica.handle_fetch(id, &header, &fetch, base, random, clock);
@@ -109,7 +110,7 @@ pub(crate) fn hand_in(
     None
 }
 
-/// A request in a version that both sides speak; none if it cannot be said in it.
+/// A request in a version that both sides support; `None` if that version cannot express it.
 pub(crate) fn said(request: Request, age: Age) -> Option<Request> {
     let nameless = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     Some(match (age, request) {
@@ -149,8 +150,8 @@ pub(crate) fn said(request: Request, age: Age) -> Option<Request> {
     })
 }
 
-/// An answer that refuses what was asked, for a reason of its own.
-pub(crate) fn refuse(response: &mut Response, dice: &mut Dice) {
+/// A response that rejects the request for an unrelated reason.
+pub(crate) fn refuse(response: &mut Response, rng: &mut Rng) {
     const REASONS: [ErrorCode; 5] = [
         ErrorCode::InvalidRequest,
         ErrorCode::BrokerNotAvailable,
@@ -158,26 +159,26 @@ pub(crate) fn refuse(response: &mut Response, dice: &mut Dice) {
         ErrorCode::UnknownServerError,
         ErrorCode::UnsupportedVersion,
     ];
-    fn fails<T>(answer: &mut Answer<T>, reason: ErrorCode, is_whole: bool) {
-        match answer.partition.as_mut().filter(|_| !is_whole) {
+    fn fails<T>(result: &mut Answer<T>, reason: ErrorCode, is_whole: bool) {
+        match result.partition.as_mut().filter(|_| !is_whole) {
             Some(partition) => partition.error = reason,
-            None => *answer = Answer::failed(reason),
+            None => *result = Answer::failed(reason),
         }
     }
-    let (reason, is_whole) = (REASONS[dice.below(REASONS.len())], dice.happens(300));
+    let (reason, is_whole) = (REASONS[rng.below(REASONS.len())], rng.happens(300));
     match response {
-        Response::Vote(answer) => fails(answer, reason, is_whole),
-        Response::BeginQuorumEpoch(answer) | Response::EndQuorumEpoch(answer) => {
-            fails(answer, reason, is_whole);
+        Response::Vote(result) => fails(result, reason, is_whole),
+        Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
+            fails(result, reason, is_whole);
         }
-        Response::Fetch(answer) => fails(answer, reason, is_whole),
-        Response::FetchSnapshot(answer) => fails(answer, reason, is_whole),
+        Response::Fetch(result) => fails(result, reason, is_whole),
+        Response::FetchSnapshot(result) => fails(result, reason, is_whole),
         Response::UpdateVoter { error, .. } => *error = reason,
         _ => {}
     }
 }
 
-/// A batch as it travels.
+/// An encoded batch.
 fn encoded(batch: &LogBatch) -> LogBatch {
     let bytes = match &batch.content {
         BatchContent::Records(values) => Bytes::from(values.concat()),
@@ -188,12 +189,12 @@ fn encoded(batch: &LogBatch) -> LogBatch {
     LogBatch { content: BatchContent::Encoded { bytes, control }, ..batch.clone() }
 }
 
-fn with_body<T, U>(answer: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
-    let partition = answer.partition.map(|partition| {
+fn with_body<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
+    let partition = response.partition.map(|partition| {
         let PartitionAnswer { error, leader_id, epoch, body: old } = partition;
         PartitionAnswer { error, leader_id, epoch, body: body(old) }
     });
-    Answer { error: answer.error, partition, nodes: answer.nodes }
+    Answer { error: response.error, partition, nodes: response.nodes }
 }
 
 fn code(result: &Result<(), ChangeError>) -> ErrorCode {
@@ -206,24 +207,24 @@ pub(crate) fn response(
     request: &Request,
     reply: Reply,
     fault: Option<Fault>,
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) -> Response {
     match reply {
-        Reply::Vote(mut answer) => {
-            if let Some(partition) = &mut answer.partition {
+        Reply::Vote(mut response) => {
+            if let Some(partition) = &mut response.partition {
                 let grants = fault == Some(Fault::AlwaysGrants) && partition.error.is_none();
                 partition.body |= grants;
             }
-            Response::Vote(answer)
+            Response::Vote(response)
         }
-        Reply::BeginQuorumEpoch(answer) => Response::BeginQuorumEpoch(answer),
-        Reply::EndQuorumEpoch(answer) => Response::EndQuorumEpoch(answer),
-        Reply::Fetch(answer) => Response::Fetch(with_body(answer, |body| {
+        Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
+        Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
+        Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
             // A response has room for some batches.
-            let room = 1 + dice.below(4);
+            let capacity = 1 + rng.below(4);
             let records = body.records.map_or_else(Vec::new, |read| {
                 let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);
-                log.take(room).map(encoded).collect()
+                log.take(capacity).map(encoded).collect()
             });
             let mut high_watermark = body.high_watermark;
             if fault == Some(Fault::CommitsByCount) {
@@ -235,7 +236,7 @@ pub(crate) fn response(
             let FetchedRecords { log_start_offset, diverging, snapshot, .. } = body;
             FetchedRecords { high_watermark, log_start_offset, diverging, snapshot, records }
         })),
-        Reply::FetchSnapshot(answer) => Response::FetchSnapshot(with_body(answer, |body| {
+        Reply::FetchSnapshot(response) => Response::FetchSnapshot(with_body(response, |body| {
             let length = body.bytes.map_or(0, |read| read.length);
             let FetchedSnapshot { snapshot, size, position, .. } = body;
             FetchedSnapshot { snapshot, size, position, bytes: Bytes::from(vec![7; length]) }
@@ -244,7 +245,7 @@ pub(crate) fn response(
             Request::AddVoter(_) => Response::AddVoter(code(&result)),
             Request::RemoveVoter(_) => Response::RemoveVoter(code(&result)),
             _ => {
-                let leader = leader.expect("an update is answered with the leader");
+                let leader = leader.expect("the response to an update names the leader");
                 Response::UpdateVoter {
                     error: code(&result),
                     leader_id: Some(leader.id).filter(|id| *id >= 0),

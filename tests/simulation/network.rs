@@ -1,4 +1,4 @@
-//! Messages on their way: lost, late, twice, in versions that both sides speak.
+//! Messages in transit: lost, delayed or duplicated, in versions that both sides support.
 
 use crate::cluster::Cluster;
 use crate::event::Event;
@@ -19,7 +19,7 @@ impl Cluster {
         let life = self.nodes[from].life;
         let age = self.nodes[from].age.min(self.nodes[to].age);
         let Some(request) = said(request, age) else {
-            // The connection tells of the versions of the other side.
+            // The connection reports the versions of the other side.
             let failed = Response::Failed(ErrorCode::UnsupportedVersion);
             return self.respond(to, from, life, correlation, &failed);
         };
@@ -47,15 +47,15 @@ impl Cluster {
     fn arrivals(&mut self, from: usize, to: usize) -> Vec<i64> {
         let plan = &self.plan;
         if self.is_healed {
-            return vec![self.now + 1 + self.dice.millis(plan.delay)];
+            return vec![self.now + 1 + self.rng.millis(plan.delay)];
         }
-        if self.cut.contains(&(from, to)) || self.dice.happens(plan.lost) {
+        if self.cut.contains(&(from, to)) || self.rng.happens(plan.lost) {
             return Vec::new();
         }
-        let times = if self.dice.happens(plan.doubled) { 2 } else { 1 };
+        let times = if self.rng.happens(plan.doubled) { 2 } else { 1 };
         let mut at = || {
-            let factor = if self.dice.happens(50) { 20 } else { 1 };
-            self.now + 1 + self.dice.millis(plan.delay) * factor
+            let factor = if self.rng.happens(50) { 20 } else { 1 };
+            self.now + 1 + self.rng.millis(plan.delay) * factor
         };
         (0..times).map(|_| at()).collect()
     }

@@ -1,7 +1,7 @@
 //! A node: a replica, its disk, its clock and its state machine.
 
 use crate::disk::Disk;
-use crate::flight::Flights;
+use crate::in_flight::Flights;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 /// The listener by which nodes talk to each other.
 pub(crate) const LISTENER: &str = "CONTROLLER";
 
-/// A request that a replica owes an answer to.
+/// A request that awaits a replica's response.
 #[derive(Clone, Debug)]
 pub(crate) struct Owed {
-    /// Who asked, in which life, under which name; none for the administrator.
+    /// The sender, its incarnation and the correlation id; `None` for the administrator.
     pub(crate) sender: Option<(usize, u64, Correlation)>,
-    /// What was asked; none: a change of voters.
+    /// The request; `None` for a change of voters.
     pub(crate) request: Option<Request>,
     /// The replica's time at which it came.
     pub(crate) since: Monotonic,
@@ -33,13 +33,13 @@ pub(crate) struct Owed {
 pub(crate) struct Machine {
     /// The next offset that it needs.
     pub(crate) next_offset: i64,
-    /// What it has taken in.
+    /// The digest of the records that it has applied.
     pub(crate) digest: u64,
-    /// The last leader that it was told of.
+    /// The last leader that it was notified of.
     pub(crate) leader: Option<(Option<i32>, i32)>,
 }
 
-/// What the replica has shown when it was looked at last, in this life.
+/// The replica's state at its last check, in this incarnation.
 #[derive(Clone, Debug)]
 pub(crate) struct Shown {
     pub(crate) state: State,
@@ -51,20 +51,21 @@ pub(crate) struct Shown {
     pub(crate) high_watermark: Option<i64>,
     pub(crate) log_high_watermark: i64,
     pub(crate) is_observer: bool,
-    /// When a follower gives its leader up.
+    /// The deadline of a follower's fetch timeout.
     pub(crate) gives_up: Option<Monotonic>,
 }
 
-/// Which versions of the protocol a node speaks, and whose rules it has where those of the crate deviate.
+/// The protocol versions that a node supports, and whether it behaves like Kafka where the crate
+/// deviates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Age {
-    /// Those that know no directory ids and no endpoints (before KIP-853).
+    /// Versions without directory ids and endpoints (before KIP-853).
     WithoutDirectories,
-    /// Those that know no pre-votes (KIP-996) and tell no high watermarks (KIP-1166).
+    /// Versions without pre-votes (KIP-996) and without high watermarks in fetches (KIP-1166).
     WithoutPreVotes,
-    /// The latest ones. It is one of Kafka's, as are those of older versions.
+    /// The latest versions, with Kafka's behaviour, which older versions have too.
     Kafkas,
-    /// The latest ones. It is one of the crate's.
+    /// The latest versions, with the crate's behaviour.
     New,
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct Node {
     /// Counts its starts.
     pub(crate) life: u64,
     pub(crate) random: Pcg64Mcg,
-    /// How its clock goes: so many millionths too fast, and from this origin.
+    /// The drift of its clock in parts per million, and its origin.
     pub(crate) skew: i64,
     pub(crate) origin: i64,
     /// Nothing reaches it before that.
@@ -91,53 +92,54 @@ pub(crate) struct Node {
     pub(crate) prepared: Vec<(i64, i64)>,
     /// The bytes of a snapshot that came so far.
     pub(crate) received: usize,
-    /// When it is woken next.
-    pub(crate) woken_at: Option<i64>,
-    /// The state that the transitions of this life have led to, and how many they were.
+    /// Its next deadline.
+    pub(crate) wake_at: Option<i64>,
+    /// The state after the transitions of this incarnation, and their number.
     pub(crate) state: State,
     pub(crate) generation: u64,
-    /// None before the first look at this life.
+    /// `None` before the first check of this incarnation.
     pub(crate) shown: Option<Shown>,
-    /// Of a faulty node: batches of which its replica does not see all, and up to where that is so.
+    /// For a faulty node: the batches that are partly hidden from its replica, and the offset up to
+    /// which they are.
     pub(crate) unread: BTreeMap<i64, LogBatch>,
     pub(crate) unread_below: i64,
 }
 
-/// The directory of a node, of which it has had so many before.
-pub(crate) fn directory(place: usize, lost: u32) -> DirectoryId {
+/// The directory id of a node's nth disk.
+pub(crate) fn directory(index: usize, lost: u32) -> DirectoryId {
     let bits = 0xd000_0000_0000_0000_0000_0000_0000_0001_u128;
-    DirectoryId::from_u128(bits + place as u128 + (u128::from(lost) << 32)).expect("not zero")
+    DirectoryId::from_u128(bits + index as u128 + (u128::from(lost) << 32)).expect("not zero")
 }
 
-pub(crate) fn id(place: usize) -> i32 {
-    i32::try_from(place).expect("few nodes") + 1
+pub(crate) fn id(index: usize) -> i32 {
+    i32::try_from(index).expect("few nodes") + 1
 }
 
 /// The first key of a node.
-pub(crate) fn key(place: usize) -> ReplicaKey {
-    ReplicaKey::new(id(place), directory(place, 0))
+pub(crate) fn key(index: usize) -> ReplicaKey {
+    ReplicaKey::new(id(index), directory(index, 0))
 }
 
-pub(crate) fn endpoints(place: usize, listeners: usize) -> Endpoints {
+pub(crate) fn endpoints(index: usize, listeners: usize) -> Endpoints {
     let all = [(LISTENER, 9_000), ("SECOND", 9_001)];
     let known = all.into_iter().take(listeners);
-    Endpoints::new(known.map(|(name, port)| Endpoint::new(name, format!("n{place}"), port)))
+    Endpoints::new(known.map(|(name, port)| Endpoint::new(name, format!("n{index}"), port)))
 }
 
-pub(crate) fn voter(place: usize, listeners: usize) -> VoterNode {
+pub(crate) fn voter(index: usize, listeners: usize) -> VoterNode {
     VoterNode {
-        key: key(place),
-        endpoints: endpoints(place, listeners),
+        key: key(index),
+        endpoints: endpoints(index, listeners),
         supported_versions: SupportedVersions::ALL,
     }
 }
 
 /// The voter as it is configured.
-pub(crate) fn static_voter(place: usize) -> VoterNode {
+pub(crate) fn static_voter(index: usize) -> VoterNode {
     VoterNode {
-        key: ReplicaKey::without_directory(id(place)),
+        key: ReplicaKey::without_directory(id(index)),
         supported_versions: SupportedVersions::ONLY_V0,
-        ..voter(place, 1)
+        ..voter(index, 1)
     }
 }
 
@@ -146,19 +148,19 @@ pub(crate) fn place_of(address: &Address) -> usize {
     address.host.as_str()[1..].parse().expect("addresses are made here")
 }
 
-pub(crate) fn config(place: usize, nodes: usize, listeners: usize) -> ReplicaConfig {
+pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaConfig {
     let quorum = QuorumConfig {
-        local_id: Some(id(place)),
-        local_directory_id: directory(place, 0),
-        local_endpoints: endpoints(place, listeners),
+        local_id: Some(id(index)),
+        local_directory_id: directory(index, 0),
+        local_endpoints: endpoints(index, listeners),
         supported_versions: SupportedVersions::ALL,
         election_timeout_ms: 1_000,
         fetch_timeout_ms: 2_000,
     };
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
-    let bootstrap = (0..nodes).map(|place| Address {
-        id: -2 - i32::try_from(place).expect("few nodes"),
-        host: format!("n{place}").as_str().into(),
+    let bootstrap = (0..nodes).map(|index| Address {
+        id: -2 - i32::try_from(index).expect("few nodes"),
+        host: format!("n{index}").as_str().into(),
         port: 9_000,
     });
     config.bootstrap = bootstrap.collect();
@@ -173,7 +175,7 @@ impl Node {
         Monotonic::from_millis(self.origin + now + now * self.skew / 1_000_000)
     }
 
-    /// The first time at which its clock says this.
+    /// The first time at which its clock shows this value.
     pub(crate) fn time(&self, clock: Monotonic, now: i64) -> i64 {
         let wait = clock.millis_since(self.clock(now));
         now + (wait * 1_000_000).div_euclid(1_000_000 + self.skew).max(i64::from(wait > 0))
@@ -188,8 +190,8 @@ impl Node {
         self.age != Age::New
     }
 
-    /// Whether it refuses pre-votes of its epoch, whatever has become of the leader: one of Kafka's does from its first fetch
-    /// on.
+    /// Whether it refuses pre-votes of its epoch, whatever has become of the leader: one of Kafka's
+    /// does from its first fetch on.
     pub(crate) fn defends_leader(&self) -> bool {
         let state = self.replica.as_ref().map(|replica| replica.inspect().state());
         self.is_kafkas()
@@ -200,7 +202,7 @@ impl Node {
         self.config.quorum.local_key().expect("it has an id")
     }
 
-    /// Whether its own log says that it votes.
+    /// Whether it is a voter according to its own log.
     pub(crate) fn is_voter(&self) -> bool {
         let voters = self.replica.as_ref().map(|replica| replica.control_log().voters());
         voters.is_some_and(|voters| voters.is_voter(&self.key()))

@@ -1,4 +1,4 @@
-//! What an operator does for a cluster that cannot go on, as the docs of `Replica::is_observer` say.
+//! How an operator repairs a stuck cluster, following the docs of `Replica::is_observer`.
 
 use crate::cluster::Cluster;
 use crate::disk::Disk;
@@ -20,21 +20,21 @@ impl Cluster {
         let log = self.nodes[removed].disk.clone();
         let control = log.control_log(None);
         let voter = self.nodes.iter().find(|node| control.voters().is_voter(&node.key()));
-        let voter = voter.ok_or_else(|| format!("node {removed} has left nobody"))?.place;
+        let voter = voter.ok_or_else(|| format!("node {removed} has left no voter"))?.place;
         self.crash(voter)?;
         self.nodes[voter].disk.copy_log(&log);
         self.note(|_| format!("disk    node {voter} has the log of node {removed}"));
         Ok(())
     }
 
-    /// These nodes start anew with empty disks, after all of them have stopped.
+    /// These nodes restart with empty disks, after all of them have stopped.
     fn replace_disks(&mut self, nodes: &[usize]) -> Result<(), String> {
-        for &place in nodes {
-            self.crash(place)?;
-            let node = &mut self.nodes[place];
-            node.config.quorum.local_directory_id = directory(place, 2);
+        for &index in nodes {
+            self.crash(index)?;
+            let node = &mut self.nodes[index];
+            node.config.quorum.local_directory_id = directory(index, 2);
             node.disk = Disk::new(node.key(), VoterSet::empty());
-            self.note(|_| format!("disk    node {place} has another one"));
+            self.note(|_| format!("disk    node {index} has another one"));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! What a seed decides once: the size of the cluster, and how bad its world is.
+//! The parameters that a seed decides once: the size of the cluster, and the rates of faults.
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// Where the voters are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,27 +30,27 @@ pub(crate) struct Plan {
     pub(crate) listeners: usize,
     pub(crate) listeners_known: usize,
     /// Whether nodes that are no voters at first know of none.
-    pub(crate) strangers: bool,
+    pub(crate) unknown_voters: bool,
     /// Whether nodes that are no voters add themselves.
     pub(crate) auto_join: bool,
     /// Whether a node loses its disk and comes back with another one.
     pub(crate) wipes: bool,
-    /// Of 1,000 nodes so many speak older versions of the protocol.
+    /// Nodes with older versions of the protocol, per 1,000.
     pub(crate) old: u32,
     /// Milliseconds between two faults.
     pub(crate) fault_every: i64,
-    /// Of 1,000 messages so many are lost, and so many come twice.
+    /// Lost and duplicated messages, per 1,000.
     pub(crate) lost: u32,
     pub(crate) doubled: u32,
-    /// Of 1,000 answers so many are replaced by a refusal.
+    /// Responses that are replaced by an error, per 1,000.
     pub(crate) refused: u32,
-    /// A message takes up to so many milliseconds; one of twenty takes twenty times that.
+    /// The maximum latency of a message in milliseconds; one in twenty takes twenty times that.
     pub(crate) delay: u32,
-    /// A flush takes up to so many milliseconds.
+    /// The maximum duration of a flush in milliseconds.
     pub(crate) flush: u32,
-    /// Of 1,000 writes so many fail, and the node with them.
+    /// Writes that fail and crash the node, per 1,000.
     pub(crate) disk_errors: u32,
-    /// Clocks go wrong by up to so many millionths.
+    /// The maximum clock drift in parts per million.
     pub(crate) skew: u32,
     pub(crate) append_every: i64,
     pub(crate) change_every: i64,
@@ -62,16 +62,16 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(dice: &mut Dice) -> Self {
-        let nodes = 3 + dice.below(5);
-        let is_static = dice.below(6) == 0;
-        let wipes = !is_static && dice.below(5) == 0;
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let nodes = 3 + rng.below(5);
+        let is_static = rng.below(6) == 0;
+        let wipes = !is_static && rng.below(5) == 0;
         let least = if wipes { 3 } else { 1 };
-        let voters = (1 + dice.below(nodes)).clamp(least, 5);
-        let listeners = 1 + dice.below(2);
-        let listeners_known = if is_static { 1 } else { 1 + dice.below(listeners) };
-        let is_calm = dice.below(8) == 0;
-        let mut up_to = |most: u32| if is_calm { 0 } else { dice.number(most + 1) };
+        let voters = (1 + rng.below(nodes)).clamp(least, 5);
+        let listeners = 1 + rng.below(2);
+        let listeners_known = if is_static { 1 } else { 1 + rng.below(listeners) };
+        let is_fault_free = rng.below(8) == 0;
+        let mut up_to = |most: u32| if is_fault_free { 0 } else { rng.number(most + 1) };
         Self {
             nodes,
             voters,
@@ -82,7 +82,7 @@ impl Plan {
             },
             listeners,
             listeners_known,
-            strangers: !is_static && up_to(1) > 0,
+            unknown_voters: !is_static && up_to(1) > 0,
             wipes,
             old: if up_to(3) == 3 { up_to(700) } else { 0 },
             lost: up_to(150),
@@ -97,20 +97,20 @@ impl Plan {
             append_every: 20 + i64::from(up_to(200)),
             change_every: 500 + i64::from(up_to(3_000)),
             snapshot_every: 400 + i64::from(up_to(3_000)),
-            healed_at: if is_calm { 5_000 } else { 25_000 },
-            ends_at: if is_calm { 25_000 } else { 45_000 },
+            healed_at: if is_fault_free { 5_000 } else { 25_000 },
+            ends_at: if is_fault_free { 25_000 } else { 45_000 },
         }
     }
 
     /// Three voters and an observer in a world without faults.
-    pub(crate) fn calm() -> Self {
+    pub(crate) fn fault_free() -> Self {
         Self {
             nodes: 4,
             voters: 3,
             home: Home::Log,
             listeners: 1,
             listeners_known: 1,
-            strangers: false,
+            unknown_voters: false,
             auto_join: false,
             wipes: false,
             old: 0,

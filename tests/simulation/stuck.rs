@@ -1,16 +1,19 @@
-//! The ways in which a cluster that is whole cannot go on.
+//! The ways in which a fully connected cluster can be stuck.
 //!
-//! A leader that wrote its own removal and crashed before enough of the others had it is no voter by its own log: it stands
-//! for no election any more. It votes as every replica does, but for no shorter log than its own, and theirs are. Without
-//! its vote nobody is elected, if the voters that the others know need it.
+//! A leader that wrote its own removal and crashed before enough replicas had it is no voter
+//! according to its own log, so it starts no election. It votes like every replica, but not for a
+//! shorter log than its own, and all others are shorter. If they need its vote, no leader is
+//! elected.
 //!
-//! Or a leader is gone for good, and had made a voter of one of Kafka's replicas, which does not know it. That one goes on as
-//! an observer, which does not stand for election, and grants no pre-vote because it has fetched from that leader (KIP-996).
-//! An observer of the crate's does when its leader has been silent for a while.
+//! Or a leader is permanently gone after it has made one of Kafka's replicas a voter, which does
+//! not know that. That replica stays an observer: it starts no election, and grants no pre-vote
+//! because it has fetched from that leader (KIP-996). An observer of the crate grants pre-votes
+//! after a fetch timeout.
 //!
-//! Or one of Kafka's replicas leads, and others are in later epochs than it: a voter that was removed and does not know it
-//! stands for election, and takes along those that it asks. If none of them is a voter of the leader, the leader does not
-//! hear of these epochs, and refuses their fetches. A leader of the crate's goes on to a later epoch then.
+//! Or one of Kafka's replicas leads while others are in later epochs: a removed voter that does not
+//! know of its removal starts elections, and raises the epoch of those that get its requests. If
+//! none of them is among the leader's voters, the leader never learns these epochs, and refuses
+//! their fetches. A leader of the crate moves to a later epoch then.
 
 use crate::node::Node;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -18,32 +21,33 @@ use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{Replica, ReplicaRole};
 
 /// A replica, with what counts for elections.
-struct Standing<'a> {
+struct Candidacy<'a> {
     place: usize,
     key: ReplicaKey,
     end: OffsetAndEpoch,
     /// The last voters in its log, and those before them.
     voters: &'a VoterSet,
     before: Option<&'a VoterSet>,
-    /// Whether it defends a leader without end.
+    /// Whether it rejects pre-votes indefinitely.
     defends: bool,
 }
 
-impl<'a> Standing<'a> {
+impl<'a> Candidacy<'a> {
     fn new(node: &Node, replica: &'a Replica) -> Self {
         let control = replica.control_log();
         let sets: Vec<_> = control.voter_sets().map(|(_, voters)| voters).collect();
-        let before = sets.len().checked_sub(2).map(|place| sets[place]);
-        let (place, key, end) = (node.place, node.key(), replica.log().end());
+        let before = sets.len().checked_sub(2).map(|index| sets[index]);
+        let (index, key, end) = (node.place, node.key(), replica.log().end());
         let defends = !node.is_voter() && node.defends_leader();
-        Self { place, key, end, voters: control.voters(), before, defends }
+        Self { place: index, key, end, voters: control.voters(), before, defends }
     }
 
     fn is_voter(&self) -> bool {
         self.voters.is_voter(&self.key)
     }
 
-    /// Whether these voters would elect it: a majority of them is there, with logs that are no longer than its own.
+    /// Whether these voters would elect it: a majority of them is there, with logs that are no
+    /// longer than its own.
     fn is_electable_by(&self, voters: &VoterSet, all: &[Self]) -> bool {
         let grants = |other: &&Self| voters.is_voter(&other.key) && other.end <= self.end;
         voters.is_voter(&self.key) && all.iter().filter(grants).count() >= voters.majority()
@@ -57,18 +61,19 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Why a cluster cannot go on.
+/// Why a cluster is stuck.
 #[derive(Debug)]
 pub(crate) enum Stuck {
-    /// Nobody can be elected, because this node has removed itself.
+    /// No leader can be elected, because this node has removed itself.
     Removed(usize),
-    /// Nobody can be elected, because these nodes, Kafka's, defend a leader that is gone.
+    /// No leader can be elected, because these nodes of Kafka's reject pre-votes although their
+    /// leader is gone.
     Defended(Vec<usize>),
-    /// These nodes are in later epochs than the leader, one of Kafka's, which does not hear of them.
+    /// These nodes are in later epochs than the leader, one of Kafka's, which does not learn that.
     LeftBehind(Vec<usize>),
 }
 
-/// Why a cluster cannot go on; none if it does or can, or not all replicas are up.
+/// Why a cluster is stuck; `None` if it is not, or if a replica is down.
 pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
     let replicas: Option<Vec<_>> =
         nodes.iter().map(|node| Some((node, node.replica.as_ref()?))).collect();
@@ -83,11 +88,13 @@ pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
     }
 }
 
-/// Why no replica is elected: those that defend a leader refuse the pre-votes that it takes, or the voter with the longest log
-/// has removed itself.
+/// Why no replica is elected: observers reject the necessary pre-votes, or the voter with the
+/// longest log has removed itself.
 fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
-    let all: Vec<_> = replicas.iter().map(|(node, replica)| Standing::new(node, replica)).collect();
-    let is_elected = |all: &[Standing<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
+    let all: Vec<_> =
+        replicas.iter().map(|(node, replica)| Candidacy::new(node, replica)).collect();
+    let is_elected =
+        |all: &[Candidacy<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
     if is_elected(&all) {
         let (defending, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.defends);
         let is_defended = !is_elected(&others);
@@ -95,21 +102,21 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
     }
     let removed =
         all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
-    // Others that are no voters may have fetched more from it, which nobody counts.
+    // Observers may have fetched more from it, which does not count.
     let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
     is_longest.then_some(Stuck::Removed(removed.place))
 }
 
-/// The nodes that are in later epochs than the leader. None if one of them, or one that they ask for votes, is a voter of the
-/// leader's: it would tell the leader.
+/// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
+/// their vote requests, is among the leader's voters, since the leader would then learn the epoch.
 fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
     let later: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
     let is_one = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);
-    let is_told = leader.control_log().voters().keys().any(|voter| is_one(&voter));
+    let learns_epoch = leader.control_log().voters().keys().any(|voter| is_one(&voter));
     let asks_others = |(node, replica): &&(&Node, &Replica)| {
         node.is_voter() && !replica.control_log().voters().keys().all(|voter| is_one(&voter))
     };
-    let is_for_ever = !later.is_empty() && !is_told && !later.iter().any(asks_others);
+    let is_for_ever = !later.is_empty() && !learns_epoch && !later.iter().any(asks_others);
     is_for_ever.then(|| later.iter().map(|(node, _)| node.place).collect())
 }

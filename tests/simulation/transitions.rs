@@ -1,7 +1,7 @@
 //! The transitions of replicas, as they report them.
 //!
-//! One call may make several. The state before and after it is public, the steps between are not: they are read from the
-//! events that the crate gives to `tracing` anyway, and held against that state.
+//! One call may make several. The states before and after it are public, the steps between are not:
+//! they are read from the crate's `tracing` events, and checked against the public state.
 
 use kafka_coordination::kraft::ReplicaRole;
 use kafka_coordination::kraft::inside::EpochState;
@@ -31,7 +31,7 @@ thread_local! {
     static ENTERED: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Hears of transitions, and of nothing else.
+/// A subscriber that records only transitions.
 struct Listener;
 
 impl Subscriber for Listener {
@@ -71,7 +71,7 @@ impl Fields {
         use ReplicaRole::{Candidate, Follower, Leader, Prospective, Resigned, Unattached};
         let kinds = [Unattached, Prospective, Candidate, Follower, Leader, Resigned];
         let kind = kinds.into_iter().find(|kind| format!("{kind:?}") == self.state);
-        let leader = self.leader.strip_prefix("Some(").and_then(|text| text.strip_suffix(')'));
+        let leader = self.leader.strip_prefix("Some(").and_then(|string| string.strip_suffix(')'));
         State {
             kind: kind.expect("a state"),
             epoch: self.epoch,
@@ -88,20 +88,20 @@ impl Visit for Fields {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        let text = match field.name() {
+        let string = match field.name() {
             "state" => &mut self.state,
             "leader" => &mut self.leader,
             _ => return,
         };
-        write!(text, "{value:?}").expect("a text takes all");
+        write!(string, "{value:?}").expect("writing to a string cannot fail");
     }
 }
 
-/// Hears of the transitions of this thread from now on.
+/// Records the transitions of this thread from now on.
 pub(crate) fn listen() {
     static LISTENS: OnceLock<()> = OnceLock::new();
     LISTENS.get_or_init(|| {
-        tracing::subscriber::set_global_default(Listener).expect("nobody else listens");
+        tracing::subscriber::set_global_default(Listener).expect("there is no other subscriber");
     });
     let _ = take();
 }

@@ -1,4 +1,4 @@
-//! What goes wrong, and right again.
+//! Injecting and healing faults.
 
 use crate::cluster::Cluster;
 use crate::event::Event;
@@ -9,44 +9,44 @@ use std::collections::BTreeSet;
 const LATE: u32 = 5;
 
 impl Cluster {
-    /// Something goes wrong, or right again.
+    /// Injects or heals a fault.
     pub(crate) fn misfortune(&mut self) -> Result<(), String> {
         if self.is_healed {
             return Ok(());
         }
         self.events
-            .push(self.now + 1 + self.dice.millis(2) * self.plan.fault_every / 2, Event::Fault);
-        let place = self.dice.below(self.nodes.len());
-        match self.dice.number(10) {
-            0 | 1 => self.crash(place)?,
+            .push(self.now + 1 + self.rng.millis(2) * self.plan.fault_every / 2, Event::Fault);
+        let index = self.rng.below(self.nodes.len());
+        match self.rng.number(10) {
+            0 | 1 => self.crash(index)?,
             2 => {
-                let until = self.now + self.dice.millis(4_000);
-                self.nodes[place].paused_until = until;
-                self.note(|_| format!("pause   node {place} until {until}"));
+                let until = self.now + self.rng.millis(4_000);
+                self.nodes[index].paused_until = until;
+                self.note(|_| format!("pause   node {index} until {until}"));
             }
             3 => self.split(),
             4 => {
-                let other = self.dice.below(self.nodes.len());
-                self.cut.insert((place, other));
-                self.note(|_| format!("network cut {place} -> {other}"));
+                let other = self.rng.below(self.nodes.len());
+                self.cut.insert((index, other));
+                self.note(|_| format!("network cut {index} -> {other}"));
             }
             5 | 6 => {
                 self.cut.clear();
                 self.note(|_| String::from("network whole"));
             }
-            7 if self.plan.wipes => self.wipe(place)?,
+            7 if self.plan.wipes => self.wipe(index)?,
             8 => self.resign()?,
-            _ => self.leave(place),
+            _ => self.leave(index),
         }
-        if self.fault.is_none() && self.dice.happens(200) {
+        if self.fault.is_none() && self.rng.happens(200) {
             self.nodes.iter().try_for_each(check_books)?;
         }
         Ok(())
     }
 
-    /// Half of the nodes, more or less, do not hear the others.
+    /// Partitions about half of the nodes from the others.
     fn split(&mut self) {
-        let half: BTreeSet<_> = (0..self.nodes.len()).filter(|_| self.dice.happens(500)).collect();
+        let half: BTreeSet<_> = (0..self.nodes.len()).filter(|_| self.rng.happens(500)).collect();
         for one in 0..self.nodes.len() {
             for other in 0..self.nodes.len() {
                 if half.contains(&one) != half.contains(&other) {
@@ -57,28 +57,28 @@ impl Cluster {
         self.note(|_| format!("network split off {half:?}"));
     }
 
-    /// A leader is asked to give up its leadership.
+    /// A leader resigns.
     fn resign(&mut self) -> Result<(), String> {
-        let Some(place) = self.leader() else { return Ok(()) };
-        let (now, node) = (self.now, &mut self.nodes[place]);
+        let Some(index) = self.leader() else { return Ok(()) };
+        let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("it leads");
         let epoch = replica.epoch();
-        replica.resign(epoch, clock).map_err(|error| format!("leader {place}: {error}"))?;
-        self.note(|_| format!("resign  node {place} from {epoch}"));
-        self.settle(place)
+        replica.resign(epoch, clock).map_err(|error| format!("leader {index}: {error}"))?;
+        self.note(|_| format!("resign  node {index} from {epoch}"));
+        self.settle(index)
     }
 
-    /// A node is to leave. Its host comes back to it a little late.
-    fn leave(&mut self, place: usize) {
-        let at = self.now + self.dice.millis(LATE);
-        let (now, node) = (self.now, &mut self.nodes[place]);
+    /// A node shuts down. Its host polls it a little late.
+    fn leave(&mut self, index: usize) {
+        let at = self.now + self.rng.millis(LATE);
+        let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return };
         replica.shut_down(3_000, clock);
-        node.woken_at = Some(at);
-        self.events.push(at, Event::Wake { node: place });
-        self.note(|_| format!("leave   node {place}"));
+        node.wake_at = Some(at);
+        self.events.push(at, Event::Wake { node: index });
+        self.note(|_| format!("leave   node {index}"));
     }
 
     pub(crate) fn heal(&mut self) -> Result<(), String> {
@@ -86,13 +86,13 @@ impl Cluster {
         self.cut.clear();
         self.last_value_before = Some(self.next_value);
         self.note(|_| String::from("healed"));
-        for place in 0..self.nodes.len() {
-            self.nodes[place].paused_until = 0;
-            if self.nodes[place].replica.is_none() {
-                self.start(place)?;
+        for index in 0..self.nodes.len() {
+            self.nodes[index].paused_until = 0;
+            if self.nodes[index].replica.is_none() {
+                self.start(index)?;
             }
-            self.nodes[place].woken_at = None;
-            self.settle(place)?;
+            self.nodes[index].wake_at = None;
+            self.settle(index)?;
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Randomness that is none.
+//! A constant source of randomness.
 
 use core::num::NonZeroU32;
 use kafka_coordination::Random;
 
-/// Draws 0, always: a timeout that is drawn is the shortest.
+/// Always returns 0, so a random timeout is the shortest.
 pub(crate) struct Least;
 
 impl Random for Least {

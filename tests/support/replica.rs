@@ -1,4 +1,4 @@
-//! A host that keeps what a replica asks for, and executes what it must.
+//! A host that records a replica's effects, and executes the mandatory ones.
 
 use crate::random::Least;
 use kafka_coordination::Monotonic;
@@ -58,9 +58,9 @@ pub(crate) const fn nothing_fetched(high_watermark: Option<i64>) -> FetchedRecor
 pub(crate) struct Host {
     pub(crate) replica: Replica,
     pub(crate) now: Monotonic,
-    /// What the replica has asked for and the host has not looked at yet.
+    /// The effects that the test has not inspected yet.
     pub(crate) effects: Vec<ReplicaEffect>,
-    /// Whether the state machine takes its time: it is done with nothing by itself.
+    /// Whether the state machine is slow: it acknowledges no delivery by itself.
     pub(crate) is_slow: bool,
     next_request: u64,
 }
@@ -118,14 +118,14 @@ impl Host {
         let now = Monotonic::from_millis(1_000);
         let replica = Replica::start(config, storage, &mut Least, now).expect("it starts");
         let mut host = Self { replica, now, effects: Vec::new(), is_slow: false, next_request: 0 };
-        host.carry_out();
+        host.execute_effects();
         host
     }
 
-    /// The slow state machine is done with what it was given, and needs `next_offset` next.
+    /// The slow state machine acknowledges its delivery, and needs `next_offset` next.
     pub(crate) fn catch_up(&mut self, next_offset: i64) {
         self.applied(next_offset);
-        self.carry_out();
+        self.execute_effects();
     }
 
     /// In epoch 5, with ten records of epoch 4, knowing nothing of the leader.
@@ -148,20 +148,20 @@ impl Host {
         host
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub(crate) fn tick(&mut self) {
         self.replica.handle_timeout(&mut Least, self.now);
-        self.carry_out();
+        self.execute_effects();
     }
 
-    /// Lets time go by, and does what is due then.
+    /// Advances the clock, and runs the timers that are due.
     pub(crate) fn after(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.tick();
     }
 
     /// Collects effects; flushes and deliveries succeed at once.
-    pub(crate) fn carry_out(&mut self) {
+    pub(crate) fn execute_effects(&mut self) {
         while let Some(effect) = self.replica.poll_effect() {
             match &effect {
                 ReplicaEffect::Flush { end_offset } => {
@@ -184,15 +184,15 @@ impl Host {
         RequestId(self.next_request)
     }
 
-    /// Hands in a request for a vote.
-    pub(crate) fn ask_for_vote(&mut self, request: &VoteRequest) {
+    /// Handles a `Vote` request.
+    pub(crate) fn handle_vote_request(&mut self, request: &VoteRequest) {
         let id = self.request_id();
         self.replica.handle_vote(id, &header(), request, &mut Least, self.now);
-        self.carry_out();
+        self.execute_effects();
     }
 
-    /// An administrator asks for another voter.
-    pub(crate) fn ask_for_voter(&mut self, id: i32) -> RequestId {
+    /// Handles an `AddRaftVoter` request.
+    pub(crate) fn request_add_voter(&mut self, id: i32) -> RequestId {
         let request = AddVoter {
             cluster_id: None,
             voter: key(id),
@@ -201,7 +201,7 @@ impl Host {
         };
         let request_id = self.request_id();
         self.replica.handle_add_voter(request_id, &request, &mut Least, self.now);
-        self.carry_out();
+        self.execute_effects();
         request_id
     }
 
@@ -238,6 +238,6 @@ impl Host {
         response: kafka_coordination::kraft::message::Response,
     ) {
         self.replica.handle_response(correlation, response, &mut Least, self.now);
-        self.carry_out();
+        self.execute_effects();
     }
 }

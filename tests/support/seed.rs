@@ -20,7 +20,7 @@ pub(crate) fn seeds(count: u64) -> Range<u64> {
     first..first + count
 }
 
-/// So many cases, unless their number is set. Failures are printed, not kept in a file.
+/// The given number of cases, unless `PROPTEST_CASES` is set. Failures are printed, not persisted.
 pub(crate) fn cases(cases: u32) -> Config {
     let requested = std::env::var("PROPTEST_CASES").ok();
     let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);

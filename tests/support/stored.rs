@@ -9,11 +9,11 @@ use serde::de::DeserializeOwned;
 /// later ones read: the string stays as it is.
 pub(crate) fn stays_readable<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     state: &T,
-    text: &str,
+    string: &str,
 ) {
-    let stored: serde_json::Value = serde_json::from_str(text).unwrap();
+    let stored: serde_json::Value = serde_json::from_str(string).unwrap();
     assert_eq!(serde_json::to_value(state).unwrap(), stored);
-    assert_eq!(serde_json::from_str::<T>(text).unwrap(), *state);
-    let later = text.replacen("V1", "V2", 1);
-    assert!(later == text || serde_json::from_str::<T>(&later).is_err());
+    assert_eq!(serde_json::from_str::<T>(string).unwrap(), *state);
+    let later = string.replacen("V1", "V2", 1);
+    assert!(later == string || serde_json::from_str::<T>(&later).is_err());
 }

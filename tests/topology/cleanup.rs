@@ -51,7 +51,7 @@ fn a_group_that_was_revived_is_forgotten_by_the_first_cleanup_after_that_is_comm
     manager.observe("g", empty.as_ref());
     let mut group = Between { latest: live, committed: empty, has_offsets: true };
     assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle);
-    assert_eq!(manager.uncleaned_count(), 1, "the record of the member may be taken back");
+    assert_eq!(manager.uncleaned_count(), 1, "the record of the member may be rolled back");
     group.committed = live;
     assert_eq!(manager.start_cleanup(&group, at(1)), Cleanup::Idle);
     assert_eq!(manager.uncleaned_count(), 0);

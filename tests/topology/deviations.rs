@@ -56,7 +56,7 @@ fn a_push_without_epoch_is_refused() {
 
 /// Kafka lets them overlap, and loses or leaks what the plugin holds.
 #[test]
-fn a_second_operation_is_refused_until_the_first_is_through() {
+fn a_second_operation_is_refused_until_the_first_completes() {
     let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
     broker.push(0, "g", "m", 3);
     broker.push(1, "g", "m", 3);
@@ -112,15 +112,15 @@ fn a_group_whose_delete_could_not_be_recorded_stays() {
 fn a_plugin_that_lost_a_description_gets_it_again() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
     let epoch = TopologyEpoch::new(3).unwrap();
-    let answer = |broker: &mut Broker, ending| {
+    let response = |broker: &mut Broker, ending| {
         let groups = broker.log.groups();
         let status = broker.manager.described("g", epoch, ending, &groups);
         broker.commit();
         status
     };
-    assert_eq!(answer(&mut broker, GetEnding::Failed), DescriptionStatus::Error);
+    assert_eq!(response(&mut broker, GetEnding::Failed), DescriptionStatus::Error);
     assert_eq!(stored(&broker), 3, "a failure says nothing about what is held");
-    assert_eq!(answer(&mut broker, GetEnding::Missing), DescriptionStatus::NotStored);
+    assert_eq!(response(&mut broker, GetEnding::Missing), DescriptionStatus::NotStored);
     assert_eq!(broker.log.committed.streams("g").unwrap().belief.stored, StoredEpoch::Uncertain);
     broker.heartbeat(0, "g", "n", 0, 1, None);
     assert!(matches!(broker.responses[&0], Response::Heartbeat { is_asked: true, .. }));
@@ -130,7 +130,8 @@ fn a_plugin_that_lost_a_description_gets_it_again() {
     assert_eq!(broker.manager.operation_count(), 0);
 }
 
-/// Kafka keeps it until the id is used again, and for as long does not ask the new group.
+/// Kafka keeps it until the id is used again, and meanwhile requests no description from the new
+/// group.
 #[test]
 fn a_window_goes_with_its_group_and_with_its_shard() {
     let mut broker = broker_of(&[("g", group(-1, &[]))]);
@@ -152,7 +153,7 @@ fn a_window_goes_with_its_group_and_with_its_shard() {
 
 /// In Kafka the end of the batch takes the uncertainty away on which the push relies.
 #[test]
-fn a_group_that_a_batch_is_through_with_need_not_wait_for_the_others() {
+fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
     broker.cleanup(0);
     broker.end_call(0, Behaviour::Success);
@@ -184,8 +185,8 @@ fn a_batch_that_ends_leaves_the_window_of_a_later_push_alone() {
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-2, 0));
 }
 
-/// Kafka has converted the group by then. Clients that are sent away join again at once, and would
-/// have the plugin called as often.
+/// Kafka has converted the group by then. Rejected clients rejoin at once, and each join would call
+/// the plugin.
 #[test]
 fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() {
     let mut manager = manager(Fencing::Tokens, None);
@@ -205,7 +206,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));
 }
 
-/// What is asked for when the response comes is another epoch, or the push that waits knows better.
+/// When the response arrives, either another epoch is required or a pending push supersedes it.
 #[test]
 fn a_get_that_found_nothing_long_ago_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);
@@ -223,7 +224,7 @@ fn a_get_that_found_nothing_long_ago_changes_nothing() {
     assert_eq!(group.0.unwrap().belief.stored, StoredEpoch::Held(current));
 }
 
-/// A heartbeat that was written before the description was stored may ask for it after that.
+/// A heartbeat that was written before the description was stored may request it afterwards.
 #[test]
 fn a_push_of_what_is_stored_ends_the_window_in_which_it_was_asked_for() {
     let mut manager = manager(Fencing::Tokens, None);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The groups that clients know.
 pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 
-/// The version of heartbeats that can ask.
+/// The first version of heartbeats whose response can request a description.
 const VERSION: i16 = 1;
 
 /// A group of [`GROUPS`], and a member of it.
@@ -24,7 +24,7 @@ pub(crate) enum Step {
     ClassicJoin(usize),
     DeleteGroups(Vec<usize>),
     Cleanup,
-    Sweep,
+    ExpireGroups,
     EndCall(usize, Behaviour),
     LandZombie(usize),
     FailAppend(ErrorCode),
@@ -75,7 +75,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..GROUPS.len()).prop_map(Step::ClassicJoin),
         3 => prop::collection::vec(0..GROUPS.len(), 1..4).prop_map(Step::DeleteGroups),
         4 => Just(Step::Cleanup),
-        3 => Just(Step::Sweep),
+        3 => Just(Step::ExpireGroups),
         8 => (0..4_usize, ending()).prop_map(|(at, ending)| Step::EndCall(at, ending)),
         2 => (0..2_usize).prop_map(Step::LandZombie),
         1 => log_error().prop_map(Step::FailAppend),
@@ -104,7 +104,7 @@ pub(crate) fn broker() -> Broker {
     broker
 }
 
-/// A broker of these streams groups, in which nobody is but `m`, if anybody.
+/// A broker with these streams groups, whose only member, if any, is `m`.
 pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
     let groups = groups.iter().map(|(id, group)| ((*id).to_owned(), group.clone())).collect();
     Broker::new(TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens)), groups)
@@ -133,7 +133,7 @@ pub(crate) fn act(broker: &mut Broker, number: u32, step: &Step) {
             broker.delete_groups(number, ids);
         }
         Step::Cleanup => broker.cleanup(number),
-        Step::Sweep => broker.sweep(number),
+        Step::ExpireGroups => broker.sweep(number),
         Step::EndCall(at, ending) => {
             if let Some(&call) = broker.plugin.pending().get(*at) {
                 broker.end_call(call, *ending);
@@ -169,7 +169,7 @@ pub(crate) fn act(broker: &mut Broker, number: u32, step: &Step) {
     }
 }
 
-/// Lets whatever is under way go well.
+/// Completes all pending writes and calls successfully.
 pub(crate) fn settle(broker: &mut Broker) {
     broker.log.errors.clear();
     broker.log.commits_at_once = true;

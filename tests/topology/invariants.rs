@@ -13,7 +13,7 @@
 //!   durable after all.
 //! - TB-7: no epoch is held but one that the plugin took.
 //! - TB-8: a held epoch becomes uncertain before anything else; the failed epoch does not go down.
-//! - TB-9: in a window, one member is asked.
+//! - TB-9: in one backoff window, the description is requested from one member.
 //! - TB-10: windows of one epoch get longer until they are cleared, and only for their own epoch.
 //! - TB-11: a failed delete ends no window.
 //! - TB-12: no group is marked to be deleted from the plugin that is live then, or of which it
@@ -22,12 +22,12 @@
 //! - TB-14: a group has one operation at a time.
 //! - TB-15: nothing is kept of groups that left, nor of a shard that did, but for calls without
 //!   response.
-//! - TB-16: a manager that left and entered continues as before.
+//! - TB-16: a manager that was exported and imported continues as before.
 //! - TB-17: each operation gets one response, when its write or call ends or times out, or its
 //!   shard is unloaded.
 //!
-//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of a
-//! few operations on one group.
+//! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of
+//! a few operations on one group.
 
 use crate::driver::{GROUPS, Step, act, broker, settle, steps};
 use crate::operations::follow;
@@ -52,7 +52,7 @@ struct Snapshot<'a> {
     responses: &'a BTreeMap<u32, Response>,
 }
 
-/// Takes the steps, and has each looked at.
+/// Runs the steps, and checks each.
 fn watch(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
     let mut after = broker();
     for (number, step) in (0..).zip(steps) {
@@ -73,7 +73,7 @@ fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
         .map(|shard| shard.streams(group_id).map(|group| group.belief.stored))
 }
 
-/// Looks at each group after each step.
+/// Checks each group after each step.
 fn each_group(steps: &[Step], look: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
     watch(steps, |seen| {
         for group_id in GROUPS {
@@ -221,7 +221,7 @@ proptest! {
                     _ => false,
                 };
                 if was_asked && touches(seen.step) && seen.responses.len() == 1 {
-                    let window = window.expect("who asks opens a window");
+                    let window = window.expect("a request for the description opens a window");
                     assert!(!before.is_some_and(|it| it.is_active(window.epoch, seen.before.now)));
                     assert!(window.is_active(window.epoch, seen.after.now));
                 }
@@ -308,7 +308,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_13_what_is_wanted_comes_about(steps in steps()) {
+    fn tb_13_descriptions_are_eventually_stored_and_deleted(steps in steps()) {
         let mut broker = watch(&steps, |_| {});
         settle(&mut broker);
         for group_id in GROUPS {
@@ -361,7 +361,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_16_a_manager_that_left_and_entered_goes_on_as_before(steps in steps(), at in 0..60_usize) {
+    fn tb_16_an_imported_manager_continues_as_before(steps in steps(), at in 0..60_usize) {
         let mut straight = broker();
         let mut moved = broker();
         for (number, step) in (0..).zip(&steps) {
@@ -378,7 +378,7 @@ proptest! {
         prop_assert_eq!(&straight.responses, &moved.responses);
     }
 
-    /// By hosts that keep no order, too, and from states that were made up.
+    /// Also with hosts that ignore the protocol, and from arbitrary imported states.
     #[test]
     fn tb_17_each_operation_gets_one_response(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         follow(&bytes);

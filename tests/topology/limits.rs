@@ -1,6 +1,6 @@
 //! Plugins that never return or cannot fence, clocks that go back or end.
 
-use crate::one::{Alike, Least, One, PUSH, at, drain, heartbeat, manager};
+use crate::one::{Least, One, PUSH, UniformGroups, at, drain, heartbeat, manager};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, Ending, Fencing, Heartbeat, InMemoryPlugin, Life,
@@ -35,7 +35,7 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     assert!(!plugin.set(&late, "late"), "the plugin knows a later call");
     assert_eq!(plugin.epoch("g"), None);
     manager.set_ended(&late, Ending::Done, &group, &mut Least, at(11_002));
-    assert!(!manager.has_effects(), "nobody waits for it");
+    assert!(!manager.has_effects(), "no operation waits for it");
     assert_eq!(group.0.unwrap().belief, Belief::NEW);
 }
 
@@ -148,7 +148,7 @@ fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
 #[test]
 fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
-    let groups = Alike(One::new(-2, Life::Live).0.unwrap());
+    let groups = UniformGroups(One::new(-2, Life::Live).0.unwrap());
     let [late, early] = [("late", 9_000), ("early", 5_000)].map(|(group_id, now)| {
         let request = PushRequest { group_id, ..PUSH };
         let operation = manager.push(&request, &groups, &mut Least, at(now));
@@ -162,9 +162,9 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     for (push, deadline) in [(early, 6_000), (late, 10_000)] {
         assert_eq!(manager.next_deadline(), Some(at(deadline)));
         manager.handle_timeout(&groups, &mut Least, at(deadline));
-        let answer = manager.poll_effect();
+        let response = manager.poll_effect();
         assert!(
-            matches!(answer, Some(TopologyEffect::AnswerPush { operation, .. }) if operation == push)
+            matches!(response, Some(TopologyEffect::AnswerPush { operation, .. }) if operation == push)
         );
         assert!(!manager.has_effects());
     }
@@ -173,7 +173,7 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
 /// Each shard has its own manager, and their first calls have the same token.
 #[test]
 fn the_result_of_a_call_of_another_shard_changes_nothing() {
-    let uncertain = Alike(One::new(-2, Life::Empty).0.unwrap());
+    let uncertain = UniformGroups(One::new(-2, Life::Empty).0.unwrap());
     let called = |group_id, is_push| {
         let mut manager = manager(Fencing::Tokens, None);
         if is_push {

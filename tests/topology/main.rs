@@ -1,5 +1,5 @@
-//! `topology` as its users see it: invariants over random operations, reported cases, deviations,
-//! limits, states that leave and enter.
+//! `topology` through its public API: invariants over random operations, reported cases,
+//! deviations, limits, export and import.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,6 +16,7 @@ mod deviations;
 mod driver;
 mod invariants;
 mod limits;
+mod monitoring;
 mod one;
 mod operations;
 mod reported_cases;

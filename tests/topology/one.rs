@@ -67,9 +67,9 @@ impl Groups for One {
 
 /// Groups of any id, all of them in this state.
 #[derive(Clone, Copy)]
-pub(crate) struct Alike(pub(crate) StreamsGroup);
+pub(crate) struct UniformGroups(pub(crate) StreamsGroup);
 
-impl Groups for Alike {
+impl Groups for UniformGroups {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
         Some(self.0)
     }

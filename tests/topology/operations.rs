@@ -1,7 +1,7 @@
-//! Any operations on a manager, made of any bytes, by a host that keeps no order: it polls when it
-//! likes, reports what it likes, changes groups without asking, and imports arbitrary states. What
-//! a manager promises such a host is that nothing panics, that no deadline stays behind, that no
-//! call is awaited that is never made, and that each operation gets one response.
+//! Operations on a manager drawn from arbitrary bytes, by a host that ignores the protocol: it
+//! polls at any time, reports any result, changes groups without notice, and imports arbitrary
+//! states. Even so nothing panics, no deadline stays in the past, no call is awaited that was never
+//! made, and each operation gets one response.
 
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, DeleteCall, Description, Ending, Fencing, GetEnding, Groups,
@@ -15,7 +15,7 @@ use std::num::NonZeroU32;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const END: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// Numbers from the input; 0 when it is used up.
+/// Numbers from the input bytes; 0 when they are exhausted.
 struct Input<'a>(&'a [u8]);
 
 impl Input<'_> {
@@ -281,7 +281,7 @@ impl Host<'_> {
             ) => operation,
             Some(other) => panic!("an effect that this host does not know: {other:?}"),
         };
-        assert!(self.waiting.remove(&answered), "{answered:?} is answered twice");
+        assert!(self.waiting.remove(&answered), "{answered:?} has two responses");
     }
 
     fn report_write(&mut self) {
@@ -336,7 +336,7 @@ impl Host<'_> {
         assert!(next.is_none_or(|next| next > self.now), "{next:?} at {:?}", self.now);
     }
 
-    /// The manager leaves and enters, perhaps not as it was.
+    /// The manager is exported and imported, perhaps with a changed state.
     fn move_on(&mut self) {
         let Some(mut state) = self.manager.export() else { return };
         change(&mut state, &mut self.input);
@@ -355,7 +355,7 @@ impl Host<'_> {
             let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             assert!(self.waiting.iter().all(is_there), "{:?} is forgotten", self.waiting);
             let is_given = state.calls.iter().all(|call| self.given.contains(&call.token));
-            assert!(is_given, "a call is awaited that nobody makes: {:?}", state.calls);
+            assert!(is_given, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
             let entered = TopologyManager::import(config, &state).expect("it is its own");
             assert_eq!(entered.export(), Some(state));
@@ -378,7 +378,7 @@ impl Host<'_> {
             }
             self.tick();
             if !self.manager.has_effects() && self.manager.operation_count() == 0 {
-                assert!(self.waiting.is_empty(), "never answered: {:?}", self.waiting);
+                assert!(self.waiting.is_empty(), "no response: {:?}", self.waiting);
                 assert!(IDS.iter().all(|id| !self.manager.is_busy(id)));
                 return;
             }
@@ -431,8 +431,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     }
 }
 
-/// A number that is refused, or is so far from the highest one that is not that none of these hosts
-/// counts up to it.
+/// A value that is refused, or is so far below the highest accepted one that no run reaches that.
 #[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
 fn count(input: &mut Input<'_>) -> u64 {
     let number = input.number();

@@ -26,7 +26,7 @@ fn stored(broker: &Broker, group_id: &str) -> i32 {
     broker.log.latest.streams(group_id).unwrap().belief.stored.to_record()
 }
 
-/// Whether a new member is asked for the description.
+/// Whether the description is requested from a new member.
 fn asks(broker: &mut Broker, member_id: &str) -> bool {
     broker.heartbeat(99, "g", member_id, 0, 1, None);
     broker.commit();
@@ -81,7 +81,7 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
     }
 }
 
-/// KAFKA-20621 and KAFKA-20817, too: when a heartbeat asks for a push.
+/// KAFKA-20621 and KAFKA-20817, too: when a heartbeat response requests a push.
 #[test]
 fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
     let now = Monotonic::from_millis(0);
@@ -123,7 +123,7 @@ fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
         assert!(!ask(&mut manager, &refused), "{refused:?}");
         assert_eq!(manager.push_window("g"), None, "{refused:?}");
     }
-    for asked in [
+    for requested in [
         base,
         Heartbeat { belief: belief(-2, -1), ..base },
         Heartbeat { belief: belief(2, -1), ..base },
@@ -133,9 +133,9 @@ fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
         Heartbeat { current: Some(epoch(4)), belief: belief(3, -1), ..base },
     ] {
         let mut manager = manager(present);
-        assert!(ask(&mut manager, &asked), "{asked:?}");
-        assert_eq!(manager.push_window("g").unwrap().epoch, asked.current.unwrap().get());
-        assert!(!ask(&mut manager, &asked), "the second member in the same instant");
+        assert!(ask(&mut manager, &requested), "{requested:?}");
+        assert_eq!(manager.push_window("g").unwrap().epoch, requested.current.unwrap().get());
+        assert!(!ask(&mut manager, &requested), "the second member in the same instant");
     }
     let mut manager = manager(present);
     assert!(ask(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
@@ -252,14 +252,14 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     };
     let with = |plugin| TopologyManager::new(TopologyConfig::default().with_plugin(plugin));
     let (absent, present) = (with(Plugin::Absent), with(Plugin::Present(Fencing::Tokens)));
-    let answer = |status| Describe::Answer(status);
+    let response = |status| Describe::Answer(status);
     let not_asked = Described { is_requested: false, ..described(Some(3), 3) };
     let in_error = Described { error: ErrorCode::GroupIdNotFound, ..described(Some(3), 3) };
     for manager in [&absent, &present] {
-        assert_eq!(manager.describe(&not_asked), answer(DescriptionStatus::NotRequested));
-        assert_eq!(manager.describe(&in_error), answer(DescriptionStatus::NotRequested));
+        assert_eq!(manager.describe(&not_asked), response(DescriptionStatus::NotRequested));
+        assert_eq!(manager.describe(&in_error), response(DescriptionStatus::NotRequested));
     }
-    let not_stored = answer(DescriptionStatus::NotStored);
+    let not_stored = response(DescriptionStatus::NotStored);
     assert_eq!(absent.describe(&described(Some(3), 3)), not_stored);
     assert_eq!(present.describe(&described(None, -1)), not_stored);
     for stored in [-1, -2, 2, 4] {

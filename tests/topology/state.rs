@@ -1,4 +1,4 @@
-//! States that leave and enter.
+//! Export and import of states.
 
 use crate::driver::broker_of;
 use crate::streams_broker::{Behaviour, Group};
@@ -34,7 +34,7 @@ fn refused(change: impl FnOnce(&mut TopologyState)) -> TopologyStateError {
 }
 
 #[test]
-fn a_state_with_all_kinds_of_things_enters_as_it_left() {
+fn a_state_with_every_field_in_use_round_trips() {
     let (manager, state) = state();
     assert_eq!((state.operations.len(), state.calls.len(), state.push_windows.len()), (2, 3, 1));
     let entered = TopologyManager::import(manager.config().clone(), &state).unwrap();
@@ -42,7 +42,7 @@ fn a_state_with_all_kinds_of_things_enters_as_it_left() {
 }
 
 #[test]
-fn a_state_does_not_leave_while_effects_wait() {
+fn a_state_is_not_exported_while_effects_wait() {
     let mut broker = broker_of(&[]);
     broker.manager.delete_groups(["g"], &broker.log.groups(), Monotonic::from_millis(0));
     assert_eq!(broker.manager.export(), None);
@@ -99,7 +99,7 @@ fn each_broken_invariant_is_named() {
 }
 
 #[test]
-fn the_highest_numbers_that_enter_are_counted_on() {
+fn the_highest_importable_counters_can_still_grow() {
     let (_, mut state) = state();
     state.next_operation = u64::MAX / 2;
     state.next_token = Token::new(i32::MAX, u64::MAX / 2);
@@ -134,14 +134,14 @@ fn a_stored_state_stays_readable() {
 #[cfg(feature = "serde")]
 #[test]
 fn each_step_of_an_operation_stays_readable() {
-    let text = include_str!("operations.json");
-    let operations: Vec<Operation> = serde_json::from_str(text).unwrap();
-    crate::stored::stays_readable(&operations, text);
+    let string = include_str!("operations.json");
+    let operations: Vec<Operation> = serde_json::from_str(string).unwrap();
+    crate::stored::stays_readable(&operations, string);
 }
 
 #[cfg(feature = "serde")]
 #[test]
-fn a_stored_operation_that_contradicts_itself_does_not_enter() {
+fn an_inconsistent_stored_operation_is_not_imported() {
     let (manager, state) = state();
     let operations: Vec<Operation> = serde_json::from_str(
         r#"[

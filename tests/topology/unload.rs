@@ -1,6 +1,6 @@
-//! Shards that leave while something is in progress.
+//! Shards that are unloaded while an operation is in progress.
 
-use crate::one::{Alike, Least, One, PUSH, at, drain, manager};
+use crate::one::{Least, One, PUSH, UniformGroups, at, drain, manager};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     ClassicJoin, Cleanup, Ending, Fencing, Life, PushError, TopologyConfig, TopologyEffect,
@@ -58,8 +58,10 @@ fn leader_epochs_do_not_go_back() {
 
 /// A manager of which one effect, the wait for a covered barrier, is executed; the calls wait to be
 /// polled.
-fn called(begin: impl FnOnce(&mut TopologyManager, &Alike)) -> (TopologyManager, Alike) {
-    let groups = Alike(One::new(-2, Life::Empty).0.unwrap());
+fn called(
+    begin: impl FnOnce(&mut TopologyManager, &UniformGroups),
+) -> (TopologyManager, UniformGroups) {
+    let groups = UniformGroups(One::new(-2, Life::Empty).0.unwrap());
     let mut manager = manager(Fencing::Tokens, None);
     for group_id in ["a", "b"] {
         manager.observe(group_id, Some(&groups.0));
@@ -103,7 +105,7 @@ fn unpolled_deletes_are_not_awaited_when_the_shard_is_unloaded() {
             let TopologyEffect::Delete(call) = call else { panic!("{call:?}") };
             manager.delete_ended(&call, Ending::Done, &groups, &mut Least, at(1));
         }
-        // No delete failed; whether the groups may be removed is asked where they are now.
+        // No delete failed; the new coordinator decides whether the groups may be removed.
         let remaining = vec!["a".into(), "b".into()];
         let operation = request.unwrap();
         let expected = TopologyEffect::DeleteGroups { operation, failed: Vec::new(), remaining };
@@ -146,7 +148,7 @@ fn a_call_that_times_out_before_it_is_polled_is_not_made() {
     assert!(!manager.has_effects());
 }
 
-/// Of a shard that left and came back.
+/// A shard that was unloaded and loaded again.
 #[test]
 fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group() {
     for ending in [Ending::Done, Ending::Failed(None)] {
@@ -166,9 +168,9 @@ fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group(
         assert!(window.is_some());
 
         manager.delete_ended(&old, ending, &group, &mut Least, at(1));
-        let answers = drain(&mut manager, &mut group, at(1)).others;
+        let responses = drain(&mut manager, &mut group, at(1)).others;
         assert!(
-            matches!(answers[..], [TopologyEffect::DeleteGroups { operation, .. }] if operation == request)
+            matches!(responses[..], [TopologyEffect::DeleteGroups { operation, .. }] if operation == request)
         );
         assert!(manager.is_busy("g"));
         assert_eq!(manager.push_window("g").copied(), window);

@@ -83,7 +83,7 @@ pub(crate) trait Coordinator: Clone + Debug {
 
     /// With the shard loaded.
     fn new(leader_epoch: i32, view: View) -> Self;
-    /// The shard leaves and comes back to the same process.
+    /// The shard is unloaded and loaded again in the same process.
     fn moves(&mut self, leader_epoch: i32, view: View);
     fn push(&mut self, view: View);
     fn cleanup(&mut self, view: View);
@@ -104,7 +104,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn operations(&self) -> usize;
     /// The plugin reports that it holds nothing, truly or not.
     fn miss(&mut self, _: View) {}
-    /// The while is over.
+    /// The waiting period for old calls ends.
     fn wait(&mut self) {}
     /// Feeds all that decides what comes next to a hasher, with operations and tokens as their
     /// ranks among its own and these of the world.

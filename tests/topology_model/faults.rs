@@ -1,4 +1,4 @@
-//! Fault of a host or a plugin, planted around the manager: the proof finds each.
+//! Faults of a host or a plugin, planted around the manager: the exploration finds each.
 
 use crate::coordinator::Coordinator;
 use crate::ours::{Ours, Unfenced};

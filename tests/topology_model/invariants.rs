@@ -4,7 +4,7 @@ use crate::coordinator::{Coordinator, End, Group};
 use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
-/// A promise, and whether a state keeps it.
+/// An invariant, and whether a state satisfies it.
 pub(crate) type Promise<C> = (&'static str, fn(&World<C>) -> bool);
 
 /// What Kafka promises as well: once all is over, a stored epoch is what the plugin holds, and what

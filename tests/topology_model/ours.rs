@@ -194,8 +194,8 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
     }
 
     fn poll(&mut self) -> Option<Intent> {
-        if let Some(wish) = self.wishes.pop_front() {
-            return Some(wish);
+        if let Some(builder) = self.wishes.pop_front() {
+            return Some(builder);
         }
         loop {
             return Some(match self.manager.poll_effect()? {

@@ -6,7 +6,7 @@ use crate::world::{Action, Budget, Fault, World};
 use stateright::{Checker, Model, Property};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The name under which `stateright` knows all promises together.
+/// The name under which `stateright` knows all invariants together.
 const PROMISES: &str = "promises";
 
 struct Search<C> {
@@ -19,11 +19,11 @@ struct Search<C> {
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) states: usize,
-    /// The promises that the first state breaks which breaks one, and the way there.
+    /// The invariants that the first bad state violates, and the path to it.
     pub(crate) broken: Option<(Vec<&'static str>, Vec<Action>)>,
 }
 
-/// Explores all that can happen within a budget, breadth first, until a promise is broken.
+/// Explores all states within a budget, breadth first, until an invariant is violated.
 pub(crate) fn explore<C: Coordinator + Send + Sync + 'static>(
     budget: Budget,
     fault: Option<Fault>,

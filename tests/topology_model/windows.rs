@@ -1,5 +1,4 @@
-//! The windows of Kafka's rules: operations that nothing keeps apart lose or leak what the plugin
-//! holds.
+//! The race windows of Kafka's rules: concurrent operations lose or leak what the plugin holds.
 
 use crate::coordinator::{End, Group};
 use crate::invariants::safety;
@@ -21,9 +20,9 @@ const NO_FENCING: Option<Fault> = Some(Fault::TokensIgnored);
 enum Harm {
     /// The plugin holds what no group knows of.
     HardLeak,
-    /// The plugin holds something of a group that believes in nothing.
+    /// The plugin holds a description of a group whose record has no stored epoch.
     SoftLeak,
-    /// The group believes in what the plugin does not hold.
+    /// The group's record has a stored epoch that the plugin does not hold.
     Loss,
 }
 

@@ -49,7 +49,7 @@ impl Budget {
 /// What is planted around the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
-    /// The host removes groups without asking.
+    /// The host removes groups without calling `may_remove`.
     GateIgnored,
     /// The host reports writes as committed when they are appended.
     CommitNotAwaited,
@@ -88,7 +88,7 @@ pub(crate) enum Action {
     Lose(usize),
     ZombieLands(usize),
     ZombieDies(usize),
-    /// The process dies; of the batches that are not committed, so many are kept.
+    /// The process dies; of the batches that are not committed, this many are kept.
     Crash(usize),
     /// The shard leaves and comes back, with all of its log.
     Move,
@@ -332,8 +332,8 @@ impl<C: Coordinator> World<C> {
     }
 
     fn run(&mut self) {
-        while let Some(wish) = self.coordinator.poll() {
-            match wish {
+        while let Some(builder) = self.coordinator.poll() {
+            match builder {
                 Intent::Write { operation, belief } => {
                     self.append(self.latest.with_belief(belief), Some(operation));
                 }
@@ -403,7 +403,7 @@ impl<C: Coordinator> World<C> {
         }
     }
 
-    /// Loads what is committed, and so many of the batches that are not.
+    /// Loads what is committed, and this many of the batches that are not.
     fn reload(&mut self, kept: usize) {
         self.pending.truncate(kept);
         self.committed = self.pending.back().map_or(self.committed, |batch| batch.group);

@@ -1,5 +1,5 @@
-//! Random runs of the coordinators of one partition, written down step by step: requests of clients with any producer, results of
-//! writes and markers of every kind and in any order, time, and moves to another broker.
+//! Recorded random runs of the coordinators of one partition: requests of clients with any
+//! producer, results of writes and markers of every kind and in any order, time, and failovers.
 
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, EntryChange, InitProducerId, MarkId, MarkOutcome,
@@ -23,7 +23,7 @@ const PARTITIONS: usize = 4;
 /// The only partition of `__transaction_state`.
 const LOG: u32 = 0;
 
-/// What a client asks.
+/// A client's request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Asked {
     Init(Option<ProducerKey>),
@@ -50,7 +50,7 @@ pub(crate) enum Event {
         id: Id,
         asked: Asked,
     },
-    /// The log has answered. `is_written` says whether the records are there.
+    /// A write has completed. `is_written` is whether the records are in the log.
     Appended {
         records: Vec<Record>,
         result: Result<(), ErrorCode>,
@@ -115,9 +115,9 @@ struct Run {
     epoch: i32,
     log: Vec<Record>,
     tasks: Vec<Task>,
-    /// The producers that each id was answered, and one that it never had.
+    /// The producers that were returned for each id, and one that it never had.
     producers: BTreeMap<Id, Vec<ProducerKey>>,
-    /// Whose each request is.
+    /// The transactional id of each request.
     requests: Vec<Id>,
     slot: ProducerIdSlot,
     next_producer_id: i64,
@@ -169,7 +169,7 @@ impl Run {
         self.random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
     }
 
-    /// Calls the coordinator of this epoch, if it is still there, and writes down what comes out.
+    /// Calls the coordinator of this epoch, unless it has resigned, and records its outputs.
     fn call(
         &mut self,
         epoch: i32,
@@ -202,10 +202,12 @@ impl Run {
             (id_of(id), Known { entry: entry.clone(), pending, has_failed_fence })
         });
         let ids: BTreeMap<_, _> = ids.collect();
-        let (mut answers, mut writes, mut marks) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut responses, mut writes, mut marks) = (Vec::new(), Vec::new(), Vec::new());
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
-                TransactionEffect::Answer { request, answer } => answers.push((request.0, answer)),
+                TransactionEffect::Answer { request, answer: response } => {
+                    responses.push((request.0, response));
+                }
                 TransactionEffect::Append { write, .. } => {
                     let mut records = Vec::new();
                     coordinator.records(write, |key, value| {
@@ -226,15 +228,15 @@ impl Run {
                 }
             }
         }
-        self.remember(&answers);
+        self.remember(&responses);
         let time = self.clock.timestamp().as_millis();
-        self.steps.push(Step { event, answers, writes, marks, ids, time });
+        self.steps.push(Step { event, answers: responses, writes, marks, ids, time });
     }
 
-    fn remember(&mut self, answers: &[(u64, TransactionAnswer)]) {
-        for (request, answer) in answers {
+    fn remember(&mut self, responses: &[(u64, TransactionAnswer)]) {
+        for (request, response) in responses {
             if let TransactionAnswer::InitProducerId(Ok(producer))
-            | TransactionAnswer::EndTransaction(Ok(Some(producer))) = *answer
+            | TransactionAnswer::EndTransaction(Ok(Some(producer))) = *response
             {
                 let id = self.requests[*request as usize];
                 self.producers.get_mut(id).unwrap().push(producer);
@@ -259,7 +261,7 @@ impl Run {
         }
     }
 
-    /// A client asks for something, mostly with the producer that its id has.
+    /// A client sends a request, mostly with the current producer of its id.
     fn ask(&mut self) {
         let id = IDS[self.below(IDS.len())];
         let known = self.producers[id].len();
@@ -273,7 +275,7 @@ impl Run {
             TransactionVersion::V0
         };
         let what = self.below(8);
-        let asked = match what {
+        let requested = match what {
             0 => Asked::Init(None),
             1 => Asked::Init(Some(producer)),
             2..6 => Asked::Add(producer, self.below(PARTITIONS) as i32),
@@ -282,8 +284,8 @@ impl Run {
         let name = RequestId(request);
         self.call(
             self.epoch,
-            Event::Asked { request, id, asked },
-            |coordinator, env| match asked {
+            Event::Asked { request, id, asked: requested },
+            |coordinator, env| match requested {
                 Asked::Init(expected) => {
                     let init = InitProducerId {
                         transactional_id: id,
@@ -360,7 +362,7 @@ impl Run {
     /// Another coordinator takes over: it knows what is in the log.
     fn move_coordinator(&mut self) {
         for task in 0..self.tasks.len() {
-            // Whether a write that is out reaches the log is open.
+            // A write in flight may or may not reach the log.
             let is_written = self.below(2) == 0;
             if let Task::Write { epoch, records, .. } = &self.tasks[task]
                 && *epoch == self.epoch
@@ -382,17 +384,19 @@ impl Run {
             next.replay(&key, entry.as_ref().map(|_| &value[..])).unwrap();
         }
         let former = self.coordinators.elected(LOG, self.epoch, next);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         if let Some(mut former) = former {
             former.close();
             while let Some(effect) = former.poll_effect() {
-                let TransactionEffect::Answer { request, answer } = effect else { panic!() };
-                answers.push((request.0, answer));
+                let TransactionEffect::Answer { request, answer: response } = effect else {
+                    panic!()
+                };
+                responses.push((request.0, response));
             }
         }
         assert!(self.coordinators.loaded(LOG, self.epoch));
         self.call(self.epoch, Event::Moved, TransactionCoordinator::loaded);
-        self.steps.last_mut().unwrap().answers.extend(answers);
+        self.steps.last_mut().unwrap().answers.extend(responses);
     }
 
     /// Nothing fails any more, and clients stop.

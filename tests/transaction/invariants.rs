@@ -3,19 +3,19 @@
 //! | | test |
 //! | --- | --- |
 //! | TX-1 | [`the_log_gives_the_live_entries`] |
-//! | TX-2 | [`one_record_of_an_id_is_on_its_way`] |
+//! | TX-2 | [`one_record_of_an_id_is_in_flight`] |
 //! | TX-3 | [`an_id_is_pending_while_something_is_under_way`] |
-//! | TX-4 | [`a_start_gets_a_producer_that_was_never_answered`] |
+//! | TX-4 | [`init_returns_a_producer_that_was_never_returned_before`] |
 //! | TX-5 | [`producers_only_grow`] |
 //! | TX-6 | [`no_client_gets_the_epoch_that_is_kept_for_fencing`] |
-//! | TX-7 | [`all_markers_of_a_transaction_say_the_same`] |
+//! | TX-7 | [`all_markers_of_a_transaction_agree`] |
 //! | TX-8 | [`every_partition_that_was_added_gets_the_marker`] |
-//! | TX-9 | [`a_commit_that_was_answered_stays`] |
+//! | TX-9 | [`an_acknowledged_commit_stays`] |
 //! | TX-10 | [`markers_of_two_transactions_have_different_epochs`] |
-//! | TX-11 | [`a_fenced_producer_gets_errors_for_ever`] |
+//! | TX-11 | [`a_fenced_producer_stays_fenced`] |
 //! | TX-12 | [`a_refused_request_changes_nothing`] |
 //! | TX-13 | [`late_results_change_nothing`] |
-//! | TX-14 | [`every_request_is_answered_once`] |
+//! | TX-14 | [`every_request_gets_one_response`] |
 //! | TX-15 | [`every_decided_transaction_becomes_complete`] |
 //! | TX-16 | [`states_follow_one_another_as_in_kafka`] |
 //! | TX-17 | [`open_transactions_time_out_and_do_not_expire`] |
@@ -41,7 +41,7 @@ const RUNS: u64 = 120;
 static HISTORIES: LazyLock<Vec<History>> =
     LazyLock::new(|| (0..RUNS).map(|seed| History::new(seed, seed)).collect());
 
-/// Holds a check against every run, and says in which one it fails.
+/// Runs a check on every run, and reports the seed that fails.
 fn hold(check: impl Fn(&History) + RefUnwindSafe) {
     for history in HISTORIES.iter() {
         let result = catch_unwind(|| check(history));
@@ -55,28 +55,28 @@ impl History {
         self.steps.windows(2).map(|steps| (&steps[0].ids, &steps[1]))
     }
 
-    /// The requests, with their ids and what they ask.
+    /// The requests, with their transactional ids.
     fn requests(&self) -> BTreeMap<u64, (Id, Asked)> {
-        let asked = self.steps.iter().filter_map(|step| match step.event {
-            Event::Asked { request, id, asked } => Some((request, (id, asked))),
+        let requested = self.steps.iter().filter_map(|step| match step.event {
+            Event::Asked { request, id, asked: requested } => Some((request, (id, requested))),
             _ => None,
         });
-        asked.collect()
+        requested.collect()
     }
 }
 
-/// The producer that an answer gives to a client.
-const fn given(answer: &TransactionAnswer) -> Option<ProducerKey> {
-    match *answer {
+/// The producer that a response gives to a client.
+const fn given(response: &TransactionAnswer) -> Option<ProducerKey> {
+    match *response {
         TransactionAnswer::InitProducerId(Ok(producer))
         | TransactionAnswer::EndTransaction(Ok(Some(producer))) => Some(producer),
         _ => None,
     }
 }
 
-const fn is_error(answer: &TransactionAnswer) -> bool {
+const fn is_error(response: &TransactionAnswer) -> bool {
     matches!(
-        answer,
+        response,
         TransactionAnswer::InitProducerId(Err(_))
             | TransactionAnswer::AddPartitions(Err(_))
             | TransactionAnswer::EndTransaction(Err(_))
@@ -114,7 +114,8 @@ fn the_runs_reach_what_they_are_for() {
     assert!(seen.values().all(|&times| times >= 10), "{seen:?}");
 }
 
-/// TX-1. A record whose write failed may be in the log all the same, and then says more than the coordinator knows.
+/// TX-1. A record whose write failed may be in the log all the same, and is then ahead of the
+/// coordinator.
 #[test]
 fn the_log_gives_the_live_entries() {
     hold(|history| {
@@ -168,7 +169,7 @@ fn the_log_gives_the_live_entries() {
     });
 }
 
-/// The ids with a record on its way after each step.
+/// The ids with a write in flight after each step.
 fn under_way(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
     let mut ids = Vec::new();
     history.steps.iter().map(move |step| {
@@ -186,7 +187,7 @@ fn under_way(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
 
 /// TX-2.
 #[test]
-fn one_record_of_an_id_is_on_its_way() {
+fn one_record_of_an_id_is_in_flight() {
     hold(|history| {
         for (_, ids) in under_way(history) {
             assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
@@ -209,12 +210,12 @@ fn an_id_is_pending_while_something_is_under_way() {
 
 /// TX-4.
 #[test]
-fn a_start_gets_a_producer_that_was_never_answered() {
+fn init_returns_a_producer_that_was_never_returned_before() {
     hold(|history| {
         let requests = history.requests();
         let mut answered = BTreeSet::new();
-        for (request, answer) in history.steps.iter().flat_map(|step| &step.answers) {
-            let Some(producer) = given(answer) else { continue };
+        for (request, response) in history.steps.iter().flat_map(|step| &step.answers) {
+            let Some(producer) = given(response) else { continue };
             let is_new = answered.insert(producer);
             match requests[request].1 {
                 Asked::Init(None) => assert!(is_new, "{producer:?} again"),
@@ -234,12 +235,12 @@ fn producers_only_grow() {
         let requests = history.requests();
         let mut last: BTreeMap<Id, ProducerKey> = BTreeMap::new();
         let mut answered = BTreeSet::new();
-        for (request, answer) in history.steps.iter().flat_map(|step| &step.answers) {
-            let Some(producer) = given(answer) else { continue };
+        for (request, response) in history.steps.iter().flat_map(|step| &step.answers) {
+            let Some(producer) = given(response) else { continue };
             let is_known = !answered.insert(producer.id);
             let former = last.insert(requests[request].0, producer);
             if let Some(former) = former.filter(|former| former.id == producer.id) {
-                // A repeated request gets the same answer.
+                // A repeated request gets the same response.
                 assert!(producer.epoch >= former.epoch, "{producer:?} after {former:?}");
             } else {
                 assert!(!is_known, "{producer:?} after {former:?}");
@@ -252,14 +253,15 @@ fn producers_only_grow() {
 #[test]
 fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
     hold(|history| {
-        let answers = history.steps.iter().flat_map(|step| &step.answers);
-        for producer in answers.filter_map(|(_, answer)| given(answer)) {
+        let responses = history.steps.iter().flat_map(|step| &step.answers);
+        for producer in responses.filter_map(|(_, response)| given(response)) {
             assert!((0..i16::MAX).contains(&producer.epoch), "{producer:?}");
         }
     });
 }
 
-/// The decisions that are in the log, in their order: the id, its entry, and the steps from the decision to the completion.
+/// The decisions that are in the log, in their order: the id, its entry, and the steps from the
+/// decision to the completion.
 fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
     let is_prepared =
         |record: &Record| record.entry.as_ref().is_some_and(|it| it.values.state.is_prepared());
@@ -281,7 +283,7 @@ fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
 
 /// TX-7.
 #[test]
-fn all_markers_of_a_transaction_say_the_same() {
+fn all_markers_of_a_transaction_agree() {
     hold(|history| {
         for (id, entry, steps) in decisions(history) {
             let marks = steps.iter().flat_map(|step| &step.marks).filter(|mark| mark.0 == id);
@@ -301,9 +303,9 @@ fn every_partition_that_was_added_gets_the_marker() {
         let mut added: BTreeSet<(Id, i32)> = BTreeSet::new();
         let mut missing: BTreeSet<(Id, i32)> = BTreeSet::new();
         for step in &history.steps {
-            for (request, answer) in &step.answers {
+            for (request, response) in &step.answers {
                 if let (id, Asked::Add(_, partition)) = requests[request]
-                    && !is_error(answer)
+                    && !is_error(response)
                 {
                     added.insert((id, partition));
                 }
@@ -351,13 +353,13 @@ fn every_partition_that_was_added_gets_the_marker() {
 
 /// TX-9.
 #[test]
-fn a_commit_that_was_answered_stays() {
+fn an_acknowledged_commit_stays() {
     hold(|history| {
         let requests = history.requests();
         for (number, step) in history.steps.iter().enumerate() {
-            for (request, answer) in &step.answers {
+            for (request, response) in &step.answers {
                 let (id, Asked::End(_, true)) = requests[request] else { continue };
-                if is_error(answer) {
+                if is_error(response) {
                     continue;
                 }
                 // Until the next transaction begins, or the id does.
@@ -367,7 +369,8 @@ fn a_commit_that_was_answered_stays() {
                             TransactionState::PrepareCommit | TransactionState::CompleteCommit,
                         ) => {}
                         Some(TransactionState::PrepareAbort) => {
-                            // An empty abort, of a client that does not know whether a transaction is open.
+                            // An empty abort, of a client that does not know whether a transaction
+                            // is open.
                             assert!(later.ids[id].entry.partitions.is_empty());
                             break;
                         }
@@ -393,30 +396,30 @@ fn markers_of_two_transactions_have_different_epochs() {
     });
 }
 
-/// TX-11. A client whose id has expired starts anew, whatever producer it names.
+/// TX-11. A client whose id has expired starts over, whatever producer it names.
 #[test]
-fn a_fenced_producer_gets_errors_for_ever() {
+fn a_fenced_producer_stays_fenced() {
     hold(|history| {
         let requests = history.requests();
         let mut answered: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced_when_asked = BTreeSet::new();
         for (before, step) in history.changes() {
-            if let Event::Asked { request, id, asked } = step.event {
+            if let Event::Asked { request, id, asked: requested } = step.event {
                 let is_fenced =
                     |producer| fenced.get(id).is_some_and(|all| all.contains(&producer));
                 let is_new = before.get(id).is_none_or(|it| it.entry.values.producer_epoch == -1);
-                if asked.producer().is_some_and(is_fenced) && !is_new {
+                if requested.producer().is_some_and(is_fenced) && !is_new {
                     fenced_when_asked.insert(request);
                 }
             }
-            for (request, answer) in &step.answers {
-                let is_allowed = is_error(answer) || !fenced_when_asked.contains(request);
-                assert!(is_allowed, "{:?}: {answer:?}", requests[request]);
-                let (id, asked) = requests[request];
-                let Some(producer) = given(answer) else { continue };
+            for (request, response) in &step.answers {
+                let is_allowed = is_error(response) || !fenced_when_asked.contains(request);
+                assert!(is_allowed, "{:?}: {response:?}", requests[request]);
+                let (id, requested) = requests[request];
+                let Some(producer) = given(response) else { continue };
                 let all = answered.entry(id).or_default();
-                if asked == Asked::Init(None) {
+                if requested == Asked::Init(None) {
                     fenced.entry(id).or_default().extend(all.iter());
                 }
                 all.insert(producer);
@@ -430,7 +433,7 @@ fn a_fenced_producer_gets_errors_for_ever() {
 fn a_refused_request_changes_nothing() {
     hold(|history| {
         for (before, step) in history.changes() {
-            let is_refused = step.answers.iter().any(|(_, answer)| is_error(answer));
+            let is_refused = step.answers.iter().any(|(_, response)| is_error(response));
             let id = match &step.event {
                 Event::Asked { id, .. } if is_refused => id,
                 Event::Appended { records, result: Err(_), .. } => &records[0].id,
@@ -461,10 +464,10 @@ fn late_results_change_nothing() {
 
 /// TX-14.
 #[test]
-fn every_request_is_answered_once() {
+fn every_request_gets_one_response() {
     hold(|history| {
-        let answers = history.steps.iter().flat_map(|step| &step.answers);
-        let mut answered: Vec<u64> = answers.map(|(request, _)| *request).collect();
+        let responses = history.steps.iter().flat_map(|step| &step.answers);
+        let mut answered: Vec<u64> = responses.map(|(request, _)| *request).collect();
         answered.sort_unstable();
         let requests: Vec<u64> = history.requests().into_keys().collect();
         assert_eq!(answered, requests);

@@ -1,6 +1,7 @@
 //! The transaction coordinator.
 //!
-//! - [`invariants`]: what holds after each step of a coordinator, one test an invariant, by its number.
+//! - [`invariants`]: what holds after each step of a coordinator, one test per invariant, by its
+//!   number.
 //! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the [`host`].
 //! - `rows`: entries as the feature `serde` stores them.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.

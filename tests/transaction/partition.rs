@@ -8,7 +8,7 @@ use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::BTreeMap;
 
-/// What stands in the log.
+/// An entry of the log.
 #[derive(Clone, Copy, Debug)]
 enum Entry {
     /// A record of this transaction, by the tests' own number.
@@ -105,8 +105,8 @@ impl Partition {
         }
     }
 
-    /// What a reader of committed data makes of each record: its transaction, and whether it is committed, aborted or
-    /// undecided.
+    /// Each record as a `read_committed` consumer sees it: its transaction, and whether that is
+    /// committed, aborted or open.
     pub(crate) fn read(&self) -> Vec<(usize, Option<bool>)> {
         let mut open: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         let mut read = Vec::new();

@@ -1,5 +1,5 @@
-//! Producers, the coordinator of their transactions, its log and the partitions that they write to; and whatever can fail
-//! between them.
+//! Producers, the coordinator of their transactions, its log and the partitions that they write to;
+//! and whatever can fail between them.
 
 use crate::partition::Partition;
 use kafka_coordination::Clock as _;
@@ -20,7 +20,7 @@ use std::num::NonZeroU32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// The host takes a partition without a leader for a deleted one (KAFKA-20734).
+    /// The host treats a partition without a leader as deleted (KAFKA-20734).
     LeaderlessIsDeleted,
     /// Partitions take a late marker, which then ends the producer's next transaction.
     LateMarkers,
@@ -35,16 +35,17 @@ type LogRecord = (Vec<u8>, Option<Vec<u8>>);
 const PARTITIONS: usize = 3;
 const IDS: [&str; 2] = ["a", "b"];
 
-/// A producer with a transactional id. Several may have the same one; the last that starts fences the others.
+/// A producer with a transactional id. Several may have the same one; the last that starts fences
+/// the others.
 struct Client {
     id: &'static str,
     producer: Option<ProducerKey>,
     /// Its open transaction, as it sees it.
     transaction: Option<usize>,
-    /// The partitions that it has announced, below transaction version 2.
+    /// The partitions that it has added, below transaction version 2.
     added: BTreeSet<usize>,
     sequences: BTreeMap<(ProducerKey, usize), i32>,
-    /// It wants to end the transaction, and asks until it is answered.
+    /// It is ending the transaction, and retries until it gets a response.
     ending: Option<bool>,
     is_waiting: bool,
 }
@@ -54,15 +55,15 @@ struct Client {
 pub(crate) struct Attempt {
     /// How many records were taken, by partition.
     records: BTreeMap<usize, usize>,
-    /// What the client was told of its end.
+    /// The outcome that the client has received.
     promised: Option<bool>,
 }
 
 enum Asked {
     Init,
-    /// The client announces a partition.
+    /// The client adds a partition.
     Add(usize),
-    /// The leader of a partition announces it for the client, and then writes the record.
+    /// The leader of a partition adds it for the client, and then writes the record.
     AddAndWrite {
         partition: usize,
         guard: Guard,
@@ -94,7 +95,7 @@ pub(crate) struct World {
     asked: BTreeMap<u64, (usize, Asked)>,
     requests: u64,
     pub(crate) attempts: Vec<Attempt>,
-    /// The producers that `InitProducerId` was answered, by id.
+    /// The producers that `InitProducerId` has returned, by id.
     initialised: BTreeMap<&'static str, Vec<ProducerKey>>,
     is_healthy: bool,
 }
@@ -153,7 +154,7 @@ impl World {
         });
     }
 
-    /// Calls the coordinator and collects what it asks for.
+    /// Calls the coordinator and collects its effects.
     fn call(&mut self, call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>)) {
         if !matches!(self.slot, Some(Ok(_))) {
             self.slot = Some(Ok(self.next_producer_id));
@@ -183,9 +184,9 @@ impl World {
                     let (epoch, partition) = (self.epoch, partition.partition as usize);
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
-                TransactionEffect::Answer { request, answer } => {
-                    let asked = self.asked.remove(&request.0).expect("answered once");
-                    self.answered(asked.0, &asked.1, answer);
+                TransactionEffect::Answer { request, answer: response } => {
+                    let requested = self.asked.remove(&request.0).expect("one response");
+                    self.answered(requested.0, &requested.1, response);
                 }
             }
         }
@@ -279,9 +280,9 @@ impl World {
         if self.version.raises_epoch() { TransactionVersion::V2 } else { TransactionVersion::V0 }
     }
 
-    fn ask(&mut self, client: usize, asked: Asked) -> RequestId {
+    fn ask(&mut self, client: usize, requested: Asked) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, (client, asked));
+        self.asked.insert(self.requests, (client, requested));
         self.clients[client].is_waiting = true;
         RequestId(self.requests)
     }
@@ -339,15 +340,15 @@ impl World {
         }
     }
 
-    /// The client cannot go on: it starts anew.
+    /// The client has a fatal error, and restarts.
     fn restart(&mut self, client: usize) {
         let client = &mut self.clients[client];
         (client.producer, client.transaction, client.ending) = (None, None, None);
     }
 
-    fn answered(&mut self, number: usize, asked: &Asked, answer: TransactionAnswer) {
+    fn answered(&mut self, number: usize, requested: &Asked, response: TransactionAnswer) {
         self.clients[number].is_waiting = false;
-        let error = match (asked, answer) {
+        let error = match (requested, response) {
             (Asked::Init, TransactionAnswer::InitProducerId(Ok(producer))) => {
                 self.initialised(number, producer);
                 return;
@@ -379,14 +380,15 @@ impl World {
                 TransactionAnswer::AddPartitions(Err(error)),
             )
             | (Asked::End(_), TransactionAnswer::EndTransaction(Err(error))) => error,
-            (_, answer) => panic!("another answer than asked for: {answer:?}"),
+            (_, response) => panic!("a response of another API: {response:?}"),
         };
         if !(error.code().is_retriable() || matches!(error, TransactionError::Concurrent)) {
             self.restart(number);
         }
     }
 
-    /// TX-4 to TX-6: a client that starts gets a producer that no other had, and that fences all before it.
+    /// TX-4 to TX-6: a client that starts gets a producer that no other had, and that fences all
+    /// before it.
     fn initialised(&mut self, number: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
         let id = self.clients[number].id;
@@ -417,7 +419,8 @@ impl World {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                     return;
                 };
-                // The answer, or the network, may repeat it. Below version 2 nothing tells a late marker from the next one.
+                // The response, or the network, may repeat it. Below version 2 nothing
+                // distinguishes a late marker from the next one.
                 if self.version.raises_epoch() && self.one_in(8) {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
@@ -430,7 +433,7 @@ impl World {
         }
     }
 
-    /// A write ends: in the log or not, and the result may not say which.
+    /// A write ends: in the log or not, and the result may not show which.
     fn append(&mut self, epoch: i32, write: WriteId, records: Vec<LogRecord>) {
         if epoch != self.epoch {
             return;
@@ -472,10 +475,11 @@ impl World {
                 assert!(state.may_expire(), "the transaction of {id} stays in {state}");
             }
         }
-        assert!(self.asked.is_empty(), "every request is answered");
+        assert!(self.asked.is_empty(), "every request has a response");
     }
 
-    /// A reader of committed data sees each transaction whole or not at all, as its client was told.
+    /// A `read_committed` consumer sees each transaction whole or not at all, matching the outcome
+    /// that its client received.
     pub(crate) fn check(&self) {
         let mut seen: BTreeMap<usize, BTreeMap<Option<bool>, usize>> = BTreeMap::new();
         for (transaction, outcome) in self.partitions.iter().flat_map(Partition::read) {

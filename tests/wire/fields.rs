@@ -1,4 +1,5 @@
-//! Fields that the types of `kafka-protocol` lack, or have no version for: where Kafka has them in the bytes.
+//! Fields that the types of `kafka-protocol` lack, or have no version for: where Kafka has them in
+//! the bytes.
 
 use crate::filled::ID;
 use bytes::{Bytes, BytesMut};
@@ -58,12 +59,12 @@ fn a_marker_has_the_version_of_its_transaction() {
     };
     assert_eq!(version_of(2, &[2, 0, 0]), 2);
     assert_eq!(version_of(1, &[0, 0]), 0);
-    // No client can say it at version 1: the tag under which it is kept is not taken from outside.
+    // No client can send it at version 1: the tag under which it is stored is ignored in input.
     assert_eq!(version_of(1, &[1, 0xf1, 0xff, 0xff, 0xff, 7, 1, 2, 0]), 0);
 }
 
 #[test]
-fn a_client_says_which_node_it_means() {
+fn a_request_names_its_target_node() {
     let bytes: [&[u8]; 2] = [b"\x02c\x021", b"\x08cluster\0\0\0\x03\0"];
     let RequestKind::ApiVersions(request) = body(18, 5, &bytes) else { panic!() };
     assert_eq!((request.cluster_id().as_deref(), request.node_id()), (Some("cluster"), 3));
@@ -73,7 +74,7 @@ fn a_client_says_which_node_it_means() {
 }
 
 #[test]
-fn a_new_voter_says_when_it_wants_its_answer() {
+fn add_voter_has_ack_when_committed() {
     let voter: [&[u8]; 3] = [b"\0\0\0\0\x01\0\0\0\x02", ID.as_bytes(), b"\x01"];
     for (rest, waits) in [(&b"\0\0"[..], false), (b"\x01\0", true)] {
         let bytes = [voter.concat(), rest.to_vec()].concat();
@@ -93,14 +94,14 @@ fn response(api_key: u8, version: u8, body: &ResponseKind) -> Bytes {
 }
 
 #[test]
-fn answers_have_a_field_only_at_versions_that_know_it() {
+fn responses_have_a_field_only_at_versions_that_define_it() {
     let topic = TxnOffsetCommitResponseTopic::default()
         .with_name(StrBytes::from_static_str("foo").into())
         .with_topic_id(ID);
-    let answer = TxnOffsetCommitResponse::default().with_topics(vec![topic]).into();
+    let result = TxnOffsetCommitResponse::default().with_topics(vec![topic]).into();
     let by_id = [b"\0\0\0\0\x02", &ID.as_bytes()[..], b"\x01\0\0"].concat();
-    assert_eq!(response(28, 6, &answer), by_id);
-    assert_eq!(response(28, 5, &answer), &b"\0\0\0\0\x02\x04foo\x01\0\0"[..]);
+    assert_eq!(response(28, 6, &result), by_id);
+    assert_eq!(response(28, 5, &result), &b"\0\0\0\0\x02\x04foo\x01\0\0"[..]);
 
     for (message, bytes) in [(None, &b"\0"[..]), (Some("\0"), b"\x02\0"), (Some("why"), b"\x04why")]
     {
@@ -109,19 +110,19 @@ fn answers_have_a_field_only_at_versions_that_know_it() {
             .with_error_code(68)
             .with_error_message(message.map(StrBytes::from_static_str));
         assert_eq!(group.error_message().as_deref(), message);
-        let answer = DeleteGroupsResponse::default().with_results(vec![group]).into();
+        let result = DeleteGroupsResponse::default().with_results(vec![group]).into();
         let expected = [b"\0\0\0\0\x02\x02g\0\x44", bytes, b"\0\0"].concat();
-        assert_eq!(response(42, 3, &answer), expected);
-        assert_eq!(response(42, 2, &answer), &b"\0\0\0\0\x02\x02g\0\x44\0\0"[..]);
+        assert_eq!(response(42, 3, &result), expected);
+        assert_eq!(response(42, 2, &result), &b"\0\0\0\0\x02\x02g\0\x44\0\0"[..]);
     }
 
     let directory = DescribeLogDirsResult::default()
         .with_log_dir(StrBytes::from_static_str("d"))
         .with_is_cordoned(true);
     assert!(directory.is_cordoned());
-    let answer = DescribeLogDirsResponse::default().with_results(vec![directory]).into();
+    let result = DescribeLogDirsResponse::default().with_results(vec![directory]).into();
     // After the directory's name: no topics, and twice 8 bytes for its size.
     let (before, size) = (b"\0\0\0\0\0\0\x02\0\0\x02d\x01", [0xff; 16]);
-    assert_eq!(response(35, 5, &answer), [&before[..], &size, b"\x01\0\0"].concat());
-    assert_eq!(response(35, 4, &answer), [&before[..], &size, b"\0\0"].concat());
+    assert_eq!(response(35, 5, &result), [&before[..], &size, b"\x01\0\0"].concat());
+    assert_eq!(response(35, 4, &result), [&before[..], &size, b"\0\0"].concat());
 }

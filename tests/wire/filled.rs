@@ -83,8 +83,8 @@ pub(crate) fn encode(header: &RequestHeader, body: &RequestKind) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn text(text: &'static str) -> StrBytes {
-    StrBytes::from_static_str(text)
+pub(crate) fn text(string: &'static str) -> StrBytes {
+    StrBytes::from_static_str(string)
 }
 
 pub(crate) fn topic(name: &'static str) -> TopicName {

@@ -1,4 +1,4 @@
-//! Requests that lie about their lengths: each API at each version, damaged at each byte.
+//! Requests with false lengths: each API at each version, damaged at each byte.
 
 use crate::filled;
 use crate::seed::seed;
@@ -33,20 +33,21 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
     assert_eq!(count, 234);
 }
 
-/// What most clients send is decoded from the bytes that came, not from others that are written first.
+/// What most clients send is decoded from the bytes that came, not from others that are written
+/// first.
 #[test]
 fn an_ordinary_request_takes_no_memory_but_that_of_its_types() {
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);
         let bytes = filled::encode(&header, &body);
-        let mut theirs = bytes.clone();
+        let mut kafkas = bytes.clone();
         let expected = allocation_counter::measure(|| {
-            RequestHeader::decode(&mut theirs, key.request_header_version(version)).unwrap();
-            drop(RequestKind::decode(key, &mut theirs, version));
+            RequestHeader::decode(&mut kafkas, key.request_header_version(version)).unwrap();
+            drop(RequestKind::decode(key, &mut kafkas, version));
         });
         let memory = allocation_counter::measure(|| drop(decode_request(bytes.clone()).unwrap()));
         // The types of `kafka-protocol` lack the others.
-        if theirs.is_empty() {
+        if kafkas.is_empty() {
             assert_eq!(memory.count_total, expected.count_total, "{key:?} v{version}");
         }
     }
@@ -150,7 +151,7 @@ fn the_smallest_request_that_made_decoders_ask_for_two_hundred_gigabytes() {
 }
 
 #[test]
-fn what_is_not_supported_says_so_and_can_still_be_answered() {
+fn an_unsupported_request_is_reported_and_can_still_get_a_response() {
     let future = [0, 18, 0, 99, 0, 0, 0, 7, 1, 2, 3];
     assert_eq!(
         decode(&future),

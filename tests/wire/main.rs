@@ -1,4 +1,4 @@
-//! The `wire` feature: decoding what nobody vouches for, and fetch messages.
+//! The `wire` feature: decoding of untrusted input, and conversions of messages.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,6 +7,7 @@
 )]
 
 mod altered;
+mod dispatch;
 mod fields;
 mod filled;
 mod groups;
@@ -19,6 +20,7 @@ mod responses;
 #[path = "../support/seed.rs"]
 mod seed;
 mod session;
+mod streams;
 mod tolerance;
 mod topics;
 mod transactions;

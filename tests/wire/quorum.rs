@@ -1,4 +1,4 @@
-//! Requests on voters and their answers, and control records beside those of `kafka-protocol`.
+//! Requests on voters and their responses, and control records beside those of `kafka-protocol`.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::kraft::ChangeError;
@@ -64,19 +64,19 @@ pub(crate) fn describe() -> DescribeQuorumRequest {
 }
 
 #[test]
-fn requests_come_back_as_they_were_sent() {
-    let wanted = add_voter(Acknowledge::Appended);
-    let request = kraft::add_voter_request(&wanted, 2_000);
-    assert_eq!(kraft::add_voter(&request, Acknowledge::Appended), Ok(wanted));
-    let wanted = RemoveVoter { cluster_id: Some(""), voter: ReplicaKey::without_directory(3) };
-    assert_eq!(kraft::remove_voter(&kraft::remove_voter_request(&wanted)), wanted);
-    let wanted = update_voter();
-    let request = kraft::update_voter_request(&wanted);
-    assert_eq!(kraft::update_voter(&request, wanted.listener.clone()), Ok(wanted));
+fn requests_round_trip() {
+    let expected = add_voter(Acknowledge::Appended);
+    let request = kraft::add_voter_request(&expected, 2_000);
+    assert_eq!(kraft::add_voter(&request, Acknowledge::Appended), Ok(expected));
+    let expected = RemoveVoter { cluster_id: Some(""), voter: ReplicaKey::without_directory(3) };
+    assert_eq!(kraft::remove_voter(&kraft::remove_voter_request(&expected)), expected);
+    let expected = update_voter();
+    let request = kraft::update_voter_request(&expected);
+    assert_eq!(kraft::update_voter(&request, expected.listener.clone()), Ok(expected));
 }
 
 #[test]
-fn a_listener_without_a_name_is_told() {
+fn a_listener_without_a_name_is_reported() {
     let mut request = add();
     request.listeners[0].name = StrBytes::from_static_str(" ");
     let added = kraft::add_voter(&request, Acknowledge::Committed);
@@ -98,34 +98,34 @@ fn add_bytes(acknowledge: Acknowledge, version: i16) -> Bytes {
 
 // KIP-1186.
 #[test]
-fn a_voter_that_adds_itself_says_when_it_wants_its_answer() {
+fn a_voter_that_adds_itself_sets_ack_when_committed() {
     for (version, acknowledge, decoded) in [
         (0, Acknowledge::Appended, Acknowledge::Committed),
         (1, Acknowledge::Appended, Acknowledge::Appended),
         (1, Acknowledge::Committed, Acknowledge::Committed),
     ] {
         let bytes = add_bytes(acknowledge, version);
-        let (header, request, wanted) = kraft::decode_add_voter(bytes.clone()).unwrap();
-        assert_eq!((header.request_api_version, wanted), (version, decoded));
+        let (header, request, expected) = kraft::decode_add_voter(bytes.clone()).unwrap();
+        assert_eq!((header.request_api_version, expected), (version, decoded));
         assert_eq!(request, add());
         for end in 8..bytes.len() {
             let cut = kraft::decode_add_voter(bytes.slice(..end));
             assert!(cut.is_err(), "{version} {end} {cut:?}");
         }
         let more = [bytes.as_ref(), &[0]].concat();
-        assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, wanted)));
+        assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, expected)));
     }
     // Version 0 is that of the crate, byte for byte.
-    let mut theirs = BytesMut::new();
-    add().encode(&mut theirs, 0).unwrap();
-    assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&theirs));
-    let error = kraft::encode_add_voter(&add(), Acknowledge::Committed, 2, &mut theirs);
+    let mut kafkas = BytesMut::new();
+    add().encode(&mut kafkas, 0).unwrap();
+    assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&kafkas));
+    let error = kraft::encode_add_voter(&add(), Acknowledge::Committed, 2, &mut kafkas);
     assert!(matches!(error, Err(WireError::UnsupportedVersion { version: 2, .. })));
 }
 
 #[test]
 fn a_huge_count_of_listeners_takes_no_memory() {
-    // Api 80, version 1, no client; no cluster; time-out, id and directory; 2147483646 listeners.
+    // Api 80, version 1, no client; no cluster; timeout, id and directory; 2147483646 listeners.
     let mut bytes = vec![0, 80, 0, 1, 0, 0, 0, 7, 0xff, 0xff, 0, 0];
     bytes.extend([0; 4 + 4 + 16]);
     bytes.extend([0xff, 0xff, 0xff, 0xff, 7, 0, 0]);
@@ -137,9 +137,9 @@ fn a_huge_count_of_listeners_takes_no_memory() {
     assert_eq!(memory.bytes_total, 0);
 }
 
-// KAFKA-18061: the message of a success was the text "NONE".
+// KAFKA-18061: the error message of a success was the string "NONE".
 #[test]
-fn an_answer_has_a_message_only_if_it_is_an_error() {
+fn a_response_has_a_message_only_if_it_is_an_error() {
     let (added, removed) =
         (kraft::add_voter_response(&Ok(())), kraft::remove_voter_response(&Ok(())));
     assert_eq!((added.error_code, added.error_message), (0, None));
@@ -150,7 +150,7 @@ fn an_answer_has_a_message_only_if_it_is_an_error() {
 }
 
 #[test]
-fn an_answer_to_an_update_says_who_leads() {
+fn an_update_voter_response_names_the_leader() {
     let listener = ListenerName::new("CONTROLLER");
     let unknown = kraft::update_voter_response(&Err(ChangeError::NotLeader), None);
     assert_eq!(unknown.error_code, ErrorCode::NotLeaderOrFollower.code());
@@ -165,9 +165,9 @@ fn an_answer_to_an_update_says_who_leads() {
     assert_eq!(kraft::updated_leader(&known, &listener), (3, 9, endpoints));
 }
 
-// KAFKA-16953: what a version does not carry made its answer fail to encode.
+// KAFKA-16953: what a version does not carry made its response fail to encode.
 #[test]
-fn who_does_not_lead_says_so_at_each_version() {
+fn a_replica_that_does_not_lead_returns_an_error_at_each_version() {
     let response = kraft::describe_quorum_response(&describe(), None);
     assert_eq!((response.error_code, response.error_message.as_deref()), (0, Some("")));
     let partition = &response.topics[0].partitions[0];
@@ -215,10 +215,10 @@ fn control_records_are_those_that_kafka_protocol_reads() {
 
     let mut read = Bytes::from(bytes.clone());
     let batch = RecordBatchDecoder::decode(&mut read).unwrap();
-    let theirs: Vec<_> = batch.records;
-    assert!(theirs.iter().all(|it| it.control && it.partition_leader_epoch == 5));
-    assert_eq!(theirs.iter().map(|it| it.offset).collect::<Vec<_>>(), [40, 41, 42]);
-    let value = |place: usize| theirs[place].value.clone().unwrap();
+    let kafkas: Vec<_> = batch.records;
+    assert!(kafkas.iter().all(|it| it.control && it.partition_leader_epoch == 5));
+    assert_eq!(kafkas.iter().map(|it| it.offset).collect::<Vec<_>>(), [40, 41, 42]);
+    let value = |index: usize| kafkas[index].value.clone().unwrap();
     let change = LeaderChangeMessage::decode(&mut value(0), 0).unwrap();
     assert_eq!(change.leader_id, 7);
     assert_eq!(change.voters.iter().map(|it| it.voter_id).collect::<Vec<_>>(), [7, 8]);

@@ -1,4 +1,5 @@
-//! From fetch messages to the inputs of the cache, and from a fetcher's wishes to messages.
+//! From fetch messages to the inputs of the cache, and from a fetcher's request builder to
+//! messages.
 
 use crate::filled;
 use kafka_coordination::TopicId;
@@ -188,7 +189,7 @@ fn a_request_names_topics_as_its_version_does() {
 }
 
 #[test]
-fn what_a_fetcher_asks_is_what_the_broker_reads() {
+fn the_broker_decodes_what_the_fetcher_requests() {
     for version in 4..=18 {
         let metadata = FetchMetadata::new_incremental(55);
         let message = FetchRequest::default();
@@ -199,11 +200,11 @@ fn what_a_fetcher_asks_is_what_the_broker_reads() {
         with_request(&message, version, FetchSender::default(), |request| {
             let expected = if version < 7 { FetchMetadata::LEGACY } else { metadata };
             assert_eq!(request.metadata, expected);
-            let mut asked = wish(4);
+            let mut requested = wish(4);
             if version < 12 {
-                asked.params.last_fetched_epoch = None;
+                requested.params.last_fetched_epoch = None;
             }
-            assert_eq!(request.topics[0].partitions, [asked]);
+            assert_eq!(request.topics[0].partitions, [requested]);
         });
     }
 }

@@ -1,4 +1,4 @@
-//! From answers to fetch messages.
+//! From fetch results to messages.
 
 use crate::filled;
 use bytes::{Bytes, BytesMut};
@@ -13,7 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 const FOO: TopicId = TopicId::from_u128(1);
 const FOO_RECREATED: TopicId = TopicId::from_u128(2);
 
-/// A partition's data as a broker answers it to a fetcher of uncommitted records.
+/// A partition's data as a broker returns it at `read_uncommitted`.
 pub(crate) fn error_free(partition: i32, high_watermark: i64) -> PartitionData {
     PartitionData::default()
         .with_partition_index(partition)
@@ -179,7 +179,7 @@ fn size(response: &FetchResponse, v: i16) -> usize {
 }
 
 #[test]
-fn a_response_encodes_to_the_size_that_arithmetic_says() {
+fn a_response_encodes_to_the_computed_size() {
     for version in 4..=18 {
         for topics in [0, 1, 3, 127, 130] {
             for length in [0, 1, 126, 127, 20_000] {
@@ -206,7 +206,7 @@ fn a_response_encodes_to_the_size_that_arithmetic_says() {
 }
 
 #[test]
-fn a_request_that_failed_as_a_whole_is_answered_for_each_partition_below_ids() {
+fn a_top_level_error_is_repeated_for_each_partition_before_topic_ids() {
     for version in 4..=18 {
         let request: FetchRequest = filled::fetch(version);
         let code = ErrorCode::FetchSessionTopicIdError;

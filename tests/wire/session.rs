@@ -72,7 +72,7 @@ impl Broker {
         }
     }
 
-    /// Serves a request, and checks that the response has the size that the cache says.
+    /// Serves a request, and checks that the response has the size that the cache computes.
     fn serve(&mut self, request: &FetchRequest, version: i16) -> (ContextKind, FetchResponse) {
         let message = over_the_wire(request, version);
         let now = Monotonic::from_millis(0);
@@ -102,9 +102,9 @@ impl Broker {
             ));
         }
         let size = self.cache.response_size(&context, &reads);
-        let answer = self.cache.finish(context, &mut reads, &mut self.random, now);
+        let result = self.cache.finish(context, &mut reads, &mut self.random, now);
 
-        let mut response = ResponseBuilder::of(version, &answer);
+        let mut response = ResponseBuilder::of(version, &result);
         for (read, (id, name, partition)) in reads.iter().zip(data) {
             if read.is_included() {
                 response.push(id, name.as_deref().unwrap_or(""), partition);
@@ -134,7 +134,7 @@ fn partitions(response: &FetchResponse) -> Vec<Vec<i32>> {
 }
 
 #[test]
-fn a_session_over_the_wire_answers_in_the_size_that_the_cache_says() {
+fn session_responses_have_the_size_that_the_cache_computes() {
     for version in 4..=18 {
         let mut broker = Broker::new();
         let message = FetchRequest::default();
@@ -173,9 +173,9 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
     for latest in 4..=18 {
         let mut broker = Broker::new();
         let mut fetcher = FetcherSession::new(1);
-        let mut round = |wishes: &[(TopicId, &str, i32)]| {
+        let mut round = |partition_requests: &[(TopicId, &str, i32)]| {
             let mut list = fetcher.wish();
-            for (id, name, partition) in wishes {
+            for (id, name, partition) in partition_requests {
                 list.add(*id, name, &wish(*partition));
             }
             let plan = list.build();
@@ -189,15 +189,15 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
             (topics, verdict, partitions(&response))
         };
         let all = [(FOO, "foo", 0), (FOO, "foo", 1), (BAR, "bar", 0)];
-        let answered = vec![vec![0, 1], vec![0]];
+        let responded = vec![vec![0, 1], vec![0]];
         if latest < 7 {
             for _ in 0..2 {
-                assert_eq!(round(&all), ((2, 0), ResponseVerdict::Sessionless, answered.clone()));
+                assert_eq!(round(&all), ((2, 0), ResponseVerdict::Sessionless, responded.clone()));
             }
             continue;
         }
-        assert_eq!(round(&all), ((2, 0), ResponseVerdict::Opened, answered.clone()));
-        assert_eq!(round(&all), ((0, 0), ResponseVerdict::Continued, answered));
+        assert_eq!(round(&all), ((2, 0), ResponseVerdict::Opened, responded.clone()));
+        assert_eq!(round(&all), ((0, 0), ResponseVerdict::Continued, responded));
         let fewer = [all[0]];
         assert_eq!(round(&fewer), ((0, 2), ResponseVerdict::Continued, vec![vec![0]]));
         let unknown = (TopicId::from_u128(99), "gone", 0);
@@ -207,7 +207,7 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
 }
 
 #[test]
-fn a_fetcher_hears_of_errors_that_kafka_does_not_define() {
+fn a_fetcher_receives_errors_that_kafka_does_not_define() {
     let head = |code| response_head(&FetchResponse::default().with_error_code(code), 18);
     assert_eq!(head(70).error, ErrorCode::FetchSessionIdNotFound);
     assert_eq!(head(0).error, ErrorCode::None);

@@ -1,8 +1,8 @@
-//! What Kafka takes although no client should send it, and what it makes of it.
+//! Input that Kafka accepts although no client should send it, and how Kafka decodes it.
 
 use crate::filled;
 use bytes::Bytes;
-use kafka_coordination::wire::{decode_request, decode_response};
+use kafka_coordination::wire::{WireError, decode_request, decode_response};
 use kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 
 fn decode(bytes: &[u8]) -> (Option<String>, RequestKind) {
@@ -11,7 +11,7 @@ fn decode(bytes: &[u8]) -> (Option<String>, RequestKind) {
 }
 
 #[test]
-fn bytes_behind_the_end_are_left_unread() {
+fn trailing_bytes_are_ignored() {
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);
         let longer = [&filled::encode(&header, &body)[..], &[0, 0, 0]].concat();
@@ -21,7 +21,7 @@ fn bytes_behind_the_end_are_left_unread() {
 
 /// As librdkafka from 2.15 on asks for them: a count of 0, and three bytes behind the end.
 #[test]
-fn all_topics_are_asked_for() {
+fn librdkafkas_request_for_all_topics_is_accepted() {
     let bytes = b"\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\0\0\0\0\0\0";
     let (client_id, RequestKind::Metadata(request)) = decode(bytes) else { panic!() };
     assert_eq!(client_id.as_deref(), Some("rdkafka"));
@@ -29,7 +29,7 @@ fn all_topics_are_asked_for() {
 }
 
 #[test]
-fn text_in_latin_1_has_a_replacement_for_each_bad_byte() {
+fn a_latin_1_string_has_a_replacement_for_each_bad_byte() {
     // Heartbeat version 4 and 0: client and group are "café", the member is "ü".
     let new = b"\0\x0c\0\x04\0\0\0\x07\0\x04caf\xe9\0\x05caf\xe9\0\0\0\x01\x02\xfc\0\0";
     let old = b"\0\x0c\0\0\0\0\0\x07\0\x04caf\xe9\0\x04caf\xe9\0\0\0\x01\0\x01\xfc";
@@ -58,7 +58,8 @@ fn records_are_shared_with_a_request_whose_client_id_is_not_utf_8() {
 
 #[test]
 fn any_negative_length_is_null() {
-    // Metadata version 1 and 9 for "all" topics, and Heartbeat version 3 with an instance id of length -2.
+    // Metadata version 1 and 9 for "all" topics, and Heartbeat version 3 with an instance id of
+    // length -2.
     let old = b"\0\x03\0\x01\0\0\0\x07\x80\0\x80\0\0\0";
     let new = b"\0\x03\0\x09\0\0\0\x07\xff\xf0\0\x81\x80\x80\x80\x08\0\0\0\0";
     for bytes in [&old[..], new] {
@@ -71,9 +72,9 @@ fn any_negative_length_is_null() {
 }
 
 #[test]
-fn tagged_fields_come_in_any_order_and_their_sizes_say_nothing() {
-    // Fetch version 15 of nothing. The replica's state (id 1, epoch 7) comes before the cluster's id and claims 9 bytes for
-    // 13; an unknown field stands between them.
+fn tagged_fields_come_in_any_order_and_their_sizes_are_ignored() {
+    // Fetch version 15 of nothing. The replica's state (id 1, epoch 7) comes before the cluster's
+    // id and claims 9 bytes for 13; an unknown field stands between them.
     let start = b"\0\x01\0\x0f\0\0\0\x07\xff\xff\0\0\0\x01\xf4\0\0\0\x01\0\x10\0\0\0\0\0\0\0\0\0\0\0\x01\x01\x01";
     let tags = b"\x03\x01\x09\0\0\0\x01\0\0\0\0\0\0\0\x07\0\x63\x02hi\0\x7f\x08cluster";
     let (_, RequestKind::Fetch(request)) = decode(&[&start[..], tags].concat()) else { panic!() };
@@ -85,7 +86,7 @@ fn tagged_fields_come_in_any_order_and_their_sizes_say_nothing() {
 }
 
 #[test]
-fn forty_unknown_tagged_fields_are_taken() {
+fn forty_unknown_tagged_fields_are_accepted() {
     let heartbeat = b"\0\x0c\0\x04\0\0\0\x07\xff\xff\0\x02g\0\0\0\x01\x02m\0";
     let tags: Vec<u8> = (1..=40).flat_map(|tag| [tag, 0]).collect();
     let bytes = [&heartbeat[..], &[40], &tags].concat();
@@ -95,7 +96,7 @@ fn forty_unknown_tagged_fields_are_taken() {
 
 #[test]
 fn a_peer_of_the_quorum_is_read_as_tolerantly() {
-    // The answer to Vote version 1: no topics; a node at "caf\xe9", and a byte behind the end.
+    // The response to Vote version 1: no topics; a node at "caf\xe9", and a byte behind the end.
     let bytes = b"\0\0\0\x07\0\0\0\x01\x01\0\x01\x02\0\0\0\x04\x05caf\xe9\x23\x84\0\0";
     let (header, ResponseKind::Vote(response)) =
         decode_response(Bytes::from_static(bytes), ApiKey::Vote as i16, 1).unwrap()
@@ -105,4 +106,16 @@ fn a_peer_of_the_quorum_is_read_as_tolerantly() {
     assert_eq!(header.correlation_id, 7);
     assert_eq!(response.node_endpoints[0].host.as_str(), "caf\u{fffd}");
     assert_eq!(response.node_endpoints[0].port, 9_092);
+}
+
+#[test]
+fn a_string_that_outgrows_its_length_field_with_replacements_is_refused() {
+    // Heartbeat version 0. Each byte of the group id becomes the three bytes of U+FFFD.
+    let heartbeat = |length: u16| {
+        let (header, rest) = (b"\0\x0c\0\0\0\0\0\x07\0\0", b"\0\0\0\x01\0\0");
+        let group_id = vec![0xe9; length.into()];
+        decode_request([&header[..], &length.to_be_bytes(), &group_id, rest].concat().into())
+    };
+    heartbeat(10_922).unwrap();
+    assert!(matches!(heartbeat(10_923), Err(WireError::TextTooLong { length: 32_769, .. })));
 }

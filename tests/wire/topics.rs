@@ -1,4 +1,4 @@
-//! Requests about the settings, the partitions and the files of topics, with every field in use.
+//! Requests about the configs, the partitions and the files of topics, with every field in use.
 
 use crate::filled::{text, topic};
 use kafka_protocol::messages::delete_records_request::{
@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     RequestKind, alter_configs_request, incremental_alter_configs_request,
 };
 
-/// The type of a topic among the resources that have settings.
+/// The config resource type of a topic.
 const TOPIC: i8 = 2;
 
 pub(crate) fn filled(key: ApiKey, v: i16) -> RequestKind {

@@ -1,4 +1,5 @@
-//! Messages that Apache Kafka 4.4.0 has written, a line each: its kind, the API key, the version, and the bytes from the header on.
+//! Messages that Apache Kafka 4.4.0 has written, a line each: its kind, the API key, the version,
+//! and the bytes from the header on.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};

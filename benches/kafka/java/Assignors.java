@@ -22,7 +22,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The uniform assignor, when a member comes to a group whose others share all partitions. */
+/** The uniform assignor, when a member joins a group whose other members own all partitions. */
 @State(Scope.Thread)
 public class Assignors {
     /** The members: so many of 100 have 5 partitions each, those of larger groups 10. */
@@ -54,7 +54,7 @@ public class Assignors {
         mixed = group(SubscriptionType.HETEROGENEOUS, new HashSet<>(all), most);
     }
 
-    /** A group whose members subscribe to the one or the other in turn. The last one has just come. */
+    /** A group whose members alternate between two subscriptions. The last one has just joined. */
     private GroupSpec group(SubscriptionType type, Set<Uuid> even, Set<Uuid> odd) {
         Map<String, MemberSubscriptionAndAssignmentImpl> members = new HashMap<>();
         for (int member = 0; member < size - 1; member++) {

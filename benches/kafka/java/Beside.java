@@ -25,8 +25,8 @@ public final class Beside {
     /** What both sides do: Kafka's classes in a benchmark of this program, the crate in a case of a bench. # is the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
 
-    /** Nanoseconds, and how often the crate takes the time of its floor. */
-    private record Round(double kafka, double crate, double floor, double overFloor) {
+    /** Nanoseconds, and how often the crate takes the time of its baseline. */
+    private record Round(double kafka, double crate, double baseline, double overBaseline) {
         double overCrate() {
             return kafka / crate;
         }
@@ -59,6 +59,8 @@ public final class Beside {
             "Hashes.group", "group", "group/hash/#", 1_000),
         new Operation("heartbeat of a consumer, # groups",
             "ConsumerGroups.heartbeat", "group", "consumer/heartbeat/#", 1_000),
+        new Operation("heartbeat in a streams group of # members",
+            "StreamsGroups.heartbeat", "group", "streams/heartbeat/#", 10, 500),
         new Operation("heartbeat of a classic member, # groups",
             "ClassicGroups.heartbeat", "group", "classic/heartbeat/#", 1_000),
         new Operation("rebalance of 100 classic members, # groups",
@@ -71,12 +73,22 @@ public final class Beside {
             "Assignors.same", "group", "uniform/same topics/#", 100, 10_000),
         new Operation("uniform assignor, # members with mixed topics",
             "Assignors.mixed", "group", "uniform/mixed topics/#", 100),
+        new Operation("sticky task assignor, first target of # members",
+            "TaskAssignors.first", "group", "sticky/first target/#", 10, 500),
+        new Operation("sticky task assignor, one of # members has left",
+            "TaskAssignors.oneLeft", "group", "sticky/one left/#", 10, 500),
         new Operation("heartbeat in a window, # streams groups",
             "TopologyWindows.inAWindow", "topology", "gate/in a window/#", 1_000_000),
         new Operation("metadata snapshot of 100,000 partitions, # in a topic",
             "MetadataImages.snapshot", "metadata", "loader/snapshot/#", 100, 10_000),
         new Operation("metadata change of one partition, # in a topic",
             "MetadataImages.oneChange", "metadata", "loader/one change/#", 100, 10_000),
+        new Operation("replication: fetch that moves the high watermark, # partitions",
+            "Partitions.movesHighWatermark", "partition", "leader/high watermark/#", 10_000),
+        new Operation("replication: fetch of # idle partitions",
+            "Partitions.idleFetch", "partition", "leader/idle fetch/#", 10_000),
+        new Operation("replication: lag check of # idle partitions",
+            "Partitions.lagCheck", "partition", "leader/lag check/#", 10_000),
         new Operation("one voter more than #",
             "Voters.add", "kraft", "voters/add/#", 3),
         new Operation("# voters to the bytes of a record",
@@ -86,7 +98,7 @@ public final class Beside {
 
     /** What a bench prints of a case. */
     private static final Pattern RATIO =
-        Pattern.compile("ratio (.+): floor ([0-9.]+) ns, crate ([0-9.]+) ns, ratio ([0-9.]+)");
+        Pattern.compile("ratio (.+): baseline ([0-9.]+) ns, crate ([0-9.]+) ns, ratio ([0-9.]+)");
 
     private final boolean isQuick;
 
@@ -99,7 +111,7 @@ public final class Beside {
         Beside beside = new Beside(words.remove("--quick"));
         String filter = String.join(" ", words);
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
-        out.println("| operation | Kafka | crate | floor | Kafka / crate | crate / floor |");
+        out.println("| operation | Kafka | crate | baseline | Kafka / crate | crate / baseline |");
         out.println("| --- | --- | --- | --- | --- | --- |");
         for (Operation operation : OPERATIONS) {
             for (int size : operation.sizes) {
@@ -125,8 +137,8 @@ public final class Beside {
                 Double.parseDouble(crate.group(4))));
         }
         return String.join(" | ", time(median(rounds, Round::kafka)), time(median(rounds, Round::crate)),
-            time(median(rounds, Round::floor)), digits(median(rounds, Round::overCrate)) + "×",
-            digits(median(rounds, Round::overFloor)) + "×");
+            time(median(rounds, Round::baseline)), digits(median(rounds, Round::overCrate)) + "×",
+            digits(median(rounds, Round::overBaseline)) + "×");
     }
 
     /** The median of several stretches after a warm-up, in a virtual machine that does nothing else. */

@@ -2,7 +2,7 @@ package beside;
 
 import org.apache.kafka.common.utils.Time;
 
-/** A clock that stands until it is moved: reading the system's is no part of what is measured. */
+/** A manual clock, so that reading the system clock is not measured. */
 final class Clock implements Time {
     long now = 1_000_000;
 

@@ -16,7 +16,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Heartbeats of the consumer protocol that say nothing new, from members that are alone in their groups. */
+/** Steady-state heartbeats of the consumer protocol, in groups of one member. */
 @State(Scope.Thread)
 public class ConsumerGroups {
     private static final GroupHost.Client CLIENT = new GroupHost.Client(1);

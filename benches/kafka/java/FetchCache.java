@@ -22,7 +22,7 @@ public class FetchCache {
 
     @Setup
     public void fill() {
-        // With every session that is created, the stalest has become old enough to go.
+        // Whenever a session is created, the stalest is old enough to be evicted.
         host = new FetchHost(FetchHost.PARTITIONS_A_TOPIC, size, 1, size - 2);
         next = new FetchMetadata[size];
         for (int session = 0; session < size; session++) {
@@ -39,7 +39,7 @@ public class FetchCache {
         return host.begin(metadata, Map.of());
     }
 
-    /** A new session takes the place of the stalest. */
+    /** A new session evicts the stalest. */
     @Benchmark
     public FetchMetadata evicted() {
         return host.fetch(FetchMetadata.INITIAL, host.wanted);

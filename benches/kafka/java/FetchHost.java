@@ -18,7 +18,7 @@ import org.apache.kafka.server.FetchManager;
 import org.apache.kafka.server.FetchSession.FetchSessionCache;
 import org.apache.kafka.server.FetchSessionCacheShard;
 
-/** A broker that answers fetches. What its logs hold is an array: reading them is no part of what is measured. */
+/** A broker that serves fetches. Its logs are an array, so that reading them is not measured. */
 final class FetchHost {
     static final int PARTITIONS_A_TOPIC = 10;
     private static final short VERSION = 18;
@@ -29,7 +29,7 @@ final class FetchHost {
     final Clock clock = new Clock();
     private final Map<Uuid, String> names = new HashMap<>();
     private final FetchManager manager;
-    /** What the last fetch came to. */
+    /** The result of the last fetch. */
     FetchResponse response;
     int responseSize;
 
@@ -55,7 +55,7 @@ final class FetchHost {
         return manager.newContext(VERSION, metadata, false, changed, List.of(), names);
     }
 
-    /** A fetch from its request to its response. Returns what the next request of the session says. */
+    /** A fetch from its request to its response. Returns the metadata of the session's next request. */
     FetchMetadata fetch(FetchMetadata metadata, Map<TopicIdPartition, FetchRequest.PartitionData> changed) {
         FetchContext context = begin(metadata, changed);
         LinkedHashMap<TopicIdPartition, FetchResponseData.PartitionData> read = new LinkedHashMap<>();

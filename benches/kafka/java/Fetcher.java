@@ -19,7 +19,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The requests of a consumer that wants the same partitions for ever. */
+/** The requests of a consumer that wants the same partitions forever. */
 @State(Scope.Thread)
 public class Fetcher {
     private static final short VERSION = 18;

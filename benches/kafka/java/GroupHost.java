@@ -26,9 +26,9 @@ import org.apache.kafka.coordinator.group.modern.share.ShareGroupConfig;
 import org.apache.kafka.server.authorizer.AuthorizableRequestContext;
 import org.apache.kafka.timeline.SnapshotRegistry;
 
-/** A partition of group coordinators whose log takes everything at once, and whose timers never end. */
+/** A group coordinator shard whose log commits every write immediately, and whose timers never fire. */
 final class GroupHost {
-    /** Who asks. */
+    /** The request context. */
     record Client(int requestVersion) implements AuthorizableRequestContext {
         private static final InetAddress ADDRESS = InetAddress.getLoopbackAddress();
 
@@ -71,7 +71,7 @@ final class GroupHost {
     final GroupCoordinatorShard groups;
     private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> versions;
     private final GroupCoordinatorRecordSerde format = new GroupCoordinatorRecordSerde();
-    /** The log, as far as anybody looks at it. */
+    /** The part of the log that the coordinator uses. */
     private long end, replicated;
     long bytes;
 
@@ -80,8 +80,12 @@ final class GroupHost {
         SnapshotRegistry snapshots = new SnapshotRegistry(logContext);
         TopicPartition partition = new TopicPartition("__consumer_offsets", 0);
         // Assignments are made while a heartbeat waits for them.
-        GroupCoordinatorConfig config =
-            GroupCoordinatorConfig.fromProps(Map.of("group.consumer.assignor.offload.enable", false));
+        GroupCoordinatorConfig config = GroupCoordinatorConfig.fromProps(Map.of(
+            "group.consumer.assignor.offload.enable", false,
+            "group.streams.assignor.offload.enable", false,
+            "group.streams.initial.rebalance.delay.ms", 0,
+            "group.streams.assignment.interval.ms", 0,
+            "group.streams.num.standby.replicas", 1));
         groups = new GroupCoordinatorShard.Builder(config, new GroupConfigManager(config, ShareGroupConfig.fromProps(Map.of())))
             .withAuthorizerPlugin(Optional.empty())
             .withLogContext(logContext)
@@ -115,7 +119,7 @@ final class GroupHost {
         }
     }
 
-    /** Carries out what a request has led to. Its records are written, and replicated at once. */
+    /** Replays the records of a request's result, and commits them immediately. */
     <T> T write(CoordinatorResult<T, CoordinatorRecord> result) {
         for (CoordinatorRecord record : result.records()) {
             bytes += format.serializeKey(record).length;
@@ -134,7 +138,7 @@ final class GroupHost {
         return result.response();
     }
 
-    /** Timers that are kept and never end. */
+    /** Timers that are stored and never fire. */
     private static final class Timers implements CoordinatorTimer<CoordinatorRecord> {
         private final Map<String, TimeoutOperation<CoordinatorRecord>> timers = new HashMap<>();
 

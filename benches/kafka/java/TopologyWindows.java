@@ -7,7 +7,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Heartbeats of streams groups at random, each of which finds that its group was asked for the topology a moment ago. */
+/** Heartbeats of random streams groups, each within the backoff window of its topology description. */
 @State(Scope.Thread)
 public class TopologyWindows {
     private static final int EPOCH = 5;

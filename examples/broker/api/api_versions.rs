@@ -1,29 +1,26 @@
-//! `ApiVersions`: what a client asks first, and where it says what it is.
+//! `ApiVersions`: what a client asks first, and where it names its software.
 
-use super::SERVED;
-use crate::broker::{Broker, NODE_ID};
+use super::{SERVED, cluster};
+use crate::broker::Broker;
 use crate::server::Peer;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::MetadataImage as _;
+use kafka_coordination::wire::cluster::forwarded_versions;
 use kafka_coordination::wire::fields::IntendedNodeFields;
-use kafka_protocol::messages::api_versions_response::{
-    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
-};
+use kafka_coordination::wire::streams::StreamsApi;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
-use kafka_protocol::protocol::StrBytes;
 
 /// The first version in which the client names itself (KIP-511).
 const FIRST_WITH_SOFTWARE: i16 = 3;
-/// The first version whose clients can parse a supported feature with level 0 (KAFKA-17492).
-const FIRST_WITH_LEVEL_0: i16 = 4;
-/// The first version in which the client says which node it means (KIP-1242).
+/// The first version in which the client names the node that it expects (KIP-1242).
 const FIRST_WITH_INTENDED_NODE: i16 = 5;
-/// The features of the cluster and their levels. Clients look here whether there are groups of the next generation, and whether
-/// each transaction has an epoch of its own.
-const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+/// No API that is forwarded has a higher key.
+const MAX_API_KEY: i16 = 127;
 /// The counters keep so many characters of a software's name or version.
 const MAX_NAME: usize = 64;
 
-pub(super) fn answer(
+pub(super) fn handle(
     broker: &Broker,
     peer: &mut Peer,
     version: i16,
@@ -39,31 +36,36 @@ pub(super) fn answer(
             match (request.cluster_id().as_deref(), request.node_id()) {
                 (None, -1) => {}
                 (None, _) | (Some(_), -1) => return refused(ErrorCode::InvalidRequest),
-                (Some(id), NODE_ID) if id == broker.cluster_id => {}
+                (Some(cluster), id)
+                    if cluster == broker.node.cluster_id && id == broker.node.id => {}
                 _ => return refused(ErrorCode::RebootstrapRequired),
             }
         }
         peer.client = broker.stats.client(shortened(name), shortened(of));
         peer.client.connections.add(1);
     }
-    let supported = FEATURES.map(|(name, max)| {
-        let name = StrBytes::from_static_str(name);
-        SupportedFeatureKey::default().with_name(name).with_min_version(0).with_max_version(max)
-    });
-    let supported = if version < FIRST_WITH_LEVEL_0 { Vec::new() } else { supported.into() };
-    let finalized = FEATURES.map(|(name, level)| {
-        let name = StrBytes::from_static_str(name);
-        let key = FinalizedFeatureKey::default().with_name(name);
-        key.with_min_version_level(level).with_max_version_level(level)
-    });
-    ApiVersionsResponse::default()
-        .with_api_keys(SERVED.iter().map(api_version).collect())
-        .with_supported_features(supported)
-        .with_finalized_features_epoch(0)
-        .with_finalized_features(finalized.into())
+    let mut apis: Vec<_> = SERVED.iter().map(api_version).collect();
+    let mut kraft_version = 0;
+    if let Some(controller) = broker.controller() {
+        apis.retain(|api| forwarded_versions(api.api_key).is_none());
+        apis.extend((0..=MAX_API_KEY).filter_map(|key| {
+            let (min, max) = controller.forwarded_versions(key)?.into_inner();
+            Some(
+                ApiVersion::default().with_api_key(key).with_min_version(min).with_max_version(max),
+            )
+        }));
+        kraft_version = controller.quorum.borrow().kraft_version;
+    }
+    apis.extend(StreamsApi::ALL.iter().map(|&api| ApiVersion::from(api)));
+    let response = ApiVersionsResponse::default().with_api_keys(apis);
+    let topics = broker.topics();
+    let view = cluster::view(broker, &topics);
+    // One node has no `metadata.version`, and clients ignore features without an epoch.
+    view.with_features(response, version, &broker.node.features, kraft_version)
+        .with_finalized_features_epoch(topics.image().offset())
 }
 
-/// The answer, in version 0, to a version that is not served: the client asks again in one that is (KIP-35).
+/// The response, in version 0, to a version that is not served: the client retries in one that is (KIP-35).
 pub(super) fn unsupported() -> ResponseKind {
     let own = SERVED.iter().filter(|served| served.key == ApiKey::ApiVersions);
     ApiVersionsResponse::default()

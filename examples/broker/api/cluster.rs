@@ -1,41 +1,100 @@
-//! `DescribeCluster`: the cluster is this broker.
+//! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate makes their responses from one
+//! image; the broker creates the topics that they miss.
 
-use super::acls::{CLUSTER_OPERATIONS, authorized};
-use super::advertised;
-use crate::broker::{Broker, NODE_ID};
+use crate::broker::Broker;
 use crate::server::Peer;
-use kafka_coordination::ErrorCode;
-use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use crate::topics::Topics;
+use kafka_coordination::wire::cluster::ClusterView;
+use kafka_coordination::{ErrorCode, TopicName};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
+    FindCoordinatorResponse, MetadataRequest, MetadataResponse,
+};
 use kafka_protocol::protocol::StrBytes;
+use std::collections::HashMap;
 
-/// Kafka's `EndpointType`s.
-const BROKER: i8 = 1;
-const CONTROLLER: i8 = 2;
+/// The first version of `FindCoordinator` with several keys.
+const FIRST_WITH_KEYS: i16 = 4;
 
-pub(super) fn answer(
+/// The cluster as this broker's clients see it.
+pub(super) fn view<'a>(broker: &'a Broker, topics: &'a Topics) -> ClusterView<'a> {
+    let mut view = ClusterView::new(topics.image(), &broker.node.listener, &broker.node.cluster_id);
+    // Clients send admin requests there. This broker is known to be reachable, and forwards them.
+    let own = view.view.alive_node(broker.node.id);
+    view.controller_id = own.map(|node| node.id).or(view.controller_id);
+    view.auto_create_topics = broker.args.auto_create;
+    view.coordinator_partitions = topics.coordinator_partitions;
+    view
+}
+
+pub(super) fn metadata(
+    broker: &Broker,
+    peer: &Peer,
+    version: i16,
+    request: &MetadataRequest,
+) -> MetadataResponse {
+    let respond = || view(broker, &broker.topics()).metadata(request, version);
+    let (mut response, missing) = respond();
+    if !missing.is_empty() {
+        let create = |name| Some((name, broker.ensure_topic(name).err()?));
+        let errors: HashMap<_, _> =
+            missing.iter().map(TopicName::as_str).filter_map(create).collect();
+        response = respond().0;
+        for topic in &mut response.topics {
+            if let Some(error) = topic.name.as_ref().and_then(|name| errors.get(name.as_str())) {
+                topic.error_code = error.code();
+            }
+        }
+    }
+    for node in &mut response.brokers {
+        advertise(broker, peer, &mut node.host, &mut node.port);
+    }
+    response
+}
+
+pub(super) fn describe(
     broker: &Broker,
     peer: &Peer,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let response = DescribeClusterResponse::default().with_endpoint_type(BROKER);
-    if request.endpoint_type != BROKER {
-        let error = match request.endpoint_type {
-            CONTROLLER => ErrorCode::MismatchedEndpointType,
-            _ => ErrorCode::UnsupportedEndpointType,
-        };
-        let message = StrBytes::from_static_str("The request was sent to a broker's endpoint.");
-        return response.with_error_code(error.code()).with_error_message(Some(message));
+    let mut response = view(broker, &broker.topics()).describe_cluster(request);
+    for node in &mut response.brokers {
+        advertise(broker, peer, &mut node.host, &mut node.port);
     }
-    let operations = authorized(CLUSTER_OPERATIONS, request.include_cluster_authorized_operations);
-    let (host, port) = advertised(broker, peer);
-    let node = DescribeClusterBroker::default()
-        .with_broker_id(BrokerId(NODE_ID))
-        .with_host(host)
-        .with_port(port);
     response
-        .with_cluster_id(StrBytes::from_string(broker.cluster_id.clone()))
-        .with_controller_id(BrokerId(NODE_ID))
-        .with_brokers(vec![node])
-        .with_cluster_authorized_operations(operations)
+}
+
+pub(super) fn find_coordinator(
+    broker: &Broker,
+    peer: &Peer,
+    version: i16,
+    request: &FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let respond = || view(broker, &broker.topics()).find_coordinator(request, version);
+    let (mut response, missing) = respond();
+    if missing.is_some_and(|kind| broker.ensure_topic(kind.topic()).is_ok()) {
+        response = respond().0;
+    }
+    if version < FIRST_WITH_KEYS {
+        // As in Kafka, these versions name the error even if there is none.
+        let error = ErrorCode::from_code(response.error_code);
+        response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
+        advertise(broker, peer, &mut response.host, &mut response.port);
+    }
+    for node in &mut response.coordinators {
+        advertise(broker, peer, &mut node.host, &mut node.port);
+    }
+    response
+}
+
+/// Fills in the address of a single node, which is registered with port 0: it is `--advertised`, or
+/// else the local address of the client's connection.
+fn advertise(broker: &Broker, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
+    if *port == 0 {
+        let (name, number) = match &broker.args.advertised {
+            Some(endpoint) => (endpoint.host.clone(), endpoint.port),
+            None => (peer.reached_at.ip().to_string(), peer.reached_at.port()),
+        };
+        (*host, *port) = (StrBytes::from_string(name), number.into());
+    }
 }

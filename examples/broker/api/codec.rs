@@ -1,6 +1,6 @@
 //! From responses to frames.
 
-use super::Answer;
+use super::RequestOutcome;
 use crate::fetch::Fetched;
 use crate::traffic::Frame;
 use crate::varint::put_unsigned;
@@ -14,15 +14,15 @@ use kafka_protocol::protocol::Encodable;
 const FIRST_FLEXIBLE: i16 = 12;
 
 /// Encodes the response to the request that starts with `request`, as a frame.
-pub(super) fn encode(request: Preamble, response: &ResponseKind) -> Answer {
+pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutcome {
     reply(message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
 
 /// The same for a fetch. Its records are not copied: they go out as they lie in their logs.
-pub(super) fn encode_fetch(request: Preamble, fetched: Fetched) -> Answer {
+pub(super) fn encode_fetch(request: Preamble, fetched: Fetched) -> RequestOutcome {
     let response = ResponseKind::from(fetched.response);
     let bytes = message(request, &response);
-    let ResponseKind::Fetch(response) = response else { return Answer::Close };
+    let ResponseKind::Fetch(response) = response else { return RequestOutcome::Close };
     reply(
         bytes.and_then(|bytes| {
             with_records(request.api_version, &response, &fetched.records, &bytes)
@@ -36,8 +36,8 @@ fn message(request: Preamble, response: &ResponseKind) -> Option<BytesMut> {
     Some(bytes)
 }
 
-fn reply(pieces: Option<Vec<Bytes>>) -> Answer {
-    pieces.and_then(Frame::of).map_or(Answer::Close, Answer::Reply)
+fn reply(pieces: Option<Vec<Bytes>>) -> RequestOutcome {
+    pieces.and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
 }
 
 /// Puts the records of each partition into the bytes of a response that was encoded with empty ones.
@@ -96,8 +96,8 @@ mod tests {
     use kafka_coordination::{ErrorCode, TopicId};
 
     /// The bytes that are sent.
-    fn sent(answer: Answer) -> Bytes {
-        let Answer::Reply(mut frame) = answer else { panic!("{answer:?}") };
+    fn sent(answer: RequestOutcome) -> Bytes {
+        let RequestOutcome::Reply(mut frame) = answer else { panic!("{answer:?}") };
         frame.copy_to_bytes(frame.remaining())
     }
 

@@ -1,24 +1,31 @@
-//! `DescribeLogDirs`: how many bytes each partition has in the data directory, or in memory if there is none.
+//! `DescribeLogDirs`: the size of each replica, in the data directory or else in memory.
 
-use crate::broker::{Broker, lock};
-use crate::topics::Topic;
+use crate::topics::{Topic, Topics};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
-use std::path::absolute;
+use std::path::{Path, absolute};
 
 /// The name of the one place where logs are that is no directory.
 const MEMORY: &str = "memory";
 /// How large the disk is, which this broker does not ask.
 const UNKNOWN: i64 = -1;
 
-pub(super) fn answer(broker: &Broker, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
-    let topics = broker.topics();
+pub(super) fn handle(
+    topics: &Topics,
+    data_dir: Option<&Path>,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
     let described = match request.topics {
-        None => topics.all().map(|topic| describe(topic, topic.partitions())).collect(),
+        None => {
+            let all = topics.all().map(|topic| {
+                describe(topic, topic.replicas.iter().flatten().map(|it| it.id.partition))
+            });
+            all.filter(|topic| !topic.partitions.is_empty()).collect()
+        }
         Some(wanted) => {
             // Once each: a description is longer than its mention.
             let mut seen = BTreeSet::new();
@@ -31,8 +38,8 @@ pub(super) fn answer(broker: &Broker, request: DescribeLogDirsRequest) -> Descri
             wanted.filter(|topic| !topic.partitions.is_empty()).collect()
         }
     };
-    let directory = broker.args.data_dir.as_ref().map(|path| {
-        let path = absolute(path).unwrap_or_else(|_| path.clone());
+    let directory = data_dir.map(|path| {
+        let path = absolute(path).unwrap_or_else(|_| path.to_owned());
         StrBytes::from_string(path.display().to_string())
     });
     let result = DescribeLogDirsResult::default()
@@ -45,7 +52,7 @@ pub(super) fn answer(broker: &Broker, request: DescribeLogDirsRequest) -> Descri
 
 fn describe(topic: &Topic, partitions: impl Iterator<Item = i32>) -> DescribeLogDirsTopic {
     let partitions = partitions.filter_map(|partition| {
-        let size = lock(topic.log(partition)?).size();
+        let size = topic.partition(partition).ok()?.log().size();
         let described = DescribeLogDirsPartition::default().with_partition_index(partition);
         Some(described.with_partition_size(i64::try_from(size).unwrap_or(i64::MAX)))
     });

@@ -1,7 +1,6 @@
-//! `DescribeProducers`: what the machine knows of the producers of partitions.
+//! `DescribeProducers`: the producers of partitions, on a leader or a follower.
 
 use super::each_once::each_partition_once;
-use crate::broker::{Broker, lock};
 use crate::topics::{Topics, missing};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerEntry;
@@ -10,16 +9,15 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
-pub(super) fn answer(
-    broker: &Broker,
+pub(super) fn handle(
+    topics: &Topics,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let topics = broker.topics();
     let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     // Once each: a description is longer than its mention.
     let answered = each_partition_once(wanted, |index| *index).map(|(name, partitions)| {
         let partitions = partitions.map(|(partition, _)| {
-            let described = describe(&topics, &name, partition);
+            let described = describe(topics, &name, partition);
             let response = PartitionResponse::default().with_partition_index(partition);
             match described {
                 Ok(producers) => response.with_active_producers(producers),
@@ -32,9 +30,12 @@ pub(super) fn answer(
 }
 
 fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerState>, ErrorCode> {
-    let log = topics.by_name(name).and_then(|topic| topic.log(partition));
-    let log = lock(log.ok_or_else(|| missing(name))?);
-    Ok(log.producers().producers().map(|(id, entry)| state(id, entry)).collect())
+    let partition = topics.partition(name, partition).map_err(|error| match error {
+        ErrorCode::UnknownTopicOrPartition => missing(name),
+        error => error,
+    })?;
+    let log = partition.log();
+    Ok(log.state.producers().producers().map(|(id, entry)| state(id, entry)).collect())
 }
 
 fn state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {

@@ -1,16 +1,20 @@
-//! `ListOffsets`: offsets by timestamp, and the ends of the log.
+//! `ListOffsets` and `OffsetForLeaderEpoch`: offsets by timestamp and by epoch, and the ends of a
+//! log.
 
 use super::each_once::each_partition_once;
-use crate::broker::{Broker, lock};
-use crate::log::{Isolation, LEADER_EPOCH, Log};
+use crate::partition::Partition;
 use crate::topics::Topics;
-use kafka_coordination::ErrorCode;
-use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use kafka_coordination::broker::{IsolationLevel, ListOffsetsQuery};
+use kafka_coordination::partition::OffsetSpec;
+use kafka_coordination::wire::partition::offset_for_leader_epoch_response;
+use kafka_coordination::{ErrorCode, OffsetAndEpoch};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use std::sync::MutexGuard;
+use kafka_protocol::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -19,47 +23,63 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The first version that carries leader epochs.
-const FIRST_WITH_EPOCH: i16 = 4;
+/// Stands for no timestamp, no offset, or no leader epoch.
+const NONE: i32 = -1;
 
-/// The replica id of a consumer, and the leader epoch of a client that knows none.
-const CONSUMER: i32 = -1;
-const NO_EPOCH: i32 = -1;
-
-/// No such record: neither timestamp nor offset.
-const NOTHING: (i64, i64) = (-1, -1);
-
-pub(super) fn answer(
-    broker: &Broker,
+pub(super) fn handle(
+    topics: &Topics,
     version: i16,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let topics = broker.topics();
-    // Isolation is for consumers: replicas and debugging tools see the end of the log.
-    let is_consumer = request.replica_id == CONSUMER;
-    let isolation =
-        if is_consumer { Isolation::from(request.isolation_level) } else { Isolation::Uncommitted };
+    let isolation = match request.isolation_level {
+        1 => IsolationLevel::ReadCommitted,
+        _ => IsolationLevel::ReadUncommitted,
+    };
+    let replica_id = request.replica_id.0;
     let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let answered =
-        each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
-            let partitions = partitions.map(|(wanted, is_repeated)| {
-                let found = if is_repeated {
-                    Err(ErrorCode::InvalidRequest)
-                } else if is_supported(wanted.timestamp, version) {
-                    find(&topics, &name, &wanted, isolation)
-                } else {
-                    Err(ErrorCode::UnsupportedVersion)
-                };
-                answer_partition(version, wanted.partition_index, found)
-            });
-            ListOffsetsTopicResponse::default()
-                .with_partitions(partitions.collect())
-                .with_name(name)
+    let listed = each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
+        let partitions = partitions.map(|(wanted, is_repeated)| {
+            let current_leader_epoch = Some(wanted.current_leader_epoch).filter(|it| *it != NONE);
+            let query = |spec| ListOffsetsQuery {
+                version,
+                replica_id,
+                current_leader_epoch,
+                isolation,
+                spec,
+            };
+            let found = if is_repeated {
+                Err(ErrorCode::InvalidRequest)
+            } else if is_supported(wanted.timestamp, version) {
+                let partition = topics.partition(&name, wanted.partition_index);
+                partition.and_then(|partition| find(partition, wanted.timestamp, query))
+            } else {
+                Err(ErrorCode::UnsupportedVersion)
+            };
+            let nothing = (NONE.into(), OffsetAndEpoch::new(NONE.into(), NONE));
+            let (timestamp, at) = found.ok().flatten().unwrap_or(nothing);
+            ListOffsetsPartitionResponse::default()
+                .with_partition_index(wanted.partition_index)
+                .with_error_code(found.err().unwrap_or(ErrorCode::None).code())
+                .with_timestamp(timestamp)
+                .with_offset(at.offset)
+                .with_leader_epoch(at.epoch)
         });
-    ListOffsetsResponse::default().with_topics(answered.collect())
+        ListOffsetsTopicResponse::default().with_partitions(partitions.collect()).with_name(name)
+    });
+    ListOffsetsResponse::default().with_topics(listed.collect())
 }
 
-/// Whether a request of this version may ask for the timestamp.
+pub(super) fn for_leader_epoch(
+    topics: &Topics,
+    request: &OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    offset_for_leader_epoch_response(request, |query| {
+        let partition = topics.partition(query.topic, query.partition)?;
+        partition.offset_for_leader_epoch(query.current_leader_epoch, query.leader_epoch)
+    })
+}
+
+/// Whether a request of this version may have the timestamp.
 const fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         EARLIEST.. => true,
@@ -71,53 +91,24 @@ const fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-fn answer_partition(
-    version: i16,
-    index: i32,
-    found: Result<(i64, i64), ErrorCode>,
-) -> ListOffsetsPartitionResponse {
-    let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
-    match found {
-        Ok((timestamp, offset)) => {
-            response.with_timestamp(timestamp).with_offset(offset).with_leader_epoch(
-                if offset < 0 || version < FIRST_WITH_EPOCH { -1 } else { LEADER_EPOCH },
-            )
-        }
-        Err(error) => response
-            .with_error_code(error.code())
-            .with_timestamp(-1)
-            .with_offset(-1)
-            .with_leader_epoch(-1),
-    }
-}
-
+/// The timestamp, the offset and the leader epoch of the response.
 fn find(
-    topics: &Topics,
-    name: &str,
-    wanted: &ListOffsetsPartition,
-    isolation: Isolation,
-) -> Result<(i64, i64), ErrorCode> {
-    let log = topics.by_name(name).and_then(|topic| topic.log(wanted.partition_index));
-    let log = lock(log.ok_or(ErrorCode::UnknownTopicOrPartition)?);
-    match wanted.current_leader_epoch {
-        NO_EPOCH | LEADER_EPOCH => Ok(by_timestamp(log, wanted.timestamp, isolation)),
-        ..LEADER_EPOCH => Err(ErrorCode::FencedLeaderEpoch),
-        _ => Err(ErrorCode::UnknownLeaderEpoch),
-    }
-}
-
-fn by_timestamp(log: MutexGuard<'_, Log>, timestamp: i64, isolation: Isolation) -> (i64, i64) {
-    let until = log.readable_until(isolation);
+    partition: &Partition,
+    timestamp: i64,
+    query: impl Fn(OffsetSpec) -> ListOffsetsQuery,
+) -> Result<Option<(i64, OffsetAndEpoch)>, ErrorCode> {
     let search = match timestamp {
-        LATEST => return (-1, until),
-        EARLIEST | EARLIEST_LOCAL => return (-1, log.start()),
-        MAX_TIMESTAMP => log.find_max_timestamp(),
-        0.. => log.find_timestamp(timestamp),
-        // Nothing is in tiered storage.
-        _ => return NOTHING,
+        MAX_TIMESTAMP => Some(partition.log().find_max_timestamp()),
+        0.. => Some(partition.log().find_timestamp(timestamp)),
+        _ => None,
     };
-    drop(log);
-    let found = search.run();
-    // What is not stable yet is not there for a reader of committed records.
-    found.filter(|(_, offset)| *offset < until).unwrap_or(NOTHING)
+    let record = search.and_then(|search| search.run());
+    let spec = match timestamp {
+        LATEST => OffsetSpec::Latest,
+        EARLIEST | EARLIEST_LOCAL => OffsetSpec::Earliest,
+        // Nothing is in tiered storage.
+        _ => OffsetSpec::Found(record.map(|(_, at)| at)),
+    };
+    let timestamp = record.map_or(-1, |(timestamp, _)| timestamp);
+    Ok(partition.list_offsets(query(spec))?.map(|at| (timestamp, at)))
 }

@@ -1,37 +1,34 @@
-//! The APIs that the broker serves: which, in which versions, and who answers them.
+//! The APIs that the broker serves: which, in which versions, and their handlers.
 
 mod acls;
-mod add_offsets;
-mod add_partitions;
 mod api_versions;
 mod cluster;
 mod codec;
 mod configs;
-mod coordinator;
+mod coordinators;
 mod delete_records;
 mod describe_log_dirs;
 mod describe_producers;
-mod describe_topic_partitions;
-mod describe_transactions;
 mod each_once;
-mod end_txn;
-mod groups;
+mod forward;
+mod internal_topics;
 mod list_offsets;
-mod metadata;
 mod partitions;
-mod produce;
-mod producer_id;
+pub(crate) mod produce;
+mod streams;
 mod topics;
-mod write_markers;
 
 use crate::admission;
 use crate::broker::Broker;
-use crate::fetch;
-use crate::server::{Peer, aside};
+use crate::fetch::{FetchHandler, SessionFaults};
+use crate::server::{Peer, block_if_large};
 use crate::traffic::Frame;
 use bytes::Bytes;
+pub(crate) use internal_topics::InternalTopicCreator;
+use kafka_coordination::wire::cluster::forwarded_versions;
+use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request};
-use kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
+use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -39,14 +36,14 @@ use tracing::warn;
 
 /// What becomes of a request.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum RequestOutcome {
     /// This frame goes back.
     Reply(Frame),
-    /// The client wants no answer.
+    /// The client wants no response.
     Silence,
-    /// The answer is lost on purpose, and with it the connection.
+    /// The response is lost on purpose, and with it the connection.
     HangUp,
-    /// The bytes make no sense, or leave no other way to say that they failed.
+    /// The bytes make no sense, or leave no other way to report the error.
     Close,
 }
 
@@ -58,8 +55,8 @@ struct Served {
     versions: RangeInclusive<i16>,
 }
 
-/// Everything that is served, which is everything that is advertised.
-const SERVED: [Served; 38] = [
+/// The APIs that are served and advertised, beside those of streams groups.
+const SERVED: [Served; 39] = [
     served(ApiKey::Produce, "Produce", 3..=13),
     served(ApiKey::Fetch, "Fetch", 4..=18),
     served(ApiKey::ListOffsets, "ListOffsets", 1..=11),
@@ -79,6 +76,7 @@ const SERVED: [Served; 38] = [
     served(ApiKey::CreateTopics, "CreateTopics", 2..=7),
     served(ApiKey::DeleteTopics, "DeleteTopics", 1..=6),
     served(ApiKey::DeleteRecords, "DeleteRecords", 0..=2),
+    served(ApiKey::OffsetForLeaderEpoch, "OffsetForLeaderEpoch", 2..=4),
     served(ApiKey::InitProducerId, "InitProducerId", 0..=5),
     served(ApiKey::AddPartitionsToTxn, "AddPartitionsToTxn", 0..=5),
     served(ApiKey::AddOffsetsToTxn, "AddOffsetsToTxn", 0..=4),
@@ -105,11 +103,19 @@ const fn served(key: ApiKey, name: &'static str, versions: RangeInclusive<i16>) 
 }
 
 /// Answers one request. Whatever its bytes are, decoding them takes no more memory than a few times their number.
-pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Answer {
+pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
     let Ok(preamble) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
     };
     let Preamble { api_key, api_version: version, .. } = preamble;
+    if let Some(controller) = broker.controller()
+        && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
+    {
+        return forward::handle(controller, peer, preamble, &frame).await;
+    }
+    if let Some(api) = StreamsApi::from_key(api_key) {
+        return streams::handle(broker, peer, api, preamble, frame).await;
+    }
     let Some(served) = SERVED.iter().find(|served| served.key as i16 == api_key) else {
         return close(peer, format_args!("API key {api_key} is not served"));
     };
@@ -120,115 +126,120 @@ pub(crate) async fn answer(broker: &Broker, peer: &mut Peer, frame: Bytes) -> An
         };
     }
     let bytes = frame.len();
-    let (header, request) = match aside(bytes, || decode_request(frame)) {
+    let (header, request) = match block_if_large(bytes, || decode_request(frame)) {
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {} request: {error}", served.name)),
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
-    let client_id = header.client_id.as_deref().unwrap_or_default().to_owned();
-    drop(header);
+    let header = detached(header);
     if !admission::keys_fit(broker, &request) {
-        return Answer::Close;
+        return RequestOutcome::Close;
     }
     // A few compressed bytes can be any amount of work.
-    let (_decoder, bytes) = if admission::needs_codec(broker, &request) {
+    let (decoder, bytes) = if admission::needs_codec(broker, &request) {
         (broker.traffic.decoders.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)
     };
     if let RequestKind::Fetch(request) = request {
-        let fetched = fetch::answer(broker, peer, &client_id, version, request).await;
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
         peer.client.called(served.name, version);
-        return aside(fetched.cost(), || codec::encode_fetch(preamble, fetched));
+        return block_if_large(fetched.cost(), || codec::encode_fetch(preamble, fetched));
     }
     let silent = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
         RequestKind::Produce(request) => {
-            Some(aside(bytes, || produce::answer(broker, peer, version, request)).into())
+            let produced = produce::append(broker, peer, version, request, bytes).await;
+            if produced.has_to_wait() {
+                // The followers' fetches must not wait for what this request no longer needs.
+                drop(decoder);
+                peer.release_records();
+            }
+            Some(produced.into_response(broker, version).await.into())
         }
-        RequestKind::ListOffsets(request) => {
-            Some(aside(bytes, || list_offsets::answer(broker, version, request)).into())
-        }
-        request => respond(broker, peer, &client_id, version, request).await,
+        RequestKind::ListOffsets(request) => Some(
+            block_if_large(bytes, || list_offsets::handle(&broker.topics(), version, request))
+                .into(),
+        ),
+        request => respond(broker, peer, &header, request).await,
     };
     let Some(response) = response else {
-        return Answer::Close;
+        return RequestOutcome::Close;
     };
     peer.client.called(served.name, version);
     match response {
-        // The only way to tell a client that waits for no answer.
-        ResponseKind::Produce(response) if silent && produce::has_error(&response) => Answer::Close,
-        _ if silent => Answer::Silence,
-        ResponseKind::Produce(_) if produce::loses_response(broker, peer) => Answer::HangUp,
+        // The only way to signal the error to a client that waits for no response.
+        ResponseKind::Produce(response) if silent && produce::has_error(&response) => {
+            RequestOutcome::Close
+        }
+        _ if silent => RequestOutcome::Silence,
+        ResponseKind::Produce(_) if produce::loses_response(broker, peer) => RequestOutcome::HangUp,
         response => codec::encode(preamble, &response),
     }
 }
 
-/// Closes the connection over a request that cannot get a response.
-fn close(peer: &Peer, reason: impl Display) -> Answer {
-    warn!(client = %peer.from, "connection closed: {reason}");
-    Answer::Close
+/// The header, without references to the bytes of its request.
+fn detached(mut header: RequestHeader) -> RequestHeader {
+    header.client_id = header.client_id.map(|id| StrBytes::from_string(id.to_string()));
+    header.unknown_tagged_fields.clear();
+    header
 }
 
-/// The host and the port of this broker, for every response that names it.
-fn advertised(broker: &Broker, peer: &Peer) -> (StrBytes, i32) {
-    let (host, port) = match &broker.args.advertised {
-        Some(endpoint) => (endpoint.host.clone(), endpoint.port),
-        None => (peer.reached_at.ip().to_string(), peer.reached_at.port()),
-    };
-    (StrBytes::from_string(host), port.into())
+fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
+    let Broker { args, replicas, topics, traffic, stats, node, .. } = broker;
+    let faults =
+        SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
+    FetchHandler { replicas, topics, traffic, stats, faults, listener: &node.listener }
+}
+
+/// Closes the connection over a request that cannot get a response.
+fn close(peer: &Peer, reason: impl Display) -> RequestOutcome {
+    warn!(client = %peer.from, "connection closed: {reason}");
+    RequestOutcome::Close
 }
 
 async fn respond(
     broker: &Broker,
     peer: &mut Peer,
-    client_id: &str,
-    version: i16,
+    header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
+    let version = header.request_api_version;
     Some(match request {
         RequestKind::ApiVersions(request) => {
-            api_versions::answer(broker, peer, version, &request).into()
+            api_versions::handle(broker, peer, version, &request).into()
         }
-        RequestKind::Metadata(request) => metadata::answer(broker, peer, version, request).into(),
-        RequestKind::DescribeCluster(request) => cluster::answer(broker, peer, &request).into(),
+        RequestKind::Metadata(request) => cluster::metadata(broker, peer, version, &request).into(),
+        RequestKind::DescribeCluster(request) => cluster::describe(broker, peer, &request).into(),
         RequestKind::FindCoordinator(request) => {
-            coordinator::answer(broker, peer, version, request).into()
+            cluster::find_coordinator(broker, peer, version, &request).into()
         }
-        RequestKind::InitProducerId(request) => {
-            producer_id::answer(broker, version, &request).into()
-        }
-        RequestKind::AddPartitionsToTxn(request) => {
-            add_partitions::answer(broker, version, &request).into()
-        }
-        RequestKind::AddOffsetsToTxn(request) => {
-            add_offsets::answer(broker, version, &request).into()
-        }
-        RequestKind::EndTxn(request) => end_txn::answer(broker, version, &request).into(),
-        RequestKind::WriteTxnMarkers(request) => write_markers::answer(broker, &request).into(),
         RequestKind::DescribeProducers(request) => {
-            describe_producers::answer(broker, request).into()
-        }
-        RequestKind::DescribeTransactions(request) => {
-            describe_transactions::describe(broker, &request).into()
-        }
-        RequestKind::ListTransactions(request) => {
-            describe_transactions::list(broker, &request).into()
+            describe_producers::handle(&broker.topics(), request).into()
         }
         RequestKind::CreateTopics(request) => topics::create(broker, &request).into(),
         RequestKind::DeleteTopics(request) => topics::delete(broker, version, request).into(),
-        RequestKind::CreatePartitions(request) => partitions::answer(broker, request).into(),
-        RequestKind::DeleteRecords(request) => delete_records::answer(broker, request).into(),
-        RequestKind::DescribeTopicPartitions(request) => {
-            describe_topic_partitions::answer(broker, &request).into()
+        RequestKind::CreatePartitions(request) => partitions::handle(broker, request).into(),
+        RequestKind::DeleteRecords(request) => {
+            delete_records::handle(broker.topics(), request).await.into()
         }
-        RequestKind::DescribeLogDirs(request) => describe_log_dirs::answer(broker, request).into(),
+        RequestKind::OffsetForLeaderEpoch(request) => {
+            list_offsets::for_leader_epoch(&broker.topics(), &request).into()
+        }
+        RequestKind::DescribeTopicPartitions(request) => {
+            cluster::view(broker, &broker.topics()).describe_topic_partitions(&request).into()
+        }
+        RequestKind::DescribeLogDirs(request) => {
+            describe_log_dirs::handle(&broker.topics(), broker.args.data_dir.as_deref(), request)
+                .into()
+        }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
-        RequestKind::DescribeConfigs(request) => configs::describe::answer(broker, request).into(),
+        RequestKind::DescribeConfigs(request) => configs::describe::handle(broker, request).into(),
         RequestKind::AlterConfigs(request) => configs::alter::entirely(broker, request).into(),
         RequestKind::IncrementalAlterConfigs(request) => {
             configs::alter::incrementally(broker, request).into()
         }
-        request => return groups::answer(broker, peer, client_id, version, request).await,
+        request => return coordinators::respond(broker, peer, header, request).await,
     })
 }

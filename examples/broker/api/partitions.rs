@@ -2,14 +2,14 @@
 
 use super::configs::text;
 use super::each_once::each_once;
-use crate::batch::Refusal;
-use crate::broker::{Broker, NODE_ID};
+use crate::broker::Broker;
+use crate::refusal::Refusal;
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-pub(super) fn answer(
+pub(super) fn handle(
     broker: &Broker,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
@@ -40,7 +40,7 @@ fn grow(
     let topics = broker.topics();
     let topic = topics.by_name(&wanted.name);
     let topic = topic.ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition))?;
-    let (name, before, count) = (&topic.name, topic.logs.len(), wanted.count);
+    let (name, before, count) = (&topic.name, topic.partition_count(), wanted.count);
     match usize::try_from(count) {
         Ok(count) if count > before => {}
         Ok(count) if count == before => {
@@ -63,7 +63,7 @@ fn grow(
             );
             return Err(Refusal::of(ErrorCode::InvalidReplicaAssignment, &text));
         }
-        if !assignments.iter().all(|assignment| assignment.broker_ids == [NODE_ID]) {
+        if !assignments.iter().all(|assignment| assignment.broker_ids == [broker.node.id]) {
             let text = "The manual partition assignment names brokers that are not there.";
             return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, text));
         }

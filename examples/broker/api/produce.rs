@@ -1,68 +1,298 @@
-//! `Produce`: appends record batches, and says what has changed to whoever waits for it.
+//! `Produce`: each batch is validated, admitted to its transaction if it starts one, and appended.
+//! With `acks=all` the response then waits for the high watermark of each partition.
 
 use super::configs::text;
 use super::each_once::each_partition_once;
-use crate::batch::{Batch, MAX_RECORD_ERRORS, Refusal};
-use crate::broker::{Broker, lock};
+use crate::broker::Broker;
 use crate::internal::is_internal;
-use crate::server::Peer;
+use crate::partition::{Commit, Partition, Written};
+use crate::records::Codec;
+use crate::refusal::Refusal;
+use crate::server::{Peer, block_if_large};
+use crate::stats::Client;
 use crate::storage::Priority;
 use crate::topics::{Topic, Topics};
-use crate::transactions::{Client, Start};
-use kafka_coordination::producer::{Guard, Origin};
-use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::wire::producer::{BatchHeader, RecordBatch};
+use bytes::Bytes;
+use kafka_coordination::broker::{Admission, Admitted, LogError, ValidBatch};
+use kafka_coordination::producer::{RecordBatch, TimestampType};
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    TopicProduceResponse,
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use std::collections::BTreeSet;
 
-/// The first version that names topics by id.
+/// The first versions that name the current leader (KIP-951), and that name topics by id.
+const FIRST_WITH_LEADER: i16 = 10;
 const FIRST_WITH_IDS: i16 = 13;
 
-/// What a request says for all of its batches.
-#[derive(Clone, Copy, Debug)]
-struct Request<'a> {
-    version: i16,
-    transactional_id: Option<&'a str>,
+/// The most invalid records that one response lists.
+pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
+
+/// A request whose batches are appended, and may not be committed yet.
+#[derive(Debug)]
+pub(super) struct Produced {
+    response: ProduceResponse,
+    /// The writes that wait, each with its position in the response.
+    commits: Vec<(Position, Commit)>,
 }
 
-pub(super) fn answer(
+/// The indexes of a topic and of its partition in the response.
+type Position = (usize, usize);
+
+/// One partition of a request.
+struct Entry<'a> {
+    position: Position,
+    topic: &'a Topic,
+    index: i32,
+    records: Bytes,
+}
+
+/// A batch that waits for its transaction coordinator.
+struct Unadmitted<'a> {
+    entry: &'a Entry<'a>,
+    partition: &'a Partition,
+    batch: ValidBatch<'a>,
+    admission: Admission,
+}
+
+/// Appends the batches of one request.
+struct Appender<'a> {
+    broker: &'a Broker,
+    client: &'a Client,
+    version: i16,
+    /// `Some` for `acks=all`.
+    timeout_ms: Option<i32>,
+    record_errors_left: usize,
+    produced: Produced,
+}
+
+/// Appends the batches of a request. `cost` is its work, in bytes.
+pub(super) async fn append(
     broker: &Broker,
     peer: &Peer,
     version: i16,
     request: ProduceRequest,
-) -> ProduceResponse {
-    let checked = check(&request);
-    let transactional_id = request.transactional_id.as_ref().map(|id| &***id);
-    let about = Request { version, transactional_id };
-    let topics = broker.topics();
+    cost: usize,
+) -> Produced {
+    let (topics, checked) = (broker.topics(), check(&request));
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
-    let mut record_errors_left = MAX_RECORD_ERRORS;
-    let responses = each_partition_once(data, |it| it.index).map(|((name, id), partitions)| {
+    let (mut response, mut entries) = (ProduceResponse::default(), Vec::new());
+    for ((name, id), partitions) in each_partition_once(data, |it| it.index) {
         let topic = checked.clone().and_then(|()| find(&topics, version, &name, id.into()));
-        let partitions = partitions.map(|(data, _)| {
-            let records = data.records.unwrap_or_default();
-            let response = match &topic {
-                Ok(topic) => produce(broker, peer, about, topic, data.index, &records),
-                Err(refusal) => refused(refusal.clone()),
-            };
-            let mut response = response.with_index(data.index);
-            response.record_errors.truncate(record_errors_left);
-            response.record_errors.shrink_to_fit();
-            record_errors_left -= response.record_errors.len();
-            response
+        let partitions = partitions.enumerate().map(|(position, (data, _))| match &topic {
+            Ok(topic) => {
+                let (position, records) = ((response.responses.len(), position), data.records);
+                let records = records.unwrap_or_default();
+                entries.push(Entry { position, topic, index: data.index, records });
+                PartitionProduceResponse::default()
+            }
+            Err(refusal) => refused(refusal.clone()).with_index(data.index),
         });
-        TopicProduceResponse::default()
-            .with_partition_responses(partitions.collect())
-            .with_name(name)
-            .with_topic_id(id)
-    });
-    ProduceResponse::default().with_responses(responses.collect())
+        let partitions =
+            TopicProduceResponse::default().with_partition_responses(partitions.collect());
+        response.responses.push(partitions.with_name(name).with_topic_id(id));
+    }
+
+    let mut appender = Appender {
+        broker,
+        client: &peer.client,
+        version,
+        timeout_ms: (request.acks == -1).then_some(request.timeout_ms),
+        record_errors_left: MAX_RECORD_ERRORS,
+        produced: Produced { response, commits: Vec::new() },
+    };
+    let transactional_id = request.transactional_id.as_ref().map_or("", |id| id.as_str());
+    let mut entries = entries.iter();
+    loop {
+        let unadmitted = block_if_large(cost, || appender.begin_all(&mut entries));
+        if unadmitted.is_empty() {
+            break;
+        }
+        let admissions: Vec<_> = unadmitted.iter().map(|it| &it.admission).collect();
+        let codes = crate::coordinator::admit(broker, transactional_id, &admissions).await;
+        block_if_large(cost, || {
+            unadmitted.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
+        });
+    }
+    appender.produced
 }
 
-/// Whether the answer that is due now gets lost, as the command line asks for.
+impl<'a> Appender<'a> {
+    /// Begins the next batches, and returns those that have to be admitted. It stops after one
+    /// that takes memory beside the request's.
+    fn begin_all(&mut self, entries: impl Iterator<Item = &'a Entry<'a>>) -> Vec<Unadmitted<'a>> {
+        let mut all = Vec::new();
+        for unadmitted in entries.filter_map(|entry| self.begin(entry)) {
+            let is_reencoded = unadmitted.batch.is_reencoded();
+            all.push(unadmitted);
+            if is_reencoded {
+                break;
+            }
+        }
+        all
+    }
+
+    /// Appends or refuses a batch, by the code of its transaction coordinator.
+    fn finish(&mut self, unadmitted: Unadmitted<'_>, code: ErrorCode) {
+        let Unadmitted { entry, partition, batch, admission } = unadmitted;
+        match partition.with_log(|log| log.admit(admission, code)) {
+            Ok(admitted) => self.append(entry, partition, &batch, Some(admitted)),
+            Err(error) => self.refuse(entry, &error, -1),
+        }
+    }
+
+    /// Appends or refuses a batch, unless it has to be admitted first.
+    fn begin(&mut self, entry: &'a Entry<'a>) -> Option<Unadmitted<'a>> {
+        let partition = match entry.topic.partition(entry.index) {
+            Err(code @ ErrorCode::UnknownTopicOrPartition) => Err(code.into()),
+            _ if is_internal(&entry.topic.name) => {
+                let text = "clients do not write to the log of a coordinator";
+                Err(Refusal::new(ErrorCode::InvalidTopicException, text))
+            }
+            partition => partition.map_err(Refusal::from),
+        };
+        let partition = partition.map_err(|it| self.respond(entry, refused(it))).ok()?;
+        let (validator, now) = (&entry.topic.settings.validator, self.broker.timestamp());
+        let codec = &mut Codec(self.broker.limits.codec);
+        let batch = validator.validate_with(&entry.records, self.version, now, codec);
+        let batch = batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()?;
+        if batch.header().is_transactional {
+            let admission = partition.with_log(|log| log.admission(&batch, now));
+            let admission = admission.map_err(|error| self.refuse(entry, &error, -1)).ok()?;
+            if let Some(admission) = admission {
+                return Some(Unadmitted { entry, partition, batch, admission });
+            }
+        }
+        self.append(entry, partition, &batch, None);
+        None
+    }
+
+    fn append(
+        &mut self,
+        entry: &Entry<'_>,
+        partition: &Partition,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+    ) {
+        let Written { appended, log_start_offset, commit } =
+            match partition.append(batch, admitted, self.timeout_ms) {
+                Ok(written) => written,
+                Err(error) => return self.refuse_in_log(entry, partition, &error),
+            };
+        let (header, stats) = (batch.header(), &self.broker.stats);
+        if appended.is_duplicate {
+            stats.duplicates.add(1);
+            self.client.duplicates.add(1);
+        } else {
+            let count = usize::try_from(header.count).unwrap_or(0);
+            stats.records_appended.add(count);
+            self.client.records_appended.add(count);
+        }
+        if commit.is_pending() {
+            self.produced.commits.push((entry.position, commit));
+        }
+        let has_append_time = header.timestamp_type == TimestampType::LogAppendTime;
+        let append_time = if has_append_time { appended.max_timestamp.as_millis() } else { -1 };
+        let response = PartitionProduceResponse::default()
+            .with_base_offset(appended.offsets.start)
+            .with_log_append_time_ms(append_time)
+            .with_log_start_offset(log_start_offset);
+        self.respond(entry, response);
+    }
+
+    /// What Kafka's log refuses comes with the log start offset. By it a producer tells lost
+    /// records from deleted ones.
+    fn refuse_in_log(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
+        if error.code() == ErrorCode::KafkaStorageError && self.broker.store.is_some() {
+            // Obsolete records of the coordinators may be what fills the disk.
+            self.broker.replicas.reclaim(Some(Priority::Normal));
+        }
+        let has_start = has_log_start(error.code(), &entry.records);
+        self.refuse(
+            entry,
+            error,
+            if has_start { partition.log().state.start_offset() } else { -1 },
+        );
+    }
+
+    fn refuse(&mut self, entry: &Entry<'_>, error: &LogError, log_start_offset: i64) {
+        let mut response = refused(Refusal::of(error.code(), error));
+        if let LogError::Records { errors, .. } = error {
+            let errors = errors.iter().take(self.record_errors_left).map(|error| {
+                BatchIndexAndErrorMessage::default()
+                    .with_batch_index(error.index)
+                    .with_batch_index_error_message(Some(text(error.reason)))
+            });
+            response.record_errors = errors.collect();
+            self.record_errors_left -= response.record_errors.len();
+        }
+        self.respond(entry, response.with_log_start_offset(log_start_offset));
+    }
+
+    fn respond(&mut self, entry: &Entry<'_>, response: PartitionProduceResponse) {
+        if let Some(slot) = partition_at(&mut self.produced.response, entry.position) {
+            *slot = response.with_index(entry.index);
+        }
+    }
+}
+
+impl Produced {
+    pub(super) const fn has_to_wait(&self) -> bool {
+        !self.commits.is_empty()
+    }
+
+    /// Waits until each write is committed or has failed.
+    pub(super) async fn into_response(self, broker: &Broker, version: i16) -> ProduceResponse {
+        let Self { mut response, commits } = self;
+        for (position, commit) in commits {
+            if let Err(error) = commit.wait().await
+                && let Some(partition) = partition_at(&mut response, position)
+            {
+                partition.error_code = error.code();
+            }
+        }
+        if version >= FIRST_WITH_LEADER && has_error(&response) {
+            name_leaders(&mut response, &broker.topics(), &broker.node.listener);
+        }
+        response
+    }
+}
+
+fn partition_at(
+    response: &mut ProduceResponse,
+    (topic, partition): Position,
+) -> Option<&mut PartitionProduceResponse> {
+    response.responses.get_mut(topic)?.partition_responses.get_mut(partition)
+}
+
+/// Adds the current leader to each partition that this broker does not lead.
+fn name_leaders(response: &mut ProduceResponse, topics: &Topics, listener: &str) {
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        let id = topics.by_name(&topic.name).map_or_else(|| topic.topic_id.into(), |it| it.id);
+        for partition in &mut topic.partition_responses {
+            if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
+                && let Some((leader_id, leader_epoch)) = topics.leader(id, partition.index)
+            {
+                let leader = LeaderIdAndEpoch::default().with_leader_id(leader_id.into());
+                partition.current_leader = leader.with_leader_epoch(leader_epoch);
+                leaders.insert(leader_id);
+            }
+        }
+    }
+    let nodes = leaders.into_iter().filter_map(|id| topics.other_node(listener, id));
+    response.node_endpoints.extend(nodes.map(|node| {
+        NodeEndpoint::default()
+            .with_node_id(node.id.into())
+            .with_host(text(node.host.to_owned()))
+            .with_port(node.port.into())
+            .with_rack(node.rack.map(|rack| text(rack.to_owned())))
+    }));
+}
+
+/// Whether the response that is due now is dropped, as `--drop-responses` demands.
 pub(super) fn loses_response(broker: &Broker, peer: &Peer) -> bool {
     let is_lost = broker.faults.loses_response();
     if is_lost {
@@ -119,64 +349,6 @@ fn find<'a>(
     topic.map(AsRef::as_ref).ok_or(unknown)
 }
 
-/// Appends the records of one partition.
-fn produce(
-    broker: &Broker,
-    peer: &Peer,
-    request: Request<'_>,
-    topic: &Topic,
-    partition: i32,
-    records: &[u8],
-) -> PartitionProduceResponse {
-    let Some(log) = topic.log(partition) else {
-        let text = "the topic has no such partition";
-        return refused(Refusal::new(ErrorCode::UnknownTopicOrPartition, text));
-    };
-    if is_internal(&topic.name) {
-        let text = "clients do not write to the log of a coordinator";
-        return refused(Refusal::new(ErrorCode::InvalidTopicException, text));
-    }
-    // What Kafka's log refuses comes with the log start offset. By it a producer tells lost records
-    // from deleted ones.
-    let refused_by_log = |refusal: Refusal| {
-        let has_start = has_log_start(refusal.code, records);
-        refused(refusal).with_log_start_offset(if has_start { lock(log).start() } else { -1 })
-    };
-    let batch = Batch::parse(records, request.version);
-    let batch = match batch.and_then(|it| topic.settings.intake.admit(it, broker.timestamp())) {
-        Ok(batch) => batch,
-        Err(refusal) => return refused_by_log(refusal),
-    };
-    let (count, append_time) = (batch.record_count(), batch.append_time());
-    let guard = match verify(broker, request, topic, partition, &batch.header) {
-        Ok(guard) => guard,
-        Err(refusal) => return refused(refusal),
-    };
-    let appended = lock(log).append(batch, Origin::Client, guard, broker.timestamp());
-    let appended = match appended {
-        Ok(appended) => appended,
-        Err(refusal) => {
-            if refusal.code == ErrorCode::KafkaStorageError && broker.args.data_dir.is_some() {
-                // Obsolete records of the coordinators may be what fills the disk.
-                broker.reclaimer.run(broker, Some(Priority::Normal));
-            }
-            return refused_by_log(refusal);
-        }
-    };
-    if appended.is_duplicate {
-        broker.stats.duplicates.add(1);
-        peer.client.duplicates.add(1);
-    } else {
-        broker.stats.records_appended.add(count);
-        peer.client.records_appended.add(count);
-        broker.appended(topic, partition, appended);
-    }
-    PartitionProduceResponse::default()
-        .with_base_offset(appended.base_offset)
-        .with_log_append_time_ms(append_time.map_or(-1, |_| appended.max_timestamp.as_millis()))
-        .with_log_start_offset(appended.start)
-}
-
 /// Whether Kafka's response with this error has the log start offset.
 fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
     let is_one_batch = RecordBatch::read_first(records).is_ok_and(|(_, rest)| rest.is_empty());
@@ -186,40 +358,14 @@ fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
             ErrorCode::CorruptMessage
                 | ErrorCode::KafkaStorageError
                 | ErrorCode::MessageTooLarge
-                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnsupportedCompressionType
         )
 }
 
-/// The guard for a batch that may start a transaction here.
-fn verify(
-    broker: &Broker,
-    request: Request<'_>,
-    topic: &Topic,
-    partition: i32,
-    header: &BatchHeader,
-) -> Result<Option<Guard>, Refusal> {
-    let is_of_transaction = header.is_transactional && header.producer_id >= 0;
-    let transactional_id = request.transactional_id.filter(|_| is_of_transaction);
-    let Some(transactional_id) = transactional_id else { return Ok(None) };
-    let start = Start {
-        client: Client::producing(request.version),
-        transactional_id,
-        producer: ProducerKey::new(header.producer_id, header.producer_epoch),
-        sequence: header.base_sequence,
-    };
-    broker.transactions.verify(broker, start, topic, partition)
-}
-
 fn refused(refusal: Refusal) -> PartitionProduceResponse {
-    let record_errors = refusal.record_errors.into_iter().map(|error| {
-        BatchIndexAndErrorMessage::default()
-            .with_batch_index(error.index)
-            .with_batch_index_error_message(Some(text(error.message)))
-    });
     PartitionProduceResponse::default()
         .with_error_code(refusal.code.code())
         .with_error_message(Some(text(refusal.text)))
-        .with_record_errors(record_errors.collect())
         .with_base_offset(-1)
 }

@@ -2,10 +2,10 @@
 
 use super::configs::{source_id, text};
 use super::each_once::each_once;
-use crate::batch::Refusal;
-use crate::broker::{Broker, NODE_ID};
+use crate::broker::Broker;
+use crate::refusal::Refusal;
 use crate::settings::definitions::DEFINITIONS;
-use crate::settings::{Given, Settings};
+use crate::settings::{ConfigOverrides, Settings};
 use crate::topics::check_name;
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -85,7 +85,7 @@ fn create_one(
         broker.topics().check_new(name, partitions).map_err(refused)?;
         TopicId::ZERO
     } else {
-        broker.create_topic_with(name, partitions, given).map_err(refused)?.id
+        broker.create_topic_with(name, partitions, given).map_err(refused)?
     };
     Ok(CreatableTopicResult::default()
         .with_name(name.clone())
@@ -96,7 +96,7 @@ fn create_one(
         .with_configs(Some(configs(broker, &settings))))
 }
 
-fn given(wanted: &CreatableTopic) -> Result<Given, Refusal> {
+fn given(wanted: &CreatableTopic) -> Result<ConfigOverrides, Refusal> {
     let without_value = wanted.configs.iter().filter(|config| config.value.is_none());
     let without_value: Vec<_> = without_value.map(|config| &*config.name).collect();
     if !without_value.is_empty() {
@@ -111,7 +111,7 @@ fn given(wanted: &CreatableTopic) -> Result<Given, Refusal> {
     Ok(given.collect())
 }
 
-/// All settings of a topic, as the answer to its creation has them.
+/// All settings of a topic, as the response to its creation has them.
 fn configs(broker: &Broker, settings: &Settings) -> Vec<CreatableTopicConfigs> {
     let config = |definition| {
         let (value, source) = settings.value(&broker.defaults, definition);
@@ -125,7 +125,7 @@ fn configs(broker: &Broker, settings: &Settings) -> Vec<CreatableTopicConfigs> {
 
 fn partitions(broker: &Broker, wanted: &CreatableTopic) -> Result<i32, Refusal> {
     if !wanted.assignments.is_empty() {
-        return assigned(wanted);
+        return assigned(broker, wanted);
     }
     let refuse = |code, text| Err(Refusal::new(code, text));
     match wanted.replication_factor {
@@ -155,7 +155,7 @@ fn partitions(broker: &Broker, wanted: &CreatableTopic) -> Result<i32, Refusal> 
 }
 
 /// The number of partitions of a topic that comes with its assignments: partitions 0, 1, … on this broker.
-fn assigned(wanted: &CreatableTopic) -> Result<i32, Refusal> {
+fn assigned(broker: &Broker, wanted: &CreatableTopic) -> Result<i32, Refusal> {
     let refuse = |code, text| Err(Refusal::new(code, text));
     if wanted.replication_factor != -1 {
         let text = "A manual partition assignment was specified, but replication factor was not set to -1.";
@@ -172,7 +172,7 @@ fn assigned(wanted: &CreatableTopic) -> Result<i32, Refusal> {
         let text = "partitions should be a consecutive 0-based integer sequence";
         return refuse(ErrorCode::InvalidReplicaAssignment, text);
     }
-    if !wanted.assignments.iter().all(|one| one.broker_ids == [NODE_ID]) {
+    if !wanted.assignments.iter().all(|one| one.broker_ids == [broker.node.id]) {
         let text = "The manual partition assignment names brokers that are not there.";
         return refuse(ErrorCode::InvalidReplicaAssignment, text);
     }

@@ -1,36 +1,49 @@
-//! Faults on demand: session errors that a client must get over. The cache itself is brought to answer with them.
+//! Injected faults: session errors from which a client must recover. The cache itself returns them.
 
-use crate::broker::{Broker, lock};
+use super::FetchHandler;
+use crate::broker::lock;
 use crate::stats::Client;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::FetchRequest;
 
-/// How many incremental fetches a client has made when it gets a wrong epoch's error.
-const BEFORE_71: u64 = 3;
-/// How many it has made when its session is lost.
-const BEFORE_70: u64 = 6;
+/// After how many incremental fetches a client gets each error.
+const BEFORE_INVALID_EPOCH: u64 = 3;
+const BEFORE_ID_NOT_FOUND: u64 = 6;
 
-/// Does what the command line asks for to this request, once for each client program.
-pub(super) fn inject(broker: &Broker, client: &Client, version: i16, request: &mut FetchRequest) {
-    if request.session_id == 0 || request.session_epoch <= 0 {
-        return;
-    }
-    let so_far = client.fetches.incremental.value();
-    if broker.args.answer_71_once && so_far >= BEFORE_71 && client.given_71.add(1) == 0 {
-        request.session_epoch = FetchMetadata::next_epoch(request.session_epoch);
-    } else if broker.args.answer_70_once && so_far >= BEFORE_70 && client.given_70.add(1) == 0 {
-        close_session(broker, version, request.session_id);
-    }
+/// The errors that each client program gets once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SessionFaults {
+    /// `INVALID_FETCH_SESSION_EPOCH` (71).
+    pub(crate) invalid_epoch: bool,
+    /// `FETCH_SESSION_ID_NOT_FOUND` (70).
+    pub(crate) id_not_found: bool,
 }
 
-fn close_session(broker: &Broker, version: i16, session_id: i32) {
-    let close = FetchRequest::default()
-        .with_replica_id((-1).into())
-        .with_session_id(session_id)
-        .with_session_epoch(FetchMetadata::FINAL_EPOCH);
-    with_request(&close, version, FetchSender::default(), |close| {
-        let mut cache = lock(&broker.cache);
-        drop(cache.begin(close, &broker.topics(), broker.now()));
-    });
+impl FetchHandler<'_> {
+    pub(super) fn inject_fault(&self, client: &Client, version: i16, request: &mut FetchRequest) {
+        if request.session_id == 0 || request.session_epoch <= 0 {
+            return;
+        }
+        let (faults, fetches) = (self.faults, client.fetches.incremental.value());
+        if faults.invalid_epoch && fetches >= BEFORE_INVALID_EPOCH && client.given_71.add(1) == 0 {
+            request.session_epoch = FetchMetadata::next_epoch(request.session_epoch);
+        } else if faults.id_not_found
+            && fetches >= BEFORE_ID_NOT_FOUND
+            && client.given_70.add(1) == 0
+        {
+            self.close_session(version, request.session_id);
+        }
+    }
+
+    fn close_session(&self, version: i16, session_id: i32) {
+        let close = FetchRequest::default()
+            .with_replica_id((-1).into())
+            .with_session_id(session_id)
+            .with_session_epoch(FetchMetadata::FINAL_EPOCH);
+        with_request(&close, version, FetchSender::default(), |close| {
+            let mut cache = lock(&self.sessions().cache);
+            drop(cache.begin(close, &self.topics.get(), self.replicas.now()));
+        });
+    }
 }

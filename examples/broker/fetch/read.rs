@@ -1,10 +1,12 @@
-//! The read stage: from partitions to their records, within the limits of the request.
+//! One pass over the partitions of a fetch, within the byte limits of its request.
 
-use crate::broker::lock;
-use crate::log::{Aborted, Isolation, LEADER_EPOCH, Read, Wish};
+use crate::partition::Replicas;
 use crate::topics::Topics;
 use bytes::Bytes;
+use kafka_coordination::broker::{AbortedTransaction, FetchOrigin, FetchResult};
 use kafka_coordination::fetch::{FetchParams, FetchPartition, PartitionRead, Slot};
+use kafka_coordination::wire::fetch::replica_id;
+use kafka_coordination::wire::partition::fetch_origin;
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::FetchRequest;
 
@@ -12,12 +14,15 @@ use kafka_protocol::messages::FetchRequest;
 const MAX_BYTES: usize = 55 << 20;
 /// The most bytes of the fixed fields of a response, and of a partition with its topic.
 const FIELDS: usize = 80;
+/// The first version whose errors name the current leader (KIP-951).
+const FIRST_WITH_LEADER: i16 = 16;
 
-/// A partition to read, by itself: the cache is not locked while the broker reads.
-#[derive(Debug)]
+/// A partition to read. It is owned, since the cache is not locked while the broker reads.
+#[derive(Clone, Debug)]
 pub(super) struct Wanted {
     slot: Slot,
     pub(super) topic_id: TopicId,
+    /// `None` while the metadata lacks the topic id.
     pub(super) topic: Option<TopicName>,
     pub(super) partition: i32,
     params: FetchParams,
@@ -25,214 +30,144 @@ pub(super) struct Wanted {
 
 impl From<FetchPartition<'_>> for Wanted {
     fn from(partition: FetchPartition<'_>) -> Self {
-        Self {
-            slot: partition.slot,
-            topic_id: partition.topic_id,
-            topic: partition.topic.cloned(),
-            partition: partition.partition,
-            params: partition.params,
-        }
+        let FetchPartition { slot, topic_id, topic, partition, params, .. } = partition;
+        Self { slot, topic_id, topic: topic.cloned(), partition, params }
     }
 }
 
-/// How many bytes an answer may bring, and from how many on it is not waited for more.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Limits {
+/// The result for a partition. Its records are in pieces that are shared with the log.
+#[derive(Debug)]
+pub(super) struct Found {
+    pub(super) topic_id: TopicId,
+    pub(super) topic: Option<TopicName>,
+    pub(super) partition: i32,
+    pub(super) result: FetchResult<Vec<Bytes>>,
+}
+
+/// The results of one pass: for the cache, and in the same order for the client.
+#[derive(Debug, Default)]
+pub(super) struct Pass {
+    pub(super) reads: Vec<PartitionRead>,
+    pub(super) found: Vec<Found>,
+    bytes: usize,
+    min_bytes: usize,
+    /// How many partitions the metadata lacks. They do not shorten the wait.
+    pub(super) missing: usize,
+    /// Whether a result has to reach the client at once.
+    is_urgent: bool,
+}
+
+/// Reads for one request.
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub(super) origin: FetchOrigin,
+    version: i16,
+    is_follower: bool,
     max_bytes: usize,
     min_bytes: usize,
-}
-
-impl Limits {
-    pub(super) fn of(request: &FetchRequest) -> Self {
-        let max_bytes = at_least_zero(request.max_bytes).min(MAX_BYTES);
-        Self { max_bytes, min_bytes: at_least_zero(request.min_bytes) }
-    }
-
-    fn within(self, share: usize) -> Self {
-        let max_bytes = self.max_bytes.min(share);
-        Self { max_bytes, min_bytes: self.min_bytes.min(max_bytes) }
-    }
 }
 
 fn at_least_zero(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// What was found for a partition, beside what the cache needs to know.
-#[derive(Debug)]
-pub(super) struct Found {
-    pub(super) topic_id: TopicId,
-    pub(super) topic: Option<TopicName>,
-    pub(super) partition: i32,
-    pub(super) error: ErrorCode,
-    pub(super) high_watermark: i64,
-    pub(super) last_stable_offset: i64,
-    pub(super) log_start: i64,
-    pub(super) aborted: Option<Vec<Aborted>>,
-    /// In pieces that are shared with the log.
-    pub(super) records: Vec<Bytes>,
-}
-
-/// One pass over the partitions: what goes to the cache, and beside each what goes to the client.
-#[derive(Debug, Default)]
-pub(super) struct Pass {
-    pub(super) reads: Vec<PartitionRead>,
-    pub(super) found: Vec<Found>,
-    bytes: usize,
-    limits: Limits,
-    /// Partitions that could not even be looked for. They do not shorten the wait.
-    pub(super) missing: usize,
-    /// Whether a read has failed, which the client should know at once.
-    has_failed: bool,
-}
-
-/// How a partition cannot be read.
-enum Failure {
-    /// The topic's id is unknown.
-    NoName,
-    /// The metadata lacks the partition.
-    NoPartition,
-    /// The log refuses the read.
-    Refused(ErrorCode),
-}
-
-/// A log's answer to a read.
-struct Records {
-    high_watermark: i64,
-    last_stable_offset: i64,
-    log_start: i64,
-    read: Read,
-}
-
-/// Reads for one request.
-#[derive(Debug)]
-pub(super) struct Reader {
-    pub(super) is_follower: bool,
-    pub(super) isolation: Isolation,
-    pub(super) limits: Limits,
-}
-
 impl Reader {
-    /// Reads the partitions in their order, the first of them with records even if these are over the limit. Partitions
-    /// that cannot be looked for come last, unresolved ids first. `share` is what the broker lets the answer bring.
-    pub(super) fn read(&self, topics: &Topics, wanted: &[Wanted], share: usize) -> Pass {
-        let mut pass = Pass { limits: self.limits.within(share), ..Pass::default() };
-        let (mut unresolved, mut missing) = (Vec::new(), Vec::new());
+    pub(super) fn new(request: &FetchRequest, version: i16) -> Self {
+        Self {
+            origin: fetch_origin(request, version),
+            version,
+            is_follower: replica_id(request, version) >= 0,
+            max_bytes: at_least_zero(request.max_bytes).min(MAX_BYTES),
+            min_bytes: at_least_zero(request.min_bytes),
+        }
+    }
+
+    /// Reads the partitions in their order. The first batch may exceed the limits. Missing
+    /// partitions come last, unresolved ids first. `share` is the broker's limit for the response.
+    pub(super) fn read(
+        &mut self,
+        replicas: &Replicas,
+        topics: &Topics,
+        wanted: &[Wanted],
+        share: usize,
+    ) -> Pass {
+        let max_bytes = self.max_bytes.min(share);
+        let mut pass = Pass { min_bytes: self.min_bytes.min(max_bytes), ..Pass::default() };
+        let mut missing = Vec::new();
         for wanted in wanted {
-            let limit = pass.limits.max_bytes.saturating_sub(pass.bytes);
-            match self.read_one(topics, wanted, limit, pass.bytes == 0) {
-                Ok(records) => pass.succeeded(wanted, records),
-                Err(Failure::Refused(error)) => {
-                    pass.has_failed = true;
-                    pass.failed(wanted, error);
+            let left = max_bytes.saturating_sub(pass.bytes);
+            match self.read_one(topics, wanted, left, pass.bytes == 0) {
+                Some(result) => {
+                    pass.is_urgent |= result.completes_fetch();
+                    pass.push(wanted, result);
                 }
-                Err(Failure::NoName) => unresolved.push(wanted),
-                Err(Failure::NoPartition) => missing.push(wanted),
+                None => missing.push(wanted),
             }
         }
-        pass.missing = unresolved.len() + missing.len();
-        for wanted in unresolved {
-            pass.failed(wanted, ErrorCode::UnknownTopicId);
-        }
+        pass.missing = missing.len();
+        missing.sort_by_key(|wanted| wanted.topic.is_some());
         for wanted in missing {
-            pass.failed(wanted, ErrorCode::UnknownTopicOrPartition);
+            let error = match wanted.topic {
+                None => ErrorCode::UnknownTopicId,
+                Some(_) => ErrorCode::UnknownTopicOrPartition,
+            };
+            pass.push(wanted, FetchResult::failed(error));
+        }
+        if self.is_follower {
+            replicas.update(|replication, now| replication.finish_read(&mut self.origin, now));
         }
         pass
     }
 
+    /// `None` if the metadata lacks the partition.
     fn read_one(
         &self,
         topics: &Topics,
         wanted: &Wanted,
-        limit: usize,
-        at_least_one: bool,
-    ) -> Result<Records, Failure> {
-        let name = wanted.topic.as_ref().ok_or(Failure::NoName)?;
-        let topic = topics.by_name(name).ok_or(Failure::NoPartition)?;
-        let log = topic.log(wanted.partition).ok_or(Failure::NoPartition)?;
-        if !wanted.topic_id.is_zero() && wanted.topic_id != topic.id {
-            return Err(Failure::Refused(ErrorCode::InconsistentTopicId));
-        }
-        if wanted.params.leader_epoch.is_some_and(|epoch| epoch > LEADER_EPOCH) {
-            return Err(Failure::Refused(ErrorCode::UnknownLeaderEpoch));
-        }
-        if self.is_follower {
-            // No other broker is a replica of anything here.
-            return Err(Failure::Refused(ErrorCode::NotLeaderOrFollower));
-        }
-        let limit = limit.min(at_least_zero(wanted.params.max_bytes));
-        let log = lock(log);
-        let wish = Wish {
-            offset: wanted.params.fetch_offset,
-            max_bytes: limit,
-            at_least_one,
-            isolation: self.isolation,
+        max_bytes: usize,
+        min_one_batch: bool,
+    ) -> Option<FetchResult<Vec<Bytes>>> {
+        let topic = topics.by_name(wanted.topic.as_ref()?)?;
+        let partition = match topic.partition(wanted.partition) {
+            Err(ErrorCode::UnknownTopicOrPartition) => return None,
+            _ if !wanted.topic_id.is_zero() && wanted.topic_id != topic.id => {
+                return Some(FetchResult::failed(ErrorCode::InconsistentTopicId));
+            }
+            Err(error) => {
+                let mut result = FetchResult::failed(error);
+                let leader = topics.leader(topic.id, wanted.partition);
+                result.current_leader = leader.filter(|_| self.version >= FIRST_WITH_LEADER);
+                return Some(result);
+            }
+            Ok(partition) => partition,
         };
-        match log.read(wish) {
-            Ok(read) => Ok(Records {
-                high_watermark: log.end(),
-                last_stable_offset: log.last_stable_offset(),
-                log_start: log.start(),
-                read,
-            }),
-            Err(_) => Err(Failure::Refused(ErrorCode::OffsetOutOfRange)),
-        }
+        let max_bytes = max_bytes.min(at_least_zero(wanted.params.max_bytes));
+        Some(partition.fetch(&self.origin, &wanted.params, max_bytes, min_one_batch))
     }
 }
 
 impl Pass {
-    fn succeeded(&mut self, wanted: &Wanted, found: Records) {
-        let Read { records, size, has_more, aborted } = found.read;
-        self.bytes += size;
-        let mut read = PartitionRead::new(wanted.slot, found.high_watermark, found.log_start)
-            .with_records(u32::try_from(size).unwrap_or(u32::MAX));
-        if has_more {
-            read = read.with_revisit();
-        }
-        self.reads.push(read);
-        self.found.push(Found {
-            topic_id: wanted.topic_id,
-            topic: wanted.topic.clone(),
-            partition: wanted.partition,
-            error: ErrorCode::None,
-            high_watermark: found.high_watermark,
-            last_stable_offset: found.last_stable_offset,
-            log_start: found.log_start,
-            aborted,
-            records,
-        });
+    fn push(&mut self, wanted: &Wanted, result: FetchResult<Vec<Bytes>>) {
+        self.bytes += result.size_bytes as usize;
+        self.reads.push(result.session_read(wanted.slot));
+        let Wanted { topic_id, topic, partition, .. } = wanted.clone();
+        self.found.push(Found { topic_id, topic, partition, result });
     }
 
-    fn failed(&mut self, wanted: &Wanted, error: ErrorCode) {
-        self.reads.push(PartitionRead::failed(wanted.slot, error));
-        self.found.push(Found {
-            topic_id: wanted.topic_id,
-            topic: wanted.topic.clone(),
-            partition: wanted.partition,
-            error,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            log_start: -1,
-            aborted: None,
-            records: Vec::new(),
-        });
-    }
-
-    /// The most bytes of a response with what was found.
+    /// The most bytes of a response with these results.
     pub(super) fn memory(&self) -> usize {
         let of_partition = |found: &Found| {
-            let aborted = found.aborted.as_ref().map_or(0, Vec::len);
-            FIELDS
-                + found.topic.as_ref().map_or(0, |name| name.len())
-                + aborted * size_of::<Aborted>()
+            let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);
+            let name = found.topic.as_ref().map_or(0, |name| name.len());
+            FIELDS + name + aborted * size_of::<AbortedTransaction>()
         };
         FIELDS + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
     }
 
-    /// Whether the client should have its answer now. `partitions` counts the whole session: with change tracking an idle
-    /// session has nothing to read, which is a reason to wait and not to answer. (Partitions with errors are visited each
-    /// time, so that the missing ones are all in the pass.)
+    /// Whether to respond now. `partitions` counts the whole session: an idle session has nothing
+    /// to read, which is a reason to wait. Partitions with errors are visited each time, so all
+    /// missing ones are in the pass.
     pub(super) fn is_due(&self, partitions: usize) -> bool {
-        self.missing >= partitions || self.has_failed || self.bytes >= self.limits.min_bytes
+        self.missing >= partitions || self.is_urgent || self.bytes >= self.min_bytes
     }
 }

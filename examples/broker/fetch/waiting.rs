@@ -1,14 +1,14 @@
 //! Fetches that wait for records, and how they are woken.
 //!
-//! A fetch in a session waits for a mark on it, which the cache reports; one waiter does for all its partitions. A fetch
-//! without a session, or one that is to open one, waits for each partition that it asks for.
+//! An incremental fetch waits for a mark on its session, which the cache reports. A full fetch, or
+//! one without a session, waits for each of its partitions.
 
 use super::read::Wanted;
 use crate::broker::lock;
 use kafka_coordination::TopicName;
-use kafka_coordination::fetch::{ContextKind, FetchContext};
+use kafka_coordination::fetch::{ContextKind, FetchContext, Marked};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
@@ -23,7 +23,12 @@ enum Key {
 
 /// All waiting fetches.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting(Mutex<Waiters>);
+pub(super) struct Waiting {
+    waiters: Mutex<Waiters>,
+    /// How many wait for partitions. Usually none does, and an append needs no lock to know that.
+    /// A fetch reads again after it has registered, so the lock of the replicas orders the two.
+    for_partitions: AtomicUsize,
+}
 
 #[derive(Debug, Default)]
 struct Waiters {
@@ -50,12 +55,15 @@ pub(super) struct Waiter<'a> {
     number: u64,
     keys: Vec<Key>,
     signal: Arc<Signal>,
+    is_incremental: bool,
 }
 
 impl Waiting {
     /// Starts waiting for changes of what a fetch has asked for.
     pub(super) fn register(&self, context: &FetchContext, wanted: &[Wanted]) -> Waiter<'_> {
-        let keys: Vec<_> = if context.kind() == ContextKind::Incremental {
+        let is_incremental = context.kind() == ContextKind::Incremental;
+        self.for_partitions.fetch_add(usize::from(!is_incremental), Ordering::SeqCst);
+        let keys: Vec<_> = if is_incremental {
             vec![Key::Session(context.session_id())]
         } else {
             let partition =
@@ -63,7 +71,7 @@ impl Waiting {
             wanted.iter().filter_map(partition).collect()
         };
         let signal = Arc::new(Signal::default());
-        let mut waiters = lock(&self.0);
+        let mut waiters = lock(&self.waiters);
         waiters.registered += 1;
         let number = waiters.registered;
         for key in &keys {
@@ -71,17 +79,17 @@ impl Waiting {
             at_key.insert(number, Arc::clone(&signal));
         }
         drop(waiters);
-        Waiter { waiting: self, number, keys, signal }
+        Waiter { waiting: self, number, keys, signal, is_incremental }
     }
 
     /// Wakes the fetch that waits in this session.
-    pub(crate) fn wake_session(&self, id: i32) {
-        self.wake(&Key::Session(id));
+    pub(super) fn wake_session(&self, marked: Marked) {
+        self.wake(&Key::Session(marked.session_id));
     }
 
-    /// Tells the fetch that waits in this session that the session is gone: no mark will wake it any more.
-    pub(crate) fn end_session(&self, id: i32) {
-        let waiters = lock(&self.0);
+    /// Ends the wait in a session that is closed, since no mark will wake it any more.
+    pub(super) fn end_session(&self, id: i32) {
+        let waiters = lock(&self.waiters);
         for signal in waiters.at(&Key::Session(id)) {
             signal.is_over.store(true, Ordering::Relaxed);
             signal.notify.notify_one();
@@ -89,13 +97,15 @@ impl Waiting {
     }
 
     /// Wakes the fetches that wait for this partition without a session.
-    pub(crate) fn wake_partition(&self, topic: &TopicName, partition: i32) {
-        self.wake(&Key::Partition(topic.clone(), partition));
+    pub(super) fn wake_partition(&self, topic: &TopicName, partition: i32) {
+        if self.for_partitions.load(Ordering::SeqCst) > 0 {
+            self.wake(&Key::Partition(topic.clone(), partition));
+        }
     }
 
     fn wake(&self, key: &Key) {
         // A permit stays with a waiter that is just reading, so none misses a change.
-        for signal in lock(&self.0).at(key) {
+        for signal in lock(&self.waiters).at(key) {
             signal.notify.notify_one();
         }
     }
@@ -115,7 +125,8 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let by_key = &mut lock(&self.waiting.0).by_key;
+        self.waiting.for_partitions.fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
+        let by_key = &mut lock(&self.waiting.waiters).by_key;
         for key in &self.keys {
             if let Some(at_key) = by_key.get_mut(key) {
                 at_key.remove(&self.number);

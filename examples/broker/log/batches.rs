@@ -1,9 +1,10 @@
 //! The batches of a log in memory, in the order of their offsets, and an index of them.
 //!
-//! Readers get the bytes as they lie here, shared instead of copied. So that these come in few pieces however small the
-//! batches are, those that were appended one by one are copied together once there are enough of them.
+//! Reads share the bytes instead of copying them. Small batches are concatenated once there are
+//! enough of them, so that a read has few pieces.
 
 use crate::budget::{Budget, Part};
+use crate::fields;
 use bytes::Bytes;
 use kafka_coordination::producer::BatchHeader;
 use std::collections::VecDeque;
@@ -11,19 +12,19 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The bytes from which on batches are put together.
+/// The size at which batches are concatenated.
 const PIECE: usize = 64 << 10;
 /// What the allocations of a piece take beside its bytes.
 const OVERHEAD: usize = 64;
 
-/// Where a batch is, and what is asked of it.
+/// The index entry of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// The offset behind its last record. Where it begins is in its bytes: compaction leaves gaps.
+    /// The offset after its last record. Where it begins is in its bytes: compaction leaves gaps.
     end: i64,
     /// That of its records; `i64::MIN` if compaction has removed them.
     max_timestamp: i64,
-    /// The bytes of all batches before it, of those too that are gone.
+    /// Its position: the bytes of all batches before it, including deleted ones.
     at: usize,
 }
 
@@ -31,7 +32,7 @@ pub(super) struct Entry {
 #[derive(Debug)]
 struct Piece {
     at: usize,
-    /// That of all its batches, of those too that are gone.
+    /// That of all its batches, including deleted ones.
     max_timestamp: i64,
     bytes: Bytes,
 }
@@ -51,13 +52,12 @@ pub(super) struct Batches {
 
 /// Whole batches out of a log.
 #[derive(Debug, Default)]
-pub(super) struct Slice {
-    pub(super) pieces: Vec<Bytes>,
-    pub(super) size: usize,
-    /// The offset behind the last batch.
-    pub(super) end: i64,
-    /// Whether there are more batches than the limit let through.
-    pub(super) has_more: bool,
+pub(crate) struct Slice {
+    /// The batches, in pieces that are shared with the log.
+    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) size: usize,
+    /// The offset after the last batch.
+    pub(crate) end: i64,
 }
 
 impl Batches {
@@ -74,7 +74,14 @@ impl Batches {
         }
     }
 
-    /// The offset from which on the log can be read.
+    /// Drops all batches. The log then begins at this offset.
+    pub(super) fn reset(&mut self, start: i64) {
+        (self.index, self.pieces) = (VecDeque::new(), VecDeque::new());
+        (self.start, self.end, self.packed_until) = (start, start, self.end_at);
+        self.account();
+    }
+
+    /// The first offset that can be read.
     pub(super) fn start(&self) -> i64 {
         self.start
     }
@@ -140,7 +147,7 @@ impl Batches {
         });
     }
 
-    /// Replaces the batches of whole segments, other than the last one. O(batches behind them).
+    /// Replaces the batches of whole segments, other than the last one. O(batches after them).
     pub(super) fn splice(&mut self, offsets: Range<i64>, mut new: Self) {
         if self.start >= offsets.end {
             return;
@@ -167,18 +174,38 @@ impl Batches {
         self.release();
     }
 
-    /// Drops the oldest batches while all have more bytes than that, and leaves one.
-    pub(super) fn retain(&mut self, max: usize) {
-        let mut start = self.start;
-        let mut size = self.size();
-        for number in 1..self.len() {
-            if size <= max {
-                break;
-            }
-            size = self.end_at - self.at(number);
-            start = self.end_of(number - 1);
+    /// The lowest start from which the batches have at most so many bytes, or are one batch.
+    pub(super) fn start_within(&self, max_bytes: usize) -> i64 {
+        let too_early = self.index.partition_point(|batch| self.end_at - batch.at > max_bytes);
+        let dropped = too_early.min(self.len().saturating_sub(1));
+        dropped.checked_sub(1).map_or(self.start, |last| self.end_of(last))
+    }
+
+    /// The end of the last batch that has no record at or above an offset. Without one it is the
+    /// base offset of the first batch, or the start if that is lower.
+    pub(super) fn end_below(&self, offset: i64) -> i64 {
+        if let Some(last) = self.first_from(offset).checked_sub(1) {
+            return self.end_of(last);
         }
-        self.begin_at(start);
+        let base = self.get(0).map(|batch| i64::from_be_bytes(fields::BASE_OFFSET.get(&batch)));
+        base.map_or(self.start, |base| base.min(self.start))
+    }
+
+    /// Drops the batches that have a record at or above an offset, at which the log then ends.
+    pub(super) fn truncate(&mut self, end: i64) {
+        let kept = self.first_from(end);
+        (self.end, self.end_at) = (end, self.at(kept));
+        self.packed_until = self.packed_until.min(self.end_at);
+        self.index.truncate(kept);
+        self.pieces.truncate(self.pieces.partition_point(|piece| piece.at < self.end_at));
+        if let Some(mut last) = self.pieces.pop_back() {
+            if last.at + last.bytes.len() > self.end_at {
+                last.bytes = Bytes::copy_from_slice(&last.bytes.slice(..self.end_at - last.at));
+                last.max_timestamp = self.largest(self.indexes(&last));
+            }
+            self.pieces.push_back(last);
+        }
+        self.release();
     }
 
     /// Drops what is below an offset, at which the log begins then.
@@ -201,7 +228,7 @@ impl Batches {
         self.release();
     }
 
-    /// Frees the room of batches that are gone.
+    /// Frees the capacity of deleted batches.
     fn release(&mut self) {
         if self.index.capacity() / 4 > self.index.len() {
             self.index.shrink_to_fit();
@@ -212,14 +239,14 @@ impl Batches {
         self.account();
     }
 
-    /// The batches from the one on that holds an offset, or follows it, as long as they are below another offset and within
-    /// so many bytes. With `at_least_one` the first may have more.
+    /// The batches that end after `offset` and not after `until`, within `max_bytes`. With
+    /// `min_one_batch` the first may exceed that.
     pub(super) fn read(
         &self,
         offset: i64,
         until: i64,
         max_bytes: usize,
-        at_least_one: bool,
+        min_one_batch: bool,
     ) -> Slice {
         let first = self.first_from(offset);
         let readable = self.first_from(until).max(first);
@@ -229,7 +256,7 @@ impl Batches {
         } else {
             self.index.partition_point(|batch| batch.at <= limit).saturating_sub(1)
         };
-        let minimum = if at_least_one { first + 1 } else { first };
+        let minimum = if min_one_batch { first + 1 } else { first };
         let last = within.max(minimum).min(readable);
         // A reader keeps a piece alive after the log has dropped it, so a small part is copied.
         let own = |(piece, part): (&Piece, Bytes)| {
@@ -239,17 +266,16 @@ impl Batches {
             pieces: self.pieces(self.at(first), self.at(last)).map(own).collect(),
             size: self.at(last) - self.at(first),
             end: if last > first { self.end_of(last - 1) } else { offset },
-            has_more: last < readable,
         }
     }
 
     /// The bytes of a batch.
-    pub(super) fn get(&self, number: usize) -> Option<Bytes> {
-        let entry = self.index.get(number)?;
-        self.pieces(entry.at, self.at(number + 1)).next().map(|(_, batch)| batch)
+    pub(super) fn get(&self, index: usize) -> Option<Bytes> {
+        let entry = self.index.get(index)?;
+        self.pieces(entry.at, self.at(index + 1)).next().map(|(_, batch)| batch)
     }
 
-    /// The number of the first batch that ends behind an offset.
+    /// The index of the first batch that ends after an offset.
     pub(super) fn first_from(&self, offset: i64) -> usize {
         self.index.partition_point(|batch| batch.end <= offset)
     }
@@ -257,27 +283,27 @@ impl Batches {
     /// The batches with a record of this timestamp or a later one.
     pub(super) fn find_timestamp(&self, timestamp: i64) -> impl Iterator<Item = usize> {
         let pieces = self.pieces.iter().filter(move |piece| piece.max_timestamp >= timestamp);
-        pieces.flat_map(|piece| self.numbers(piece)).filter(move |number| {
-            self.index.get(*number).is_some_and(|batch| batch.max_timestamp >= timestamp)
+        pieces.flat_map(|piece| self.indexes(piece)).filter(move |index| {
+            self.index.get(*index).is_some_and(|batch| batch.max_timestamp >= timestamp)
         })
     }
 
     /// The largest timestamp of all records.
     pub(super) fn max_timestamp(&self) -> Option<i64> {
         // Of the first piece batches may be gone.
-        let first = self.largest(self.numbers(self.pieces.front()?));
+        let first = self.largest(self.indexes(self.pieces.front()?));
         let all = self.pieces.iter().skip(1).map(|piece| piece.max_timestamp).chain([first]);
         all.max().filter(|timestamp| *timestamp > i64::MIN)
     }
 
-    /// The largest timestamp between two offsets; `i64::MIN` if there are no records. O(batches there).
+    /// The largest timestamp between two offsets; `i64::MIN` without records. O(batches there).
     pub(super) fn max_timestamp_within(&self, offsets: Range<i64>) -> i64 {
         let first = self.first_from(offsets.start);
         self.largest(first..self.first_from(offsets.end).max(first))
     }
 
-    fn largest(&self, numbers: Range<usize>) -> i64 {
-        self.index.range(numbers).map(|batch| batch.max_timestamp).max().unwrap_or(i64::MIN)
+    fn largest(&self, indexes: Range<usize>) -> i64 {
+        self.index.range(indexes).map(|batch| batch.max_timestamp).max().unwrap_or(i64::MIN)
     }
 
     /// The largest timestamp of the first batch from an offset on.
@@ -285,23 +311,23 @@ impl Batches {
         self.index.get(self.first_from(offset)).map(|batch| batch.max_timestamp)
     }
 
-    /// The numbers of the batches in a piece.
-    fn numbers(&self, piece: &Piece) -> Range<usize> {
-        let number = |at: usize| self.index.partition_point(|batch| batch.at < at);
-        number(piece.at)..number(piece.at + piece.bytes.len())
+    /// The indexes of the batches in a piece.
+    fn indexes(&self, piece: &Piece) -> Range<usize> {
+        let index = |at: usize| self.index.partition_point(|batch| batch.at < at);
+        index(piece.at)..index(piece.at + piece.bytes.len())
     }
 
     /// Where a batch begins, or the last one ends.
-    fn at(&self, number: usize) -> usize {
-        self.index.get(number).map_or(self.end_at, |batch| batch.at)
+    fn at(&self, index: usize) -> usize {
+        self.index.get(index).map_or(self.end_at, |batch| batch.at)
     }
 
     /// The offset at which a batch ends.
-    fn end_of(&self, number: usize) -> i64 {
-        self.index.get(number).map_or(self.end, |batch| batch.end)
+    fn end_of(&self, index: usize) -> i64 {
+        self.index.get(index).map_or(self.end, |batch| batch.end)
     }
 
-    /// The bytes between two places, each part with its piece.
+    /// The bytes between two positions, each part with its piece.
     fn pieces(&self, from: usize, until: usize) -> impl Iterator<Item = (&Piece, Bytes)> {
         let first = self.pieces.partition_point(|piece| piece.at + piece.bytes.len() <= from);
         let pieces = self.pieces.range(first..).take_while(move |it| it.at.max(from) < until);

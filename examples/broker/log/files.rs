@@ -5,7 +5,6 @@
 //! `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs of earlier
 //! versions lack them.
 
-use super::aborted::Aborted;
 use super::replacement::{self, CLEANED};
 use crate::storage::disk::{self, BLOCK, NEW, about, damaged};
 use crate::storage::{Priority, Reserve};
@@ -46,12 +45,15 @@ impl Files {
         Self { directory, reserve }
     }
 
-    /// Lists the files, and checks that none is missing. Changes nothing.
-    pub(super) fn find(&self) -> io::Result<Found> {
+    /// Lists the files, and checks that no segment is missing, except for the last ones of a log
+    /// that `may_lose_tail`. Changes nothing.
+    pub(super) fn find(&self, may_lose_tail: bool) -> io::Result<Found> {
         let names = self.names()?;
         let mut segments: BTreeMap<_, _> =
             offsets(&names, LOG).map(|base| (base, self.path(base, LOG))).collect();
-        if let Some(missing) = offsets(&names, EXISTS).find(|base| !segments.contains_key(base)) {
+        let is_tail = |base| may_lose_tail && segments.range(base..).next().is_none();
+        let is_missing = |base: &i64| !segments.contains_key(base) && !is_tail(*base);
+        if let Some(missing) = offsets(&names, EXISTS).find(is_missing) {
             let marker = self.path(missing, EXISTS);
             let reason = format!("the segment is missing, though {} is there", marker.display());
             return Err(damaged(&self.path(missing, LOG), reason));
@@ -69,9 +71,12 @@ impl Files {
         let names = self.names()?;
         let mut unfinished = names.iter().filter(|name| name.rsplit('.').next() == Some(NEW));
         unfinished.try_for_each(|name| disk::remove(&self.named(name)))?;
-        let mut stray = offsets(&names, INDEX).filter(|base| segments.binary_search(base).is_err());
-        stray.try_for_each(|base| disk::remove(&self.path(base, INDEX)))?;
-        if offsets(&names, EXISTS).count() < segments.len() {
+        let is_known = |base: &i64| segments.binary_search(base).is_ok();
+        for extension in [INDEX, EXISTS] {
+            let mut stray = offsets(&names, extension).filter(|base| !is_known(base));
+            stray.try_for_each(|base| disk::remove(&self.path(base, extension)))?;
+        }
+        if offsets(&names, EXISTS).filter(is_known).count() < segments.len() {
             for base in segments {
                 self.mark_existing(*base);
             }
@@ -112,20 +117,6 @@ impl Files {
             .try_for_each(|kind| disk::remove(&self.path(segment, kind)))
     }
 
-    /// Appends an entry to a transaction index that has so many.
-    pub(super) fn append_aborted(
-        &self,
-        segment: i64,
-        entries: usize,
-        aborted: &Aborted,
-    ) -> io::Result<()> {
-        disk::append(
-            &self.path(segment, INDEX),
-            (entries * Aborted::SIZE) as u64,
-            &aborted.encode(),
-        )
-    }
-
     pub(super) fn snapshot(&self, offset: i64) -> PathBuf {
         self.named(&snapshot_file_name(offset))
     }
@@ -134,11 +125,7 @@ impl Files {
     pub(super) fn delete_snapshots_before(&self, offset: i64) -> io::Result<()> {
         let names = self.names()?;
         let snapshots = names.iter().filter_map(|name| snapshot_offset(name));
-        self.delete_snapshots(&snapshots.filter(|it| *it < offset).collect::<Vec<_>>())
-    }
-
-    pub(super) fn delete_snapshots(&self, offsets: &[i64]) -> io::Result<()> {
-        offsets.iter().try_for_each(|offset| disk::remove(&self.snapshot(*offset)))
+        snapshots.filter(|it| *it < offset).try_for_each(|it| disk::remove(&self.snapshot(it)))
     }
 
     /// Stores the log start offset. At every step one marker matches the file.
@@ -178,6 +165,15 @@ impl Files {
     /// The error for a log start offset that is beyond the end of the log.
     pub(super) fn start_beyond(&self, end: i64) -> io::Error {
         damaged(&self.named(START), format_args!("beyond the end of the log, offset {end}"))
+    }
+
+    /// Forces the files, and the directories that have them, to the disk.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        let names = self.names()?;
+        names.iter().try_for_each(|name| disk::sync(&self.named(name)))?;
+        // The partition, its topic, and `topics`.
+        let directories = if names.is_empty() { 0 } else { 3 };
+        self.directory.ancestors().take(directories).try_for_each(disk::sync)
     }
 
     pub(super) fn names(&self) -> io::Result<Vec<String>> {

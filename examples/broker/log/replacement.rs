@@ -3,13 +3,14 @@
 //! 1. The new segment and its index are written beside the old ones, as `NAME.cleaned`.
 //! 2. The file `cleaned` lists the segments that it replaces. From here on the replacement counts.
 //! 3. The old segments are deleted, the new files renamed, and the list is deleted. If that is
-//!    interrupted, it is repeated when the log is opened, or before a segment is deleted or replaced.
+//!    interrupted, it is repeated when the log is opened, or before a segment is changed.
 
-use super::aborted::Aborted;
 use super::files::{Files, INDEX, LOG};
+use super::index;
 use crate::storage::Priority;
 use crate::storage::disk::{self, BLOCK, damaged, with_suffix};
 use bytes::Bytes;
+use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -23,11 +24,11 @@ pub(super) fn replace(
     files: &Files,
     segments: &[i64],
     batches: &[Bytes],
-    aborted: &[Aborted],
+    aborted: &[AbortedTransaction],
 ) -> io::Result<()> {
     let Some(&first) = segments.first() else { return Ok(()) };
     finish(files)?;
-    let index = Aborted::encode_all(aborted);
+    let index = index::encode(aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * BLOCK;
     let listed = files.reserve.write(Priority::Release, bytes, || {

@@ -1,52 +1,50 @@
-//! What a log drops at its start: for its size, for its age, or because a client asks for it.
+//! Deleting the start of a log: by `retention.bytes`, by `retention.ms`, and for `DeleteRecords`.
+//!
+//! The log start offset belongs to the crate. This module proposes one, never above the high
+//! watermark, and [deletes](Log::delete_below_start) the records below it once it has moved.
 
 use super::Log;
 use super::space::storage_error;
-use crate::batch::Refusal;
 use crate::storage::Priority;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 
-/// Stands for the end of the log.
-const ALL: i64 = -1;
 const NO_TIMESTAMP: i64 = -1;
 
 impl Log {
-    /// Drops the oldest batches from memory while the log is over `retention.bytes`.
-    pub(super) fn retain_batches(&mut self) {
-        if let Some(bytes) = self.rules.retention_bytes {
-            self.batches.retain(bytes);
-        }
+    /// The log start offset that `retention.bytes` calls for, if it is above the current one.
+    pub(crate) fn start_by_size(&self) -> Option<i64> {
+        let start = self.local.batches.start_within(self.local.config.retention_bytes?);
+        Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
-    /// Deletes what is over the log's retention in size or age. The start may have moved even if
-    /// files cannot be deleted.
-    pub(crate) fn enforce_retention(&mut self, now: Timestamp) -> io::Result<()> {
-        if self.is_deleted {
-            return Ok(());
+    /// The log start offset that the retention in size and age calls for, if it is above the
+    /// current one.
+    pub(crate) fn start_by_retention(&mut self, now: Timestamp) -> Option<i64> {
+        let by_size = self.start_by_size();
+        let from = by_size.unwrap_or_else(|| self.local.start());
+        let by_age = self.expired_until(from, now);
+        if by_age == from {
+            return by_size;
         }
-        self.retain_batches();
-        let start = self.expired_until(now);
-        if start > self.start() {
-            // Some producers are known only from the records that go.
-            self.save_producers();
-        }
-        self.begin_at(start, now)
+        // Some producers are known only from the records that go.
+        self.local.save_producers(&self.state);
+        Some(by_age)
     }
 
-    /// The end of the segments, from the first one on, whose records have all reached their age.
-    fn expired_until(&self, now: Timestamp) -> i64 {
-        let mut start = self.start();
-        let Some(age) = self.rules.retention_ms else { return start };
-        let oldest = now.as_millis().saturating_sub(age);
-        let ends = self.segments.bases().iter().skip(1).copied().chain([self.end()]);
-        for (end, modified) in ends.zip(self.segments.modified()) {
-            let largest = match self.batches.max_timestamp_within(start..end) {
+    /// The end of the committed segments, from `start` on, whose records have all expired.
+    fn expired_until(&self, mut start: i64, now: Timestamp) -> i64 {
+        let local = &self.local;
+        let Some(retention_ms) = local.config.retention_ms else { return start };
+        let oldest = now.as_millis().saturating_sub(retention_ms);
+        let ends = local.segments.bases().iter().skip(1).copied().chain([local.end()]);
+        for (end, modified) in ends.zip(local.segments.modified()) {
+            let largest = match local.batches.max_timestamp_within(start..end) {
                 // As in Kafka, records without timestamps are as old as their file.
                 NO_TIMESTAMP => modified.as_millis(),
                 largest => largest,
             };
-            if largest >= oldest {
+            if largest >= oldest || end > self.state.high_watermark() {
                 break;
             }
             start = start.max(end);
@@ -54,38 +52,44 @@ impl Log {
         start
     }
 
-    /// Deletes the records below an offset, as a client asks for. Returns the log start offset.
-    pub(crate) fn delete_records(&mut self, before: i64, now: Timestamp) -> Result<i64, Refusal> {
-        if !self.rules.may_delete {
-            let text = "the topic's cleanup.policy keeps its records";
-            return Err(Refusal::new(ErrorCode::PolicyViolation, text));
-        }
-        let before = if before == ALL { self.end() } else { before };
-        if !(0..=self.end()).contains(&before) {
-            let text = "the log does not reach to this offset";
-            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, text));
-        }
-        if before > self.start() {
-            self.save_producers();
-            let stored = self.files.as_ref().map_or(Ok(()), |files| files.write_start(before));
-            stored.map_err(|error| storage_error(&error))?;
-            // The records are deleted. The next retention check removes files that are left.
-            let _ = self.begin_at(before, now);
-        }
-        Ok(self.start())
+    /// Whether `cleanup.policy` allows `DeleteRecords`.
+    pub(crate) const fn may_delete_records(&self) -> bool {
+        self.local.config.may_delete
     }
 
-    /// Moves the start of the log, and then deletes the segments below it.
-    pub(super) fn begin_at(&mut self, start: i64, now: Timestamp) -> io::Result<()> {
-        self.batches.begin_at(start);
-        self.aborted.forget_before(start);
-        self.producers.on_log_start(start);
+    /// Stores a log start offset that retention would not find again after a restart.
+    pub(crate) fn store_start(&mut self, offset: i64) -> Result<(), ErrorCode> {
+        let local = &mut self.local;
+        let offset = offset.min(local.end());
+        // Retention may have passed the offset in memory, and failed to delete the files.
+        if offset <= local.stored_start {
+            return Ok(());
+        }
+        local.save_producers(&self.state);
+        let stored = local.files.as_ref().map_or(Ok(()), |files| files.write_start(offset));
+        stored.map_err(|error| storage_error(&error))?;
+        local.stored_start = offset;
+        Ok(())
+    }
+
+    /// Whether records below the log start offset are still in memory.
+    pub(crate) fn has_records_below_start(&self) -> bool {
+        self.local.start() < self.state.start_offset().min(self.local.end())
+    }
+
+    /// Drops the batches below the log start offset from memory, and then deletes their segments.
+    /// After an error the next call deletes the files that are left.
+    pub(crate) fn delete_below_start(&mut self, now: Timestamp) -> io::Result<()> {
+        let start = self.state.start_offset().min(self.local.end());
+        self.local.batches.begin_at(start);
+        self.local.epochs.trim(start, i64::MAX);
         self.account();
-        self.delete_segments()?;
-        if start == self.end() && self.segments.last_bytes() > 0 {
+        let local = &mut self.local;
+        local.delete_old_segments()?;
+        if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {
             // An empty segment keeps the end offset when the last records go.
-            self.roll(Priority::Release, now)?;
-            self.delete_segments()?;
+            local.roll(&self.state, Priority::Release, now)?;
+            local.delete_old_segments()?;
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Where a log is cut into segments: the parts that age deletes and compaction rewrites as a whole. A log in memory has them
-//! too, so that both forget the same.
+//! The segments of a log: the parts that `retention.ms` deletes and compaction rewrites as a whole.
+//! A log without files has them too, so that both delete the same records.
 
 use kafka_coordination::Timestamp;
 use std::ops::Range;
@@ -11,8 +11,9 @@ pub(super) struct Segments {
     bases: Vec<i64>,
     /// When each was last appended to.
     modified: Vec<Timestamp>,
-    /// The bytes and the aborted transactions of the last one.
-    last_bytes: u64,
+    /// The valid bytes of each.
+    bytes: Vec<u64>,
+    /// The entries in the transaction index of the last one.
     last_aborted: usize,
 }
 
@@ -27,7 +28,13 @@ impl Segments {
     }
 
     pub(super) fn last_bytes(&self) -> u64 {
-        self.last_bytes
+        self.bytes.last().copied().unwrap_or(0)
+    }
+
+    pub(super) fn set_last_bytes(&mut self, bytes: u64) {
+        if let Some(last) = self.bytes.last_mut() {
+            *last = bytes;
+        }
     }
 
     pub(super) fn modified(&self) -> &[Timestamp] {
@@ -38,12 +45,13 @@ impl Segments {
     pub(super) fn begin(&mut self, base: i64, now: Timestamp) {
         self.bases.push(base);
         self.modified.push(now);
-        (self.last_bytes, self.last_aborted) = (0, 0);
+        self.bytes.push(0);
+        self.last_aborted = 0;
     }
 
     /// Counts what was appended to the last one.
     pub(super) fn grow(&mut self, bytes: usize, now: Timestamp) {
-        self.last_bytes += bytes as u64;
+        self.set_last_bytes(self.last_bytes() + bytes as u64);
         if let Some(modified) = self.modified.last_mut() {
             *modified = now;
         }
@@ -53,6 +61,10 @@ impl Segments {
     pub(super) const fn count_aborted(&mut self) -> usize {
         self.last_aborted += 1;
         self.last_aborted - 1
+    }
+
+    pub(super) const fn set_aborted(&mut self, entries: usize) {
+        self.last_aborted = entries;
     }
 
     /// The first segment, if it holds nothing from this offset on.
@@ -66,14 +78,23 @@ impl Segments {
     pub(super) fn remove_first(&mut self) {
         self.bases.remove(0);
         self.modified.remove(0);
+        self.bytes.remove(0);
     }
 
-    /// Makes one of the segments that begin at these offsets. It is as old as the last of them.
-    pub(super) fn merge(&mut self, offsets: Range<i64>) {
+    pub(super) fn remove_last(&mut self) {
+        self.bases.pop();
+        self.modified.pop();
+        self.bytes.pop();
+    }
+
+    /// Merges the segments that begin at these offsets into one of this size, and of the last one's
+    /// age.
+    pub(super) fn merge(&mut self, offsets: Range<i64>, bytes: usize) {
         let index = |offset| self.bases.partition_point(|base| *base < offset);
         let (first, end) = (index(offsets.start), index(offsets.end));
         self.bases.drain(first + 1..end);
         self.modified.drain(first..end - 1);
+        self.bytes.splice(first..end, [bytes as u64]);
     }
 
     /// The segments that end at or below an offset at which one begins, each with its end.

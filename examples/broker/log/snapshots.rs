@@ -1,121 +1,104 @@
-//! Writing batches to segments, and when snapshots of the producers are taken and deleted.
+//! Producer snapshots: when they are taken and deleted, and which one is loaded.
 //!
-//! A snapshot that cannot be written fails nothing: the next start replays more of the log.
+//! A snapshot that cannot be written fails nothing: recovery then replays more of the log.
 
-use super::{Log, replacement};
-use crate::storage::{Priority, disk};
-use kafka_coordination::Timestamp;
-use kafka_coordination::producer::BatchHeader;
+use super::LocalLog;
+use crate::storage::disk;
+use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::producer::{RecordBatch, WINDOW};
+use std::collections::HashMap;
 use std::io;
 
 /// The most batches between two snapshots. It bounds what is replayed after a crash.
-const BATCHES: usize = 10_000;
+const MAX_BATCHES: usize = 10_000;
 
-impl Log {
-    /// Writes a batch to the last segment, or to a new one if that is full.
-    pub(super) fn write(
-        &mut self,
-        header: &BatchHeader,
-        batch: &[u8],
-        priority: Priority,
-        now: Timestamp,
-    ) -> io::Result<()> {
-        if self.is_full(header, batch.len()) {
-            self.roll(priority, now)?;
-        }
-        if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
-            files.append(segment, self.segments.last_bytes(), batch, priority)?;
-        }
-        self.segments.grow(batch.len(), now);
-        Ok(())
-    }
-
-    /// Whether this batch needs a new segment, for the size or the age of the last one.
-    fn is_full(&self, header: &BatchHeader, bytes: usize) -> bool {
-        let Some(segment) = self.segments.last() else { return true };
-        let is_large = self.segments.last_bytes() + bytes as u64 > self.segment_bytes() as u64;
-        let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
-        let span = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
-        is_large || span > self.rules.segment_ms
-    }
-
-    /// Begins the next segment, unless the last one is empty.
-    pub(super) fn roll(&mut self, priority: Priority, now: Timestamp) -> io::Result<()> {
-        let end = self.end();
-        if self.segments.last() == Some(end) {
-            return Ok(());
-        }
-        if let Some(files) = &self.files {
-            files.create(end, priority)?;
-            self.producers.set_map_end_offset(end);
-            self.take_snapshot();
-        }
-        self.begin_segment(end, now);
-        Ok(())
-    }
-
-    pub(super) fn begin_segment(&mut self, base: i64, now: Timestamp) {
-        self.batches.end_piece();
-        self.segments.begin(base, now);
-    }
-
-    /// Counts a batch, and takes a snapshot if it is time.
-    pub(super) fn count_for_snapshot(&mut self) {
-        self.batches_since_snapshot += 1;
-        if self.batches_since_snapshot >= BATCHES {
-            self.save_producers();
-        }
-    }
-
-    /// Takes a snapshot of the end, in the place of the last one that belongs to no segment.
-    pub(super) fn save_producers(&mut self) {
-        self.take_snapshot();
-        // What cannot be deleted now is at the next start.
-        let _ = self.drop_stray_snapshots();
-    }
-
-    /// Deletes the segments below the start of the log, with their snapshots.
-    pub(super) fn delete_segments(&mut self) -> io::Result<()> {
-        if self.is_compacting {
-            return Ok(());
-        }
-        while let Some(segment) = self.segments.first_below(self.start()) {
-            if let Some(files) = &self.files {
-                replacement::finish(files)?;
-                files.delete(segment)?;
-            }
-            self.segments.remove_first();
-            if self.producers.forget_snapshot(segment) {
-                self.delete_snapshots(&[segment])?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes a snapshot, unless the last one covers as much.
-    fn take_snapshot(&mut self) {
+impl LocalLog {
+    /// Takes a snapshot at the end of the log, unless there is one.
+    pub(super) fn take_snapshot(&mut self, state: &PartitionLog) {
         self.batches_since_snapshot = 0;
-        if let Some(offset) = self.producers.snapshot_due() {
-            self.write_snapshot(offset);
-        }
-    }
-
-    pub(super) fn write_snapshot(&mut self, offset: i64) {
-        let Some(files) = &self.files else { return };
+        let offset = self.end();
+        let is_due = offset > 0 && !self.snapshots.contains(&offset);
+        let Some(files) = self.files.as_ref().filter(|_| is_due) else { return };
         let mut bytes = Vec::new();
-        self.producers.encode_snapshot(&mut bytes);
+        state.producers().encode_snapshot(&mut bytes);
         if disk::replace(&files.snapshot(offset), &bytes).is_ok() {
-            self.producers.snapshot_written(offset);
+            self.snapshots.insert(offset);
         }
     }
 
-    /// Keeps of the snapshots that belong to no segment the newest.
-    pub(super) fn drop_stray_snapshots(&mut self) -> io::Result<()> {
-        let stray = self.producers.forget_stray_snapshots(self.segments.bases().iter().copied());
-        self.delete_snapshots(&stray)
+    pub(super) fn take_periodic_snapshot(&mut self, state: &PartitionLog) {
+        if self.batches_since_snapshot >= MAX_BATCHES {
+            self.save_producers(state);
+        }
     }
 
-    pub(super) fn delete_snapshots(&self, offsets: &[i64]) -> io::Result<()> {
-        self.files.as_ref().map_or(Ok(()), |files| files.delete_snapshots(offsets))
+    /// Takes a snapshot at the end of the log, and deletes the earlier ones that belong to no
+    /// segment. The latest below the high watermark stays, since recovery can use no later one.
+    pub(super) fn save_producers(&mut self, state: &PartitionLog) {
+        self.take_snapshot(state);
+        let latest = self.snapshots.last().copied();
+        let committed = self.snapshots.range(..=state.high_watermark()).next_back().copied();
+        let is_stray = |offset: &i64| {
+            self.segments.bases().binary_search(offset).is_err()
+                && ![latest, committed].contains(&Some(*offset))
+        };
+        let stray: Vec<_> = self.snapshots.iter().copied().filter(is_stray).collect();
+        // What cannot be deleted now is deleted with the next one.
+        let _ = self.delete_snapshots(|offset| stray.contains(&offset));
+    }
+
+    pub(super) fn delete_snapshots(&mut self, is_deleted: impl Fn(i64) -> bool) -> io::Result<()> {
+        let Some(files) = &self.files else { return Ok(()) };
+        let deleted: Vec<_> = self.snapshots.iter().copied().filter(|it| is_deleted(*it)).collect();
+        for offset in deleted {
+            disk::remove(&files.snapshot(offset))?;
+            self.snapshots.remove(&offset);
+        }
+        Ok(())
+    }
+
+    /// The snapshot from which the producers are rebuilt, if not from the start of the log.
+    ///
+    /// A snapshot has only the last batch of a producer, but a client may retry its last five, and
+    /// one that is not recognized would be stored twice. So the snapshot is old enough for five
+    /// batches of each recent producer to be replayed. The others have nothing in flight.
+    pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
+        let usable = || self.snapshots.range(self.start()..).copied().filter(|it| *it <= at_most);
+        let needed = self.windows_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
+        // Only a snapshot has the producers whose batches are deleted.
+        let oldest = usable().next().filter(|_| self.start() > 0);
+        usable().rfind(|offset| *offset <= needed).or(oldest)
+    }
+
+    /// The offset from which the log has the last five batches of every producer that has written
+    /// at or after `tail`.
+    fn windows_start(&self, tail: i64) -> i64 {
+        let mut wanted: HashMap<i64, usize> = HashMap::new();
+        let mut unfilled = 0;
+        let mut start = tail;
+        for index in (0..self.batches.len()).rev() {
+            let Some(bytes) = self.batches.get(index) else { break };
+            let Ok(batch) = RecordBatch::read(&bytes) else { break };
+            let header = batch.header();
+            let base = header.base_offset;
+            if base < tail && unfilled == 0 {
+                break;
+            }
+            if header.producer_id < 0 || header.is_control {
+                continue;
+            }
+            if base >= tail {
+                wanted.entry(header.producer_id).or_insert_with(|| {
+                    unfilled += 1;
+                    WINDOW
+                });
+            }
+            if let Some(left) = wanted.get_mut(&header.producer_id).filter(|left| **left > 0) {
+                *left -= 1;
+                unfilled -= usize::from(*left == 0);
+                start = start.min(base);
+            }
+        }
+        start
     }
 }

@@ -1,12 +1,12 @@
 //! The memory and the disk space that a log takes, and when it refuses records for lack of them.
 
-use super::Log;
-use crate::batch::Refusal;
+use super::{LocalLog, Log};
 use crate::budget::{Budget, Part};
-use crate::console::Trouble;
+use crate::console::RateLimitedWarning;
 use crate::storage::disk::BLOCK;
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::ErrorCode;
+use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 use std::io;
 use std::sync::Arc;
 
@@ -17,8 +17,12 @@ const MARKER: usize = 78;
 /// What deleting records takes before it frees anything: the file `start`, and a snapshot.
 const DELETION: usize = 2 * BLOCK;
 
-static FULL: Trouble = Trouble::new();
-static FAILED: Trouble = Trouble::new();
+/// A full log of a coordinator is compacted once one part in so many of it is new.
+const NEW_SHARE: usize = 8;
+
+static FULL: RateLimitedWarning = RateLimitedWarning::new();
+static PAUSED: RateLimitedWarning = RateLimitedWarning::new();
+static FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// What logs share.
 #[derive(Clone, Debug)]
@@ -35,6 +39,8 @@ pub(crate) struct Space {
     pub(crate) reserve: Arc<Reserve>,
     /// Whether the logs are a coordinator's, in which deleting takes a tombstone for each key.
     pub(crate) is_internal: bool,
+    /// Whether the logs belong to a cluster, in which they have leader epochs and other replicas.
+    pub(crate) is_replicated: bool,
 }
 
 impl Default for Space {
@@ -48,6 +54,7 @@ impl Default for Space {
             codec_bytes: usize::MAX,
             reserve: Arc::default(),
             is_internal: false,
+            is_replicated: false,
         }
     }
 }
@@ -58,76 +65,114 @@ pub(super) struct Usage {
     aborted: Part,
     producers: Part,
     reserve: Part,
+    /// The limit that the producers have now.
+    producers_max: u32,
 }
 
 impl Usage {
     pub(super) fn of(space: &Space) -> Self {
         let (aborted, producers) = (Part::of(&space.records), Part::of(&space.producers));
-        Self { aborted, producers, reserve: space.reserve.claim() }
+        Self { aborted, producers, reserve: space.reserve.claim(), producers_max: 0 }
+    }
+}
+
+/// What was appended to a log since it was last compacted for lack of room.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) bytes: usize,
+    /// Whether any of it has deleted or ended something.
+    has_releases: bool,
+    /// The size of the largest batch that was stored or refused, up to a quarter of the limit.
+    batch_bytes: usize,
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, bytes: usize, priority: Priority) {
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.has_releases |= priority == Priority::Release;
     }
 }
 
 impl Log {
     /// Brings the usage up to date.
     pub(super) fn account(&mut self) {
-        self.usage.aborted.set(self.aborted.memory());
-        self.usage.producers.set(self.producers.stats().bytes);
-        let for_compaction = match self.rules.compaction {
-            _ if self.space.is_internal => self.size(),
-            Some(_) => self.size().min(self.segment_bytes()),
+        let (local, producers) = (&mut self.local, self.state.producers());
+        // The index may have room for as many entries again.
+        let aborted = 2 * self.state.transaction_index(0..i64::MAX).len();
+        local.usage.aborted.set(aborted * size_of::<AbortedTransaction>());
+        local.usage.producers.set(producers.stats().bytes);
+        if local.files.is_none() {
+            return local.usage.reserve.set(0);
+        }
+        let size = local.batches.size();
+        let for_compaction = match local.config.compaction {
+            _ if local.space.is_internal => size,
+            Some(_) => size.min(local.segment_bytes()),
             None => 0,
         };
-        let open = self.producers.first_undecided_offset();
-        let for_markers = open.map_or(0, |_| BLOCK + self.producers.producer_count() * MARKER);
-        let for_deletion = if self.rules.may_delete && self.size() > 0 { DELETION } else { 0 };
-        let claim = for_compaction + for_markers + for_deletion;
-        self.usage.reserve.set(if self.files.is_some() { claim } else { 0 });
-    }
-
-    /// The size at which a segment is rolled. Compaction holds a copy of one in memory.
-    pub(super) fn segment_bytes(&self) -> usize {
-        let bytes = usize::try_from(self.rules.segment_bytes).unwrap_or(usize::MAX);
-        self.rules.compaction.map_or(bytes, |_| bytes.min(self.space.compaction_bytes))
+        let open = producers.first_undecided_offset();
+        let for_markers = open.map_or(0, |_| BLOCK + producers.producer_count() * MARKER);
+        let for_deletion = if local.config.may_delete && size > 0 { DELETION } else { 0 };
+        local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
 
     /// While the memory for producers is used up, a new producer replaces the one that has been
     /// idle for the longest time.
     pub(super) fn limit_producers(&mut self) {
-        let is_full = self.space.producers.left() == 0;
-        let kept = u32::try_from(self.producers.producer_count().max(MIN_PRODUCERS));
-        let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX);
-        self.set_producers_max(max.min(self.space.producers_max));
-    }
-
-    pub(super) fn set_producers_max(&mut self, max: u32) {
-        if max != self.producers_max
-            && let Ok(config) = self.producers.config().clone().with_producers_max(max)
+        let (local, producers) = (&mut self.local, self.state.producers());
+        let is_full = local.space.producers.left() == 0;
+        let kept = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
+        let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.space.producers_max);
+        if max != local.usage.producers_max
+            && let Ok(config) = producers.config().clone().with_producers_max(max)
         {
-            self.producers.reconfigure(config);
-            self.producers_max = max;
+            self.state.reconfigure(config);
+            local.usage.producers_max = max;
         }
     }
 
-    /// Whether the log takes a batch of this size that neither deletes nor ends anything.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        self.has_memory(bytes, Priority::Normal) && self.secure_reserve(bytes).is_ok()
+    /// Whether a coordinator's log takes another batch like its largest one, and `margin` bytes.
+    pub(crate) fn has_room(&self, margin: usize) -> bool {
+        let bytes = self.local.backlog.batch_bytes + margin;
+        self.local.has_memory(bytes, Priority::Normal) && self.local.secure_reserve(bytes).is_ok()
+    }
+
+    /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
+    /// lacks room. Without a write, anything new is worth it.
+    pub(crate) fn is_worth_reclaiming(&self, write: Option<Priority>) -> bool {
+        let Backlog { bytes, has_releases, .. } = self.local.backlog;
+        bytes > 0
+            && match write {
+                None => true,
+                Some(Priority::Normal) if has_releases => true,
+                Some(_) => bytes >= self.size() / NEW_SHARE,
+            }
+    }
+}
+
+impl LocalLog {
+    /// The size at which a segment is rolled. Compaction holds a copy of one in memory.
+    pub(super) fn segment_bytes(&self) -> usize {
+        let bytes = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
+        self.config.compaction.map_or(bytes, |_| bytes.min(self.space.compaction_bytes))
+    }
+
+    pub(super) const fn clear_backlog(&mut self) {
+        (self.backlog.bytes, self.backlog.has_releases) = (0, false);
     }
 
     /// Refuses a batch for which there is no memory, or no disk space beside the reserve.
-    pub(super) fn check_room(&self, bytes: usize, priority: Priority) -> Result<(), Refusal> {
+    pub(super) fn check_room(
+        &mut self,
+        bytes: usize,
+        priority: Priority,
+        state: &PartitionLog,
+    ) -> Result<(), ErrorCode> {
+        self.backlog.batch_bytes =
+            self.backlog.batch_bytes.max(bytes.min(self.space.records.max() / 4));
         if !self.has_memory(bytes, priority) {
-            let (what, remedy) = if self.space.is_internal {
-                ("writes of a coordinator", "delete groups or offsets")
-            } else {
-                ("new records", "delete records or topics")
-            };
-            let taken = self.space.records.taken();
-            FULL.tell(format_args!(
-                "{what} are refused, for there is no more room: those in memory take {taken} bytes \
-                 ({remedy}, or raise --memory-bytes)"
-            ));
-            let text = "the broker's memory for records is full";
-            return Err(Refusal::new(ErrorCode::KafkaStorageError, text));
+            self.warn_of_full_memory(state);
+            return Err(ErrorCode::KafkaStorageError);
         }
         match priority {
             Priority::Normal => self.secure_reserve(bytes).map_err(|error| storage_error(&error)),
@@ -135,11 +180,31 @@ impl Log {
         }
     }
 
+    fn warn_of_full_memory(&self, state: &PartitionLog) {
+        let (what, remedy) = if self.space.is_internal {
+            ("writes of a coordinator", "delete groups or offsets")
+        } else {
+            ("new records", "delete records or topics")
+        };
+        let (taken, partition) = (self.space.records.taken(), state.partition());
+        if state.leader_epoch().is_some() {
+            return FULL.warn(format_args!(
+                "{what} are refused, for there is no more room: those in memory take {taken} bytes \
+                 ({remedy}, or raise --memory-bytes)"
+            ));
+        }
+        PAUSED.warn(format_args!(
+            "the replica {}-{} does not fit: records in memory take {taken} bytes. It stays out of \
+             the ISR until there is room ({remedy}, reassign it, or raise --memory-bytes)",
+            partition.topic, partition.partition
+        ));
+    }
+
     fn has_memory(&self, bytes: usize, priority: Priority) -> bool {
-        let memory = &self.space.records;
+        let (memory, size) = (&self.space.records, self.batches.size());
         let with_margin = memory.max().saturating_add(memory.max() / 16);
-        let over_retention = |most| (self.size() + bytes).saturating_sub(most).min(self.size());
-        let max = match (priority, self.rules.retention_bytes.map_or(0, over_retention)) {
+        let over_retention = |most| (size + bytes).saturating_sub(most).min(size);
+        let max = match (priority, self.config.retention_bytes.map_or(0, over_retention)) {
             // These are bounded by what they end, which was accepted within the limit.
             (Priority::Release, _) => usize::MAX,
             (Priority::Fence, _) => with_margin,
@@ -151,9 +216,9 @@ impl Log {
     }
 
     /// The reserve must also cover what the batch adds to the claim of this log. A coordinator's
-    /// batch itself is covered too, so that [`has_room`](Self::has_room) predicts its write.
+    /// batch itself is covered too, so that [`has_room`](Log::has_room) predicts its write.
     fn secure_reserve(&self, bytes: usize) -> io::Result<()> {
-        let claimed = match self.rules.compaction {
+        let claimed = match self.config.compaction {
             _ if self.space.is_internal => 2 * bytes + BLOCK,
             Some(_) => bytes,
             None => 0,
@@ -162,8 +227,8 @@ impl Log {
     }
 }
 
-/// A refusal that clients retry. Only the console names the file.
-pub(super) fn storage_error(error: &io::Error) -> Refusal {
-    FAILED.tell(format_args!("writes are refused: {error}"));
-    Refusal::new(ErrorCode::KafkaStorageError, "the broker cannot write to its files")
+/// An error that clients retry. Only the console names the file.
+pub(super) fn storage_error(error: &io::Error) -> ErrorCode {
+    FAILED.warn(format_args!("writes are refused: {error}"));
+    ErrorCode::KafkaStorageError
 }

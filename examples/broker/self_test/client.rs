@@ -27,32 +27,32 @@ const MAX_RESPONSE: usize = 64 << 20;
 
 /// A topic as a client knows it.
 #[derive(Clone, Debug)]
-pub(super) struct Named {
-    pub(super) id: TopicId,
-    pub(super) name: StrBytes,
+pub(crate) struct Named {
+    pub(crate) id: TopicId,
+    pub(crate) name: StrBytes,
 }
 
 /// A connection to the broker.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     correlation_id: i32,
 }
 
 impl Client {
-    pub(super) async fn connect(address: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) async fn connect(address: SocketAddr) -> Result<Self, Failure> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, correlation_id: 0 })
     }
 
     /// Where the broker is.
-    pub(super) fn address(&self) -> Result<SocketAddr, Failure> {
+    pub(crate) fn address(&self) -> Result<SocketAddr, Failure> {
         Ok(self.stream.peer_addr()?)
     }
 
-    /// Sends a request and waits for its answer.
-    pub(super) async fn call<R: Request>(
+    /// Sends a request and waits for its response.
+    pub(crate) async fn call<R: Request>(
         &mut self,
         version: i16,
         request: &R,
@@ -60,21 +60,21 @@ impl Client {
         self.correlation_id += 1;
         let bytes = encode(version, self.correlation_id, request)?;
         self.send(&bytes).await?;
-        let mut answer = self.receive().await?.ok_or("the broker has hung up")?;
+        let mut reply = self.receive().await?.ok_or("the broker has hung up")?;
         let header_version = R::Response::header_version(version);
-        let header = ResponseHeader::decode(&mut answer, header_version)?;
+        let header = ResponseHeader::decode(&mut reply, header_version)?;
         if header.correlation_id != self.correlation_id {
             return Err("the answer is to another request".into());
         }
-        let response = R::Response::decode(&mut answer, version)?;
-        if !answer.is_empty() {
+        let response = R::Response::decode(&mut reply, version)?;
+        if !reply.is_empty() {
             return Err("the answer is longer than its version".into());
         }
         Ok(response)
     }
 
     /// Sends bytes as a frame.
-    pub(super) async fn send(&mut self, request: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn send(&mut self, request: &[u8]) -> Result<(), Failure> {
         let mut frame = BytesMut::with_capacity(request.len() + 4);
         frame.put_i32(i32::try_from(request.len())?);
         frame.put_slice(request);
@@ -82,12 +82,13 @@ impl Client {
     }
 
     /// Sends bytes without a frame.
-    pub(super) async fn send_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    #[cfg(test)]
+    pub(crate) async fn send_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         Ok(self.stream.write_all(bytes).await?)
     }
 
     /// Waits for the next frame; `None` if the broker hangs up instead.
-    pub(super) async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub(crate) async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         match frame::read(&mut self.stream, MAX_RESPONSE).await {
             Ok(frame) => Ok(frame),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(None),
@@ -96,7 +97,7 @@ impl Client {
     }
 
     /// Creates a topic.
-    pub(super) async fn create(
+    pub(crate) async fn create(
         &mut self,
         name: &'static str,
         partitions: i32,
@@ -116,7 +117,7 @@ impl Client {
     }
 
     /// Produces one batch, and returns its error code and base offset.
-    pub(super) async fn produce(
+    pub(crate) async fn produce(
         &mut self,
         topic: &Named,
         partition: i32,
@@ -125,13 +126,13 @@ impl Client {
         let request = produce(topic, partition, records);
         let response = self.call(12, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let answer = partitions.next().ok_or("no partition was answered")?;
-        Ok((answer.error_code, answer.base_offset))
+        let reply = partitions.next().ok_or("no partition was answered")?;
+        Ok((reply.error_code, reply.base_offset))
     }
 }
 
 /// A produce request, which names its topic both ways where the version has both.
-pub(super) fn produce(topic: &Named, partition: i32, records: Bytes) -> ProduceRequest {
+pub(crate) fn produce(topic: &Named, partition: i32, records: Bytes) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let data = TopicProduceData::default()
         .with_name(topic.name.clone().into())
@@ -140,7 +141,7 @@ pub(super) fn produce(topic: &Named, partition: i32, records: Bytes) -> ProduceR
 }
 
 /// A request from its header on.
-pub(super) fn encode<R: Request>(
+pub(crate) fn encode<R: Request>(
     version: i16,
     correlation_id: i32,
     request: &R,

@@ -1,53 +1,53 @@
 //! A client that fetches, and keeps its session.
 
 use super::client::{Client, Failure, Named};
-use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
 use kafka_coordination::wire::fetch::RequestBuilder;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use std::net::SocketAddr;
 
 /// A partition to fetch: topic, index and offset.
-pub(super) type Wanted<'a> = (&'a Named, i32, i64);
+pub(crate) type Wanted<'a> = (&'a Named, i32, i64);
 
 /// A fetching client.
 #[derive(Debug)]
-pub(super) struct Fetcher {
-    pub(super) client: Client,
-    pub(super) version: i16,
-    /// What the next request says of its session.
-    pub(super) metadata: FetchMetadata,
-    pub(super) replica_id: i32,
+pub(crate) struct Fetcher {
+    pub(crate) client: Client,
+    pub(crate) version: i16,
+    /// The session id and epoch of the next request.
+    pub(crate) metadata: FetchMetadata,
+    pub(crate) replica_id: i32,
     /// 1: committed records only.
-    pub(super) isolation_level: i8,
-    pub(super) max_wait_ms: i32,
-    pub(super) max_bytes: i32,
-    pub(super) partition_max_bytes: i32,
+    pub(crate) isolation_level: i8,
+    pub(crate) max_wait_ms: i32,
+    pub(crate) max_bytes: i32,
+    pub(crate) partition_max_bytes: i32,
 }
 
 /// A fetch response, made plain.
 #[derive(Debug)]
-pub(super) struct Fetched {
-    pub(super) error: i16,
-    pub(super) session_id: i32,
-    pub(super) partitions: Vec<FetchedPartition>,
+pub(crate) struct Fetched {
+    pub(crate) error: i16,
+    pub(crate) session_id: i32,
+    pub(crate) partitions: Vec<FetchedPartition>,
 }
 
 #[derive(Debug)]
-pub(super) struct FetchedPartition {
-    pub(super) topic_id: TopicId,
-    pub(super) index: i32,
-    pub(super) error: i16,
-    pub(super) high_watermark: i64,
-    pub(super) last_stable_offset: i64,
+pub(crate) struct FetchedPartition {
+    #[cfg(test)]
+    pub(crate) topic_id: kafka_coordination::TopicId,
+    pub(crate) index: i32,
+    pub(crate) error: i16,
+    pub(crate) high_watermark: i64,
+    pub(crate) last_stable_offset: i64,
     /// Producers and first offsets of aborted transactions.
-    pub(super) aborted: Option<Vec<(i64, i64)>>,
+    pub(crate) aborted: Option<Vec<(i64, i64)>>,
     /// Bytes of records.
-    pub(super) size: usize,
+    pub(crate) size: usize,
 }
 
 impl Fetcher {
-    pub(super) async fn connect(address: SocketAddr, version: i16) -> Result<Self, Failure> {
+    pub(crate) async fn connect(address: SocketAddr, version: i16) -> Result<Self, Failure> {
         Ok(Self {
             client: Client::connect(address).await?,
             version,
@@ -61,11 +61,11 @@ impl Fetcher {
     }
 
     /// Fetches with the metadata that is due, and moves it on as a client does.
-    pub(super) async fn fetch(&mut self, wanted: &[Wanted<'_>]) -> Result<Fetched, Failure> {
+    pub(crate) async fn fetch(&mut self, wanted: &[Wanted<'_>]) -> Result<Fetched, Failure> {
         self.fetch_and_forget(wanted, &[]).await
     }
 
-    pub(super) async fn fetch_and_forget(
+    pub(crate) async fn fetch_and_forget(
         &mut self,
         wanted: &[Wanted<'_>],
         forgotten: &[(&Named, i32)],
@@ -84,7 +84,7 @@ impl Fetcher {
     }
 
     /// Fetches with any metadata, and does not remember the session.
-    pub(super) async fn fetch_as(
+    pub(crate) async fn fetch_as(
         &mut self,
         metadata: FetchMetadata,
         wanted: &[Wanted<'_>],
@@ -118,6 +118,7 @@ impl Fetcher {
 fn plain(response: &FetchResponse) -> Fetched {
     let partitions = response.responses.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| FetchedPartition {
+            #[cfg(test)]
             topic_id: topic.topic_id.into(),
             index: partition.partition_index,
             error: partition.error_code,
@@ -137,18 +138,18 @@ fn plain(response: &FetchResponse) -> Fetched {
 
 impl Fetched {
     /// The partitions in the response, in its order.
-    pub(super) fn indexes(&self) -> Vec<i32> {
+    pub(crate) fn indexes(&self) -> Vec<i32> {
         self.partitions.iter().map(|partition| partition.index).collect()
     }
 
     /// The partitions in the response that came with records.
-    pub(super) fn with_records(&self) -> Vec<i32> {
+    pub(crate) fn with_records(&self) -> Vec<i32> {
         let filled = self.partitions.iter().filter(|partition| partition.size > 0);
         filled.map(|partition| partition.index).collect()
     }
 
     /// The partitions in the response, and their errors.
-    pub(super) fn errors(&self) -> Vec<(i32, i16)> {
+    pub(crate) fn errors(&self) -> Vec<(i32, i16)> {
         let errors = self.partitions.iter();
         errors.map(|partition| (partition.index, partition.error)).collect()
     }

@@ -14,7 +14,7 @@ const RECORDS: i32 = 3;
 const OUT_OF_ORDER: i16 = 45;
 const FENCED: i16 = 47;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
     let mut client = Client::connect(subject.address).await?;
     let topic = client.create("idempotent", 1).await?;
     let id = new_producer(&mut client).await?;
@@ -25,12 +25,12 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
 }
 
 /// The batch of a producer with this number, and epoch, and three records.
-pub(super) fn numbered(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
+pub(crate) fn numbered(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
     let writer = Writer { id, epoch, sequence: number * RECORDS, transactional: false };
     batch_of(writer, &[1, 2, 3], 10)
 }
 
-pub(super) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
+pub(crate) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
     let request = InitProducerIdRequest::default().with_transactional_id(None);
     let response = client.call(4, &request).await?;
     match response.error_code {
@@ -39,7 +39,7 @@ pub(super) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
     }
 }
 
-/// Five batches in flight, whose answers are lost, and one that is missing.
+/// Five batches in flight, whose responses are lost, and one that is missing.
 async fn in_flight(
     checks: &mut Checks,
     client: &mut Client,
@@ -50,18 +50,18 @@ async fn in_flight(
         client.produce(topic, 0, numbered(id, 0, number)?).await?;
     }
     for number in 1..6 {
-        let answer = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
         let offset = i64::from(number * RECORDS);
-        checks.equal(answer, (0, offset), "a batch that was stored is answered with its offset");
+        checks.equal(reply, (0, offset), "a batch that was stored is answered with its offset");
     }
     for (what, number) in
         [("one older than the last five is out of order", 0), ("so is one after a gap", 7)]
     {
-        let answer = client.produce(topic, 0, numbered(id, 0, number)?).await?;
-        checks.equal(answer, (OUT_OF_ORDER, -1), what);
+        let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        checks.equal(reply, (OUT_OF_ORDER, -1), what);
     }
-    let answer = client.produce(topic, 0, numbered(id, 0, 6)?).await?;
-    checks.equal(answer, (0, 18), "and the next one is stored behind the last");
+    let reply = client.produce(topic, 0, numbered(id, 0, 6)?).await?;
+    checks.equal(reply, (0, 18), "and the next one is stored behind the last");
     Ok(())
 }
 
@@ -71,12 +71,12 @@ async fn epochs(
     topic: &Named,
     id: i64,
 ) -> Result<(), Failure> {
-    let answer = client.produce(topic, 0, numbered(id, 1, 1)?).await?;
-    checks.equal(answer, (OUT_OF_ORDER, -1), "a new epoch does not start in the middle");
-    let answer = client.produce(topic, 0, numbered(id, 1, 0)?).await?;
-    checks.equal(answer, (0, 21), "it starts at sequence 0");
-    let answer = client.produce(topic, 0, numbered(id, 0, 7)?).await?;
-    checks.equal(answer, (FENCED, -1), "and fences the old one");
+    let reply = client.produce(topic, 0, numbered(id, 1, 1)?).await?;
+    checks.equal(reply, (OUT_OF_ORDER, -1), "a new epoch does not start in the middle");
+    let reply = client.produce(topic, 0, numbered(id, 1, 0)?).await?;
+    checks.equal(reply, (0, 21), "it starts at sequence 0");
+    let reply = client.produce(topic, 0, numbered(id, 0, 7)?).await?;
+    checks.equal(reply, (FENCED, -1), "and fences the old one");
     Ok(())
 }
 
@@ -86,13 +86,13 @@ async fn wrap(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result
     let of = |sequence| Writer { id, epoch: 0, sequence, transactional: false };
     let (before, behind) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);
     for (records, expected) in [(&before, 24), (&behind, 25), (&before, 24), (&behind, 25)] {
-        let answer = client.produce(topic, 0, records.clone()).await?;
-        checks.equal(answer, (0, expected), "sequences wrap from 2147483647 to 0");
+        let reply = client.produce(topic, 0, records.clone()).await?;
+        checks.equal(reply, (0, expected), "sequences wrap from 2147483647 to 0");
     }
     Ok(())
 }
 
-/// A broker that drops every answer of a produce request.
+/// A broker that drops every response of a produce request.
 async fn dropped(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { drop_responses: Share::parse("1")?, seed: 1, ..Args::default() };
     let (subject, server) = Subject::start(args).await?;

@@ -9,7 +9,7 @@ use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::protocol::StrBytes;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
     let mut client = Client::connect(subject.address).await?;
     let topic = client.create("records", 3).await?;
     appends(checks, &mut client, &topic).await?;
@@ -31,8 +31,8 @@ async fn appends(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
     let mut silent = Client::connect(client.address()?).await?;
     let request = produce(topic, 1, batch(&[1], 1)?).with_acks(0);
     silent.send(&super::client::encode(12, 1, &request)?).await?;
-    let answer = silent.produce(topic, 1, batch(&[2], 1)?).await?;
-    checks.equal(answer, (0, 1), "acks 0 stores a batch and answers nothing");
+    let reply = silent.produce(topic, 1, batch(&[2], 1)?).await?;
+    checks.equal(reply, (0, 1), "acks 0 stores a batch and answers nothing");
     let request = produce(topic, 9, batch(&[1], 1)?).with_acks(0);
     silent.send(&super::client::encode(12, 1, &request)?).await?;
     checks.that(silent.receive().await?.is_none(), "acks 0 closes the connection on an error");
@@ -141,15 +141,15 @@ async fn offsets(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
 async fn versions(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
     for version in 4..=18 {
         let mut fetcher = Fetcher::connect(subject.address, version).await?;
-        let answer = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
-        let ok = answer.error == 0
-            && answer.with_records() == [0, 1]
-            && (answer.session_id != 0) == (version >= 7);
+        let reply = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
+        let ok = reply.error == 0
+            && reply.with_records() == [0, 1]
+            && (reply.session_id != 0) == (version >= 7);
         checks.that(ok, format_args!("Fetch {version} returns records"));
     }
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
-    let answer = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
-    checks.equal(answer.errors(), vec![(0, 0), (1, 1), (2, 1)], "offsets out of range get 1");
+    let reply = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
+    checks.equal(reply.errors(), vec![(0, 0), (1, 1), (2, 1)], "offsets out of range get 1");
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
     fetcher.replica_id = 2;
     let follower = fetcher.fetch(&[(topic, 0, 0)]).await?;
@@ -167,13 +167,13 @@ async fn limits(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
     let size = records.len();
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
     fetcher.max_bytes = 1;
-    let answer = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
+    let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
     checks.equal(
-        answer.with_records(),
+        reply.with_records(),
         vec![0],
         "one batch comes even over the limit, and no second one",
     );
-    let first = answer.partitions.first().map(|partition| partition.size);
+    let first = reply.partitions.first().map(|partition| partition.size);
     checks.equal(first, Some(size), "a batch comes whole");
     let mut served = Vec::new();
     for _ in 0..3 {
@@ -182,8 +182,8 @@ async fn limits(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
     checks.equal(served, vec![0, 1, 2], "under a small limit each partition is served in its turn");
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
     fetcher.partition_max_bytes = i32::try_from(size)? + 1;
-    let answer = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
-    let sizes: Vec<_> = answer.partitions.iter().map(|partition| partition.size).collect();
+    let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
+    let sizes: Vec<_> = reply.partitions.iter().map(|partition| partition.size).collect();
     checks.equal(sizes, vec![size, size], "the limit of a partition holds");
     Ok(())
 }

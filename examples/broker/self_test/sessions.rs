@@ -13,7 +13,7 @@ const LONG: Duration = Duration::from_secs(20);
 
 const NOTHING: [i32; 0] = [];
 
-pub(super) async fn check(
+pub(crate) async fn check(
     checks: &mut Checks,
     subject: &Subject,
     version: i16,
@@ -38,61 +38,66 @@ async fn life(
     client.produce(topic, 0, batch(&[1], 1)?).await?;
     let mut fetcher = Fetcher::connect(subject.address, version).await?;
     let all: Vec<_> = (0..4).map(|partition| (topic, partition, 0)).collect();
-    let answer = fetcher.fetch(&all).await?;
-    let ok =
-        answer.session_id > 0 && answer.indexes() == [0, 1, 2, 3] && answer.with_records() == [0];
+    let response = fetcher.fetch(&all).await?;
+    let ok = response.session_id > 0
+        && response.indexes() == [0, 1, 2, 3]
+        && response.with_records() == [0];
     checks.that(ok, format_args!("{by}: (0, 0) opens a session and returns all partitions"));
 
-    let answer = fetcher.fetch(&[]).await?;
+    let response = fetcher.fetch(&[]).await?;
     checks.equal(
-        answer.with_records(),
+        response.with_records(),
         vec![0],
         format_args!("{by}: records come again until the offset moves"),
     );
-    let answer = fetcher.fetch(&[(topic, 0, 1)]).await?;
+    let response = fetcher.fetch(&[(topic, 0, 1)]).await?;
     checks.equal(
-        answer.indexes(),
+        response.indexes(),
         NOTHING.into(),
         format_args!("{by}: nothing new is an empty answer"),
     );
     client.produce(topic, 2, batch(&[1], 1)?).await?;
-    let answer = fetcher.fetch(&[]).await?;
+    let response = fetcher.fetch(&[]).await?;
     checks.equal(
-        answer.with_records(),
+        response.with_records(),
         vec![2],
         format_args!("{by}: what has changed, and no more"),
     );
     let marks: Vec<_> =
-        answer.partitions.iter().map(|partition| partition.high_watermark).collect();
+        response.partitions.iter().map(|partition| partition.high_watermark).collect();
     checks.equal(marks, vec![1], format_args!("{by}: with its high watermark"));
 
-    let answer = fetcher.fetch_and_forget(&[(topic, 2, 1)], &[(topic, 3)]).await?;
-    checks.equal(answer.indexes(), NOTHING.into(), format_args!("{by}: a partition is forgotten"));
-    client.produce(topic, 3, batch(&[1], 1)?).await?;
-    let answer = fetcher.fetch(&[]).await?;
-    checks.equal(answer.indexes(), NOTHING.into(), format_args!("{by}: and not served any more"));
-    let answer = fetcher.fetch(&[(topic, 3, 1)]).await?;
+    let response = fetcher.fetch_and_forget(&[(topic, 2, 1)], &[(topic, 3)]).await?;
     checks.equal(
-        answer.indexes(),
+        response.indexes(),
+        NOTHING.into(),
+        format_args!("{by}: a partition is forgotten"),
+    );
+    client.produce(topic, 3, batch(&[1], 1)?).await?;
+    let response = fetcher.fetch(&[]).await?;
+    checks.equal(response.indexes(), NOTHING.into(), format_args!("{by}: and not served any more"));
+    let response = fetcher.fetch(&[(topic, 3, 1)]).await?;
+    checks.equal(
+        response.indexes(),
         vec![3],
         format_args!("{by}: a partition that comes back is told of once"),
     );
 
     let mut wrong = fetcher.metadata;
     wrong.epoch += 5;
-    let answer = fetcher.fetch_as(wrong, &[], &[]).await?;
+    let response = fetcher.fetch_as(wrong, &[], &[]).await?;
     checks.equal(
-        (answer.error, answer.session_id),
+        (response.error, response.session_id),
         (71, 0),
         format_args!("{by}: a wrong epoch gets 71"),
     );
-    let answer = fetcher.fetch(&[]).await?;
-    checks.equal(answer.error, 0, format_args!("{by}: and the session lives on"));
+    let response = fetcher.fetch(&[]).await?;
+    checks.equal(response.error, 0, format_args!("{by}: and the session lives on"));
     let other = if version >= 13 { BY_NAME } else { BY_ID };
     fetcher.version = other;
-    let answer = fetcher.fetch_as(fetcher.metadata, &[], &[]).await?;
+    let response = fetcher.fetch_as(fetcher.metadata, &[], &[]).await?;
     fetcher.version = version;
-    checks.equal(answer.error, 106, format_args!("{by}: names and ids do not mix"));
+    checks.equal(response.error, 106, format_args!("{by}: names and ids do not mix"));
     Ok(fetcher)
 }
 
@@ -106,31 +111,31 @@ async fn waits(
 ) -> Result<(), Failure> {
     fetcher.max_wait_ms = i32::try_from(SHORT.as_millis())?;
     let started = Instant::now();
-    let answer = fetcher.fetch(&[]).await?;
-    let ok = started.elapsed() >= SHORT && answer.error == 0 && answer.partitions.is_empty();
+    let response = fetcher.fetch(&[]).await?;
+    let ok = started.elapsed() >= SHORT && response.error == 0 && response.partitions.is_empty();
     checks.that(ok, format_args!("{by}: an idle session waits"));
 
     fetcher.max_wait_ms = i32::try_from(LONG.as_millis())?;
     let started = Instant::now();
     let records = batch(&[1], 1)?;
-    let (answer, produced) = tokio::join!(fetcher.fetch(&[]), async {
+    let (response, produced) = tokio::join!(fetcher.fetch(&[]), async {
         sleep(SHORT).await;
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG / 2 && answer?.with_records() == [1];
+    let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{by}: records wake a session that waits"));
 
     let started = Instant::now();
     let mut other = Fetcher::connect(fetcher.client.address()?, fetcher.version).await?;
     other.max_wait_ms = fetcher.max_wait_ms;
     let wanted = [(topic, 1, 1)];
-    let (answer, produced) = tokio::join!(other.fetch(&wanted), async {
+    let (response, produced) = tokio::join!(other.fetch(&wanted), async {
         sleep(SHORT).await;
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG / 2 && answer?.with_records() == [1];
+    let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{by}: records wake a first fetch that waits"));
 
     // The broker has accepted the fetch of a client that then leaves: the session goes on where it would have.
@@ -138,21 +143,22 @@ async fn waits(
     let left = timeout(SHORT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
     drop(fetcher);
     other.max_wait_ms = 0;
-    let answer = other.fetch_as(next, &[], &[]).await?;
+    let response = other.fetch_as(next, &[], &[]).await?;
     checks.that(
-        left && answer.error == 0,
+        left && response.error == 0,
         format_args!("{by}: a session outlives a client that leaves while it waits"),
     );
     let mut waiting = Fetcher::connect(other.client.address()?, other.version).await?;
     let opened = waiting.fetch(&[(topic, 1, 2)]).await?.session_id;
     waiting.max_wait_ms = i32::MAX;
-    let (answer, closed) = tokio::join!(timeout(LONG / 2, waiting.fetch(&[])), async {
+    let (response, closed) = tokio::join!(timeout(LONG / 2, waiting.fetch(&[])), async {
         sleep(SHORT).await;
         let close = FetchMetadata { session_id: opened, epoch: FetchMetadata::FINAL_EPOCH };
         other.fetch_as(close, &[], &[]).await
     });
     closed?;
-    let ok = answer.is_ok_and(|answer| answer.is_ok_and(|answer| answer.partitions.is_empty()));
+    let ok = response
+        .is_ok_and(|response| response.is_ok_and(|response| response.partitions.is_empty()));
     checks.that(ok, format_args!("{by}: a fetch is answered when its session is closed"));
     Ok(())
 }
@@ -178,26 +184,26 @@ async fn metadata(
         (unknown, -1, 0, false),
         (unknown, 0, 0, true),
     ] {
-        let answer = fetcher.fetch_as(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
-        let answer = (answer.error, answer.session_id > 0, answer.with_records().len());
+        let response = fetcher.fetch_as(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
+        let response = (response.error, response.session_id > 0, response.with_records().len());
         let expected = (error, opens, usize::from(error == 0));
         let who = if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
-        checks.equal(answer, expected, format_args!("{by}: ({who}, {epoch})"));
+        checks.equal(response, expected, format_args!("{by}: ({who}, {epoch})"));
     }
     let first = fetcher.fetch(&wanted).await?.session_id;
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
     let second = fetcher.fetch_as(replaced, &wanted, &[]).await?.session_id;
     checks.that(second > 0 && second != first, format_args!("{by}: (id, 0) replaces a session"));
-    let answer = fetcher.fetch_as(FetchMetadata::new_incremental(first), &[], &[]).await?;
-    checks.equal(answer.error, 70, format_args!("{by}: the replaced one is gone"));
+    let response = fetcher.fetch_as(FetchMetadata::new_incremental(first), &[], &[]).await?;
+    checks.equal(response.error, 70, format_args!("{by}: the replaced one is gone"));
     let before = subject.broker.cached().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
-    let answer = fetcher.fetch_as(close, &[], &[]).await?;
-    let ok = answer.error == 0
-        && answer.session_id == 0
+    let response = fetcher.fetch_as(close, &[], &[]).await?;
+    let ok = response.error == 0
+        && response.session_id == 0
         && subject.broker.cached().sessions == before - 1;
     checks.that(ok, format_args!("{by}: (id, -1) closes a session"));
-    let answer = fetcher.fetch_as(FetchMetadata::new_incremental(second), &[], &[]).await?;
-    checks.equal(answer.error, 70, format_args!("{by}: the closed one is gone"));
+    let response = fetcher.fetch_as(FetchMetadata::new_incremental(second), &[], &[]).await?;
+    checks.equal(response.error, 70, format_args!("{by}: the closed one is gone"));
     Ok(())
 }

@@ -3,32 +3,28 @@
 use super::client::{Client, Failure, Named, Writer, batch_of};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
-    TransactionalId, TxnOffsetCommitRequest,
+    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
 
 /// A transactional producer of one partition.
 #[derive(Debug)]
-pub(super) struct Transactional {
-    pub(super) client: Client,
+pub(crate) struct Transactional {
+    pub(crate) client: Client,
     name: TransactionalId,
-    pub(super) id: i64,
-    pub(super) epoch: i16,
+    pub(crate) id: i64,
+    pub(crate) epoch: i16,
     /// The sequence of the next record.
-    pub(super) sequence: i32,
+    pub(crate) sequence: i32,
     /// Whether the broker adds partitions, and each transaction has an epoch of its own.
     is_new: bool,
 }
 
 impl Transactional {
     /// Connects and is given its producer id and epoch.
-    pub(super) async fn init(
+    pub(crate) async fn init(
         address: SocketAddr,
         name: &'static str,
         timeout_ms: i32,
@@ -64,23 +60,25 @@ impl Transactional {
     }
 
     /// Goes on as a client that knows `transaction.version` 2.
-    pub(super) fn renewed(self) -> Self {
+    #[cfg(test)]
+    pub(crate) fn renewed(self) -> Self {
         Self { is_new: true, ..self }
     }
 
     /// Goes on with another broker.
-    pub(super) async fn reconnect(&mut self, address: SocketAddr) -> Result<(), Failure> {
+    #[cfg(test)]
+    pub(crate) async fn reconnect(&mut self, address: SocketAddr) -> Result<(), Failure> {
         self.client = Client::connect(address).await?;
         Ok(())
     }
 
     /// Takes another transactional id for its own.
-    pub(super) fn rename(&mut self, name: &'static str) {
+    pub(crate) fn rename(&mut self, name: &'static str) {
         self.name = TransactionalId(StrBytes::from_static_str(name));
     }
 
     /// Adds a partition to the transaction; its error code.
-    pub(super) async fn add(&mut self, topic: &Named, partition: i32) -> Result<i16, Failure> {
+    pub(crate) async fn add(&mut self, topic: &Named, partition: i32) -> Result<i16, Failure> {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
@@ -97,7 +95,7 @@ impl Transactional {
     }
 
     /// Produces a batch of two records; its error code and base offset.
-    pub(super) async fn produce(
+    pub(crate) async fn produce(
         &mut self,
         topic: &Named,
         partition: i32,
@@ -110,15 +108,15 @@ impl Transactional {
         let version = if self.is_new { 12 } else { 11 };
         let response = self.client.call(version, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let answer = partitions.next().ok_or("no partition was answered")?;
-        if answer.error_code == 0 {
+        let reply = partitions.next().ok_or("no partition was answered")?;
+        if reply.error_code == 0 {
             self.sequence += 2;
         }
-        Ok((answer.error_code, answer.base_offset))
+        Ok((reply.error_code, reply.base_offset))
     }
 
     /// Produces to a partition, which is added before if the broker does not do that.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &mut self,
         topic: &Named,
         partition: i32,
@@ -131,12 +129,18 @@ impl Transactional {
     }
 
     /// Commits an offset of a group for partition 0, after the group was added if the broker does not do that; the error code.
-    pub(super) async fn commit_offset(
+    #[cfg(test)]
+    pub(crate) async fn commit_offset(
         &mut self,
         group: &'static str,
         topic: &Named,
         offset: i64,
     ) -> Result<i16, Failure> {
+        use kafka_protocol::messages::txn_offset_commit_request::{
+            TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+        };
+        use kafka_protocol::messages::{AddOffsetsToTxnRequest, TxnOffsetCommitRequest};
+
         let group = StrBytes::from_static_str(group);
         if !self.is_new {
             let request = AddOffsetsToTxnRequest::default()
@@ -165,7 +169,7 @@ impl Transactional {
     }
 
     /// Ends the transaction; its error code. A new client is another producer from then on.
-    pub(super) async fn end(&mut self, committed: bool) -> Result<i16, Failure> {
+    pub(crate) async fn end(&mut self, committed: bool) -> Result<i16, Failure> {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.name.clone())
             .with_producer_id(self.id.into())

@@ -18,7 +18,7 @@ const UNKNOWN_ID: i16 = 49;
 const PATIENCE: Duration = Duration::from_secs(10);
 const MINUTE_MS: i32 = 60_000;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
     let mut client = Client::connect(subject.address).await?;
     let topic = client.create("transactions", 2).await?;
     commit_and_abort(checks, subject, &topic).await?;
@@ -33,7 +33,7 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
 }
 
 /// What a reader of committed records finds in partition 0 from its start on.
-pub(super) async fn committed(subject: &Subject, topic: &Named) -> Result<Fetched, Failure> {
+pub(crate) async fn committed(subject: &Subject, topic: &Named) -> Result<Fetched, Failure> {
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await
@@ -42,7 +42,7 @@ pub(super) async fn committed(subject: &Subject, topic: &Named) -> Result<Fetche
 /// The last stable offset, whether there were records, and the aborted transactions.
 type Seen = (i64, bool, Option<Vec<(i64, i64)>>);
 
-pub(super) fn seen(fetched: &Fetched) -> Option<Seen> {
+pub(crate) fn seen(fetched: &Fetched) -> Option<Seen> {
     let partition = fetched.partitions.first()?;
     Some((partition.last_stable_offset, partition.size > 0, partition.aborted.clone()))
 }
@@ -55,8 +55,8 @@ async fn commit_and_abort(
     let mut producer = Transactional::init(subject.address, "commit-and-abort", MINUTE_MS).await?;
     let id = producer.id;
     checks.equal(producer.end(true).await?, INVALID_STATE, "there is no transaction to end yet");
-    let answer = producer.produce(topic, 0).await?;
-    checks.equal(answer.0, 120, "a partition that was not added takes no batch");
+    let reply = producer.produce(topic, 0).await?;
+    checks.equal(reply.0, 120, "a partition that was not added takes no batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
     let found = seen(&committed(subject, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "nobody sees it before it is committed");
@@ -79,8 +79,8 @@ async fn commit_and_abort(
     producer.write(topic, 0).await?;
     let outside =
         Writer { id, epoch: producer.epoch, sequence: producer.sequence, transactional: false };
-    let answer = producer.client.produce(topic, 0, batch_of(outside, &[1], 10)?).await?;
-    checks.equal(answer.0, INVALID_STATE, "an open transaction takes no batch outside of it");
+    let reply = producer.client.produce(topic, 0, batch_of(outside, &[1], 10)?).await?;
+    checks.equal(reply.0, INVALID_STATE, "an open transaction takes no batch outside of it");
     producer.write(topic, 1).await?;
     producer.end(true).await?;
     let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;

@@ -2,7 +2,7 @@
 
 use super::definitions::Definition;
 use super::value::parts;
-use super::{Defaults, Given};
+use super::{ConfigOverrides, Defaults};
 
 /// The longest value, in bytes.
 const MAX_VALUE: usize = 32_767;
@@ -24,7 +24,7 @@ impl Change {
         self,
         definitions: &'static [Definition],
         defaults: &Defaults,
-        given: &mut Given,
+        given: &mut ConfigOverrides,
         name: &str,
     ) -> Result<(), String> {
         let value = match self {
@@ -62,7 +62,7 @@ impl Change {
 fn list(
     definitions: &'static [Definition],
     defaults: &Defaults,
-    given: &Given,
+    given: &ConfigOverrides,
     name: &str,
     operation: &str,
 ) -> Result<Vec<String>, String> {

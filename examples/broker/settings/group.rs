@@ -1,12 +1,13 @@
 //! The configs that a group of Apache Kafka 4.4.0 may have.
 //!
-//! Those of consumer groups go to the coordinator. Those of share groups and streams groups are
+//! Those of consumer groups and streams groups go to the coordinator. Those of share groups are
 //! validated and described, and have no effect: the broker has no such groups.
 
 use super::definitions::{Definition, new, own};
 use super::value::Kind::{Boolean, Bounded, Int, OffsetReset, Text, Word, Words};
-use super::{Defaults, Given};
+use super::{ConfigOverrides, Defaults};
 use kafka_coordination::group::GroupSettings;
+use kafka_coordination::group::streams::StreamsSettings;
 
 pub(super) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
@@ -19,7 +20,6 @@ pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
 const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
 
 const NO_SHARE_GROUPS: &str = "For share groups, which this broker does not have.";
-const NO_STREAMS_GROUPS: &str = "For streams groups, which this broker does not have.";
 
 /// A config whose default is the broker's config of the same name with the prefix `group.`.
 macro_rules! inherited {
@@ -66,14 +66,44 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     inherited!("share.record.lock.duration.ms", Bounded(15_000, 60_000), "30000", NO_SHARE_GROUPS),
     plain!("share.renew.acknowledge.enable", Boolean, "true"),
     inherited!("share.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_SHARE_GROUPS),
-    inherited!("streams.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_STREAMS_GROUPS),
+    inherited!(
+        "streams.assignment.interval.ms",
+        Bounded(0, 15_000),
+        "1000",
+        "The least time between two assignments of a streams group."
+    ),
     own("streams.assignor.name", Word(&["sticky"]), "sticky", "group.streams.assignors")
-        .about(NO_STREAMS_GROUPS),
-    inherited!("streams.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_STREAMS_GROUPS),
-    inherited!("streams.initial.rebalance.delay.ms", Int(0, i32::MAX), "3000", NO_STREAMS_GROUPS),
-    inherited!("streams.num.standby.replicas", Int(0, 2), "0", NO_STREAMS_GROUPS),
-    inherited!("streams.rack.aware.assignment.tags", Words(&[]), "", NO_STREAMS_GROUPS),
-    inherited!("streams.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_STREAMS_GROUPS),
+        .about("The assignor of a streams group's tasks."),
+    inherited!(
+        "streams.heartbeat.interval.ms",
+        Bounded(5_000, 15_000),
+        "5000",
+        "How often the members of a streams group send heartbeats."
+    ),
+    inherited!(
+        "streams.initial.rebalance.delay.ms",
+        Int(0, i32::MAX),
+        "3000",
+        "How long the first assignment of a streams group waits for more members."
+    ),
+    inherited!(
+        "streams.num.standby.replicas",
+        Int(0, 2),
+        "0",
+        "The number of standby replicas of each stateful task."
+    ),
+    inherited!(
+        "streams.rack.aware.assignment.tags",
+        Words(&[]),
+        "",
+        "The client tags that each member should have. The sticky assignor ignores them."
+    ),
+    inherited!(
+        "streams.session.timeout.ms",
+        Bounded(45_000, 60_000),
+        "45000",
+        "The time without a heartbeat after which a member of a streams group is fenced."
+    ),
 ];
 
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
@@ -84,7 +114,7 @@ pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
 }
 
 /// Validates the configs of a group. The error is Kafka's message.
-pub(crate) fn validate(defaults: &Defaults, given: &Given) -> Result<(), String> {
+pub(crate) fn validate(defaults: &Defaults, given: &ConfigOverrides) -> Result<(), String> {
     for (name, value) in given {
         let definition = Definition::find(DEFINITIONS, name)
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
@@ -98,12 +128,31 @@ pub(crate) fn validate(defaults: &Defaults, given: &Given) -> Result<(), String>
     Ok(())
 }
 
-/// The configs of a group that the coordinator applies.
-pub(crate) fn for_coordinator(given: &Given) -> GroupSettings {
-    let number = |name: &str| given.get(name)?.trim().parse().ok();
+fn number(given: &ConfigOverrides, name: &str) -> Option<i32> {
+    given.get(name)?.trim().parse().ok()
+}
+
+/// The configs of a consumer group that the coordinator applies.
+pub(crate) fn for_coordinator(given: &ConfigOverrides) -> GroupSettings {
     let mut settings = GroupSettings::default();
-    settings.consumer_assignment_interval_ms = number(ASSIGNMENT_INTERVAL);
-    settings.consumer_heartbeat_interval_ms = number(HEARTBEAT_INTERVAL);
-    settings.consumer_session_timeout_ms = number(SESSION_TIMEOUT);
+    settings.consumer_assignment_interval_ms = number(given, ASSIGNMENT_INTERVAL);
+    settings.consumer_heartbeat_interval_ms = number(given, HEARTBEAT_INTERVAL);
+    settings.consumer_session_timeout_ms = number(given, SESSION_TIMEOUT);
+    settings
+}
+
+/// Those of a streams group.
+pub(crate) fn for_streams(given: &ConfigOverrides) -> StreamsSettings {
+    let tags = |list: &String| {
+        list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
+    };
+    let mut settings = StreamsSettings::default();
+    settings.assignment_interval_ms = number(given, "streams.assignment.interval.ms");
+    settings.assignor = given.get("streams.assignor.name").map(|name| name.trim().into());
+    settings.heartbeat_interval_ms = number(given, "streams.heartbeat.interval.ms");
+    settings.initial_rebalance_delay_ms = number(given, "streams.initial.rebalance.delay.ms");
+    settings.rack_aware_tags = given.get("streams.rack.aware.assignment.tags").map(tags);
+    settings.session_timeout_ms = number(given, "streams.session.timeout.ms");
+    settings.standby_replicas = number(given, "streams.num.standby.replicas");
     settings
 }

@@ -1,34 +1,41 @@
 //! The settings of topics: what a topic was given, what is in force, and what that means to its logs.
 //!
 //! All settings of Apache Kafka's topics are known ([`definitions`]). Those that make a difference on one broker are obeyed:
-//! by [`Intake`] when records come, and by [`Rules`] when they go. [`group`] has the configs of groups.
+//! by [`LogValidator`] when records come, and by [`LogConfig`] when they go. [`group`] has the configs of groups.
 
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod group;
+pub(crate) mod statics;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
 
 use crate::args::Args;
-use crate::intake::Intake;
-use crate::log::{Compaction, Rules};
-use crate::memory::Limits;
+use crate::log::{Compaction, LogConfig};
 use definitions::{Definition, find};
+use kafka_coordination::broker::LogValidator;
+use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
+use statics::Statics;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use value::parts;
 
-/// What a topic was given, by name.
-pub(crate) type Given = BTreeMap<String, String>;
+/// A topic's config overrides, by name.
+pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 
 /// What the broker was started with, in place of Kafka's own defaults.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
+    statics: Arc<Statics>,
+    /// The image with the dynamic configs of brokers, and this broker's id.
+    dynamic: Option<(ClusterImage, i32)>,
+    /// Whether the retention time is Kafka's, as in a cluster. A single node keeps its records.
+    expires_records: bool,
     retention_bytes: Option<usize>,
     segment_bytes: u64,
     heartbeat_ms: i32,
-    codec_bytes: usize,
 }
 
 /// Where a value comes from.
@@ -38,6 +45,9 @@ pub(crate) enum Source {
     Topic,
     /// The group was given it.
     Group,
+    /// The cluster has it as a dynamic config of this broker, or of all brokers.
+    DynamicBroker,
+    DynamicDefault,
     /// The broker was started with it.
     Broker,
     Default,
@@ -46,43 +56,71 @@ pub(crate) enum Source {
 /// The settings of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    given: Given,
-    pub(crate) intake: Intake,
-    pub(crate) rules: Rules,
+    given: ConfigOverrides,
+    pub(crate) validator: LogValidator,
+    pub(crate) log: LogConfig,
 }
 
 impl Defaults {
     pub(crate) fn of(args: &Args) -> Self {
         Self {
+            statics: Arc::new(args.statics()),
+            dynamic: None,
+            expires_records: args.is_member(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
             heartbeat_ms: args.heartbeat_ms,
-            codec_bytes: Limits::of(args).codec,
         }
     }
 
-    /// The value of a setting that a topic was not given, and where it is from.
+    /// These defaults, overridden by the dynamic configs that the image has for this broker.
+    pub(crate) fn at(&self, image: &ClusterImage, broker_id: i32) -> Self {
+        Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
+    }
+
+    /// The value of a config that a topic or a group lacks, and its source.
     pub(crate) fn value(&self, definition: &Definition) -> (String, Source) {
-        let own = match definition.name {
+        let first = self.overrides(definition).next();
+        first.unwrap_or_else(|| (definition.default.to_owned(), Source::Default))
+    }
+
+    /// The broker's values that override Kafka's default, by precedence. The controller does not
+    /// validate the dynamic ones, so those that are invalid are skipped.
+    pub(crate) fn overrides(
+        &self,
+        definition: &Definition,
+    ) -> impl Iterator<Item = (String, Source)> + use<> {
+        let dynamic = |source| {
+            let (image, id) = self.dynamic.as_ref()?;
+            let resource =
+                if source == Source::DynamicBroker { id.to_string() } else { String::new() };
+            let value =
+                image.config(ConfigResourceType::BROKER, &resource, definition.of_broker?)?;
+            definition.kind.check(definition.name, value).ok()?;
+            Some((definition.kind.canonical(value), source))
+        };
+        let own = self.configured(definition).or_else(|| match definition.name {
             "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
-            // Records stay until somebody says otherwise.
-            "retention.ms" => Some("-1".to_owned()),
+            "retention.ms" if !self.expires_records => Some("-1".to_owned()),
             "segment.bytes" => Some(self.segment_bytes.to_string()),
             group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
                 Some(self.heartbeat_ms.to_string())
             }
             _ => None,
-        };
-        match own {
-            Some(value) => (value, Source::Broker),
-            None => (definition.default.to_owned(), Source::Default),
-        }
+        });
+        let own = own.map(|value| (value, Source::Broker));
+        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), own].into_iter().flatten()
+    }
+
+    /// The static config that is the default of this one, if it is set.
+    fn configured(&self, definition: &Definition) -> Option<String> {
+        self.statics.default_of(definition.of_broker?)
     }
 
     /// The value in force for a topic or a group, and where it is from: `source` if it was given.
     pub(crate) fn resolve(
         &self,
-        given: &Given,
+        given: &ConfigOverrides,
         source: Source,
         definition: &Definition,
     ) -> (String, Source) {
@@ -93,8 +131,17 @@ impl Defaults {
     }
 }
 
+/// The dynamic configs of a topic, a group or a broker.
+pub(crate) fn given_in(
+    image: &ClusterImage,
+    kind: ConfigResourceType,
+    name: &str,
+) -> ConfigOverrides {
+    image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
 /// What a topic of this name is given that the broker makes for itself.
-pub(crate) fn of_internal(name: &str) -> Given {
+pub(crate) fn of_internal(name: &str) -> ConfigOverrides {
     let given: &[(&str, &str)] = match name {
         "__consumer_offsets" => &[("cleanup.policy", "compact"), ("compression.type", "producer")],
         "__transaction_state" => &[
@@ -110,7 +157,7 @@ pub(crate) fn of_internal(name: &str) -> Given {
 
 impl Settings {
     /// The settings of a topic that was given these; in Kafka's words why it cannot have them.
-    pub(crate) fn new(defaults: &Defaults, given: Given) -> Result<Self, String> {
+    pub(crate) fn new(defaults: &Defaults, given: ConfigOverrides) -> Result<Self, String> {
         for (name, value) in &given {
             let definition =
                 find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
@@ -135,14 +182,14 @@ impl Settings {
 
     /// The settings of a topic of the data directory. They are not validated again: an earlier
     /// release accepted values that this one refuses.
-    pub(crate) fn restore(defaults: &Defaults, given: Given) -> Self {
+    pub(crate) fn restore(defaults: &Defaults, given: ConfigOverrides) -> Self {
         let values = Values { defaults, given: &given };
-        let (intake, rules) = (values.intake(), values.rules());
-        Self { given, intake, rules }
+        let (validator, log) = (values.validator(), values.log());
+        Self { given, validator, log }
     }
 
     /// What the topic was given.
-    pub(crate) fn given(&self) -> &Given {
+    pub(crate) fn given(&self) -> &ConfigOverrides {
         &self.given
     }
 
@@ -155,7 +202,7 @@ impl Settings {
 /// Values that were checked.
 struct Values<'a> {
     defaults: &'a Defaults,
-    given: &'a Given,
+    given: &'a ConfigOverrides,
 }
 
 impl Values<'_> {
@@ -172,31 +219,29 @@ impl Values<'_> {
         self.text(name).eq_ignore_ascii_case("true")
     }
 
-    fn intake(&self) -> Intake {
-        Intake {
-            max_bytes: usize::try_from(self.number("max.message.bytes")).unwrap_or(0),
-            max_record_bytes: usize::try_from(self.number("max.decompressed.message.bytes"))
-                .unwrap_or(0),
-            codec_bytes: self.defaults.codec_bytes,
-            needs_keys: self.has_policy("compact"),
-            timestamps: match self.text("message.timestamp.type").as_str() {
-                "LogAppendTime" => TimestampType::LogAppendTime,
-                _ => TimestampType::CreateTime,
-            },
-            max_behind_ms: self.number("message.timestamp.before.max.ms"),
-            max_ahead_ms: self.number("message.timestamp.after.max.ms"),
-            compression: match self.text("compression.type").as_str() {
-                "uncompressed" => Some(producer::Compression::None),
-                "gzip" => Some(producer::Compression::Gzip),
-                "snappy" => Some(producer::Compression::Snappy),
-                "lz4" => Some(producer::Compression::Lz4),
-                "zstd" => Some(producer::Compression::Zstd),
-                _ => None,
-            },
+    fn validator(&self) -> LogValidator {
+        let size = |name| usize::try_from(self.number(name)).unwrap_or(0);
+        let mut validator = LogValidator::default();
+        validator.max_message_bytes = size("max.message.bytes");
+        validator.max_decompressed_message_bytes = size("max.decompressed.message.bytes");
+        validator.is_compacted = self.has_policy("compact");
+        if self.text("message.timestamp.type") == "LogAppendTime" {
+            validator.timestamp_type = TimestampType::LogAppendTime;
         }
+        validator.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
+        validator.timestamp_after_max_ms = self.number("message.timestamp.after.max.ms");
+        validator.compression = match self.text("compression.type").as_str() {
+            "uncompressed" => Some(producer::Compression::None),
+            "gzip" => Some(producer::Compression::Gzip),
+            "snappy" => Some(producer::Compression::Snappy),
+            "lz4" => Some(producer::Compression::Lz4),
+            "zstd" => Some(producer::Compression::Zstd),
+            _ => None,
+        };
+        validator
     }
 
-    fn rules(&self) -> Rules {
+    fn log(&self) -> LogConfig {
         let deletes = self.has_policy("delete");
         let segment_bytes = self.number("segment.bytes").unsigned_abs();
         let compaction = self.has_policy("compact").then(|| Compaction {
@@ -206,7 +251,7 @@ impl Values<'_> {
             delete_retention_ms: self.number("delete.retention.ms"),
         });
         let segment_ms = self.number("segment.ms");
-        Rules {
+        LogConfig {
             retention_bytes: self.retention_bytes(segment_bytes).filter(|_| deletes),
             retention_ms: Some(self.number("retention.ms")).filter(|ms| deletes && *ms >= 0),
             may_delete: deletes || compaction.is_none(),
@@ -220,7 +265,12 @@ impl Values<'_> {
     /// The broker's own limit holds to the batch. As in Kafka, that of a topic is a least: what is over it stays until it
     /// fills a segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        if !self.given.contains_key("retention.bytes") {
+        let is_option = |it: &Definition| {
+            self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()
+        };
+        if !self.given.contains_key("retention.bytes")
+            && find("retention.bytes").is_some_and(is_option)
+        {
             return self.defaults.retention_bytes;
         }
         let least = u64::try_from(self.number("retention.bytes")).ok()?;

@@ -2,22 +2,20 @@
 
 use super::alter::Change;
 use super::definitions::{DEFINITIONS, find};
-use super::{Defaults, Given, Settings, Source, group, of_internal};
+use super::{ConfigOverrides, Defaults, Settings, Source, group, of_internal};
 use crate::args::Args;
-use crate::batch::Batch;
 use crate::fields;
 use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::records::tests::{NOW, admit, header, one_record};
 use crate::self_test::client;
-use kafka_coordination::producer::{BatchHeader, Compression, TimestampType};
-use kafka_coordination::{ErrorCode, Timestamp};
-
-const NOW: i64 = 1_000_000_000;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::producer::{Compression, TimestampType};
 
 fn defaults() -> Defaults {
     Defaults::of(&Args::default())
 }
 
-fn given(settings: &[(&str, &str)]) -> Given {
+fn given(settings: &[(&str, &str)]) -> ConfigOverrides {
     settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
@@ -26,15 +24,8 @@ fn settings(given: &[(&str, &str)]) -> Settings {
 }
 
 /// A batch of one record, whose timestamp is so much later than now.
-fn batch(value: &[u8], later: i64) -> Batch {
-    let header = BatchHeader::new(Timestamp::from_millis(NOW + later));
-    Batch::of_coordinator(header, [(&b"key"[..], Some(value))].into_iter()).unwrap()
-}
-
-/// What becomes of such a batch in a topic with these settings.
-fn admit(given: &[(&str, &str)], batch: Batch) -> Result<Batch, ErrorCode> {
-    let admitted = settings(given).intake.admit(batch, Timestamp::from_millis(NOW));
-    admitted.map_err(|refusal| refusal.code)
+fn batch(value: &[u8], later: i64) -> Vec<u8> {
+    one_record(NOW.saturating_add(later), value)
 }
 
 #[test]
@@ -167,16 +158,16 @@ fn a_topic_says_where_each_value_is_from() {
 
 #[test]
 fn records_go_as_the_policy_says() {
-    let rules = settings(&[]).rules;
+    let rules = settings(&[]).log;
     assert!(rules.retention_ms.is_none() && rules.retention_bytes.is_none() && rules.may_delete);
     assert!(rules.compaction.is_none());
 
     let limits = [("retention.ms", "10"), ("retention.bytes", "100")];
-    let rules = settings(&limits).rules;
+    let rules = settings(&limits).log;
     assert_eq!((rules.retention_ms, rules.retention_bytes), (Some(10), Some(100 + (1 << 20))));
 
     let compact = [limits[0], limits[1], ("cleanup.policy", "compact")];
-    let rules = settings(&compact).rules;
+    let rules = settings(&compact).log;
     assert!(rules.retention_ms.is_none() && rules.retention_bytes.is_none() && !rules.may_delete);
     assert!(rules.compaction.is_some());
 
@@ -190,7 +181,7 @@ fn records_go_as_the_policy_says() {
         ("segment.ms", "1000"),
         ("segment.bytes", "2097152"),
     ];
-    let rules = settings(&both).rules;
+    let rules = settings(&both).log;
     let compaction = rules.compaction.unwrap();
     assert!(rules.retention_ms == Some(10) && rules.may_delete);
     assert_eq!((compaction.min_lag_ms, compaction.max_lag_ms), (3, 4));
@@ -203,7 +194,7 @@ fn records_go_as_the_policy_says() {
 fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
     let defaults = Defaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [GROUPS, TRANSACTIONS] {
-        let rules = Settings::new(&defaults, of_internal(name)).unwrap().rules;
+        let rules = Settings::new(&defaults, of_internal(name)).unwrap().log;
         assert!(rules.compaction.is_some() && rules.retention_bytes.is_none(), "{name}");
     }
     assert!(of_internal("other").is_empty());
@@ -212,7 +203,7 @@ fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
 #[test]
 fn a_batch_has_the_size_that_the_topic_allows() {
     let batch = batch(&[0; 100], 0);
-    let size = batch.bytes().len();
+    let size = batch.len();
     let limit = |bytes: usize| admit(&[("max.message.bytes", &bytes.to_string())], batch.clone());
     assert!(limit(size).is_ok());
     assert_eq!(limit(size - 1).unwrap_err(), ErrorCode::MessageTooLarge);
@@ -222,7 +213,7 @@ fn a_batch_has_the_size_that_the_topic_allows() {
 fn a_record_may_not_hide_its_size_in_its_compression() {
     let large = batch(&[0; 10_000], 0);
     let small = admit(&[("compression.type", "gzip")], large.clone()).unwrap();
-    assert!(small.bytes().len() < 1_000);
+    assert!(small.len() < 1_000);
     let limit = [("max.decompressed.message.bytes", "9999")];
     assert_eq!(admit(&limit, small).unwrap_err(), ErrorCode::InvalidRecord);
     assert!(admit(&limit, large).is_ok());
@@ -235,19 +226,22 @@ fn timestamps_are_the_producers_or_the_brokers() {
     for (later, is_taken) in [(-11, false), (-10, true), (20, true), (21, false)] {
         let admitted = admit(&limits, batch(b"v", later));
         assert_eq!(admitted.is_ok(), is_taken, "{later}");
-        assert!(admitted.is_ok_and(|it| it.append_time().is_none()) == is_taken);
+        assert!(
+            admitted.is_ok_and(|it| header(&it).timestamp_type == TimestampType::CreateTime)
+                == is_taken
+        );
     }
     let append_time = [limits[0], limits[1], ("message.timestamp.type", "LogAppendTime")];
     let admitted = admit(&append_time, batch(b"v", 1_000)).unwrap();
-    assert_eq!(admitted.append_time(), Some(NOW));
-    assert_eq!(admitted.header.timestamp_type, TimestampType::LogAppendTime);
+    assert_eq!(header(&admitted).max_timestamp, NOW);
+    assert_eq!(header(&admitted).timestamp_type, TimestampType::LogAppendTime);
 }
 
 #[test]
 fn a_compacted_topic_takes_no_record_without_a_key() {
     let compacts = [("cleanup.policy", "compact")];
     assert!(admit(&compacts, batch(b"v", 0)).is_ok());
-    let without_key = Batch::parse(&client::batch(&[NOW], 1).unwrap(), 12).unwrap();
+    let without_key = client::batch(&[NOW.as_millis()], 1).unwrap();
     assert!(admit(&[], without_key.clone()).is_ok());
     assert_eq!(admit(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
 }
@@ -256,8 +250,9 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
 #[test]
 fn a_false_latest_timestamp_is_put_right() {
     let mut sent = batch(b"v", 0);
-    sent.rewrite(|bytes| fields::MAX_TIMESTAMP.set(bytes, (NOW + 5).to_be_bytes())).unwrap();
-    assert_eq!(admit(&[], sent).unwrap().header.max_timestamp.as_millis(), NOW);
+    fields::MAX_TIMESTAMP.set(&mut sent, (NOW.as_millis() + 5).to_be_bytes());
+    fields::seal(&mut sent);
+    assert_eq!(header(&admit(&[], sent).unwrap()).max_timestamp, NOW);
 }
 
 #[test]
@@ -271,12 +266,12 @@ fn records_are_compressed_as_the_topic_says() {
     ] {
         let sent = batch(&[7; 5_000], 0);
         let stored = admit(&[("compression.type", name)], sent.clone()).unwrap();
-        assert_eq!(stored.header.compression, expected);
+        assert_eq!(header(&stored).compression, expected);
         // Another topic undoes it.
         let back = admit(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
-        assert_eq!(back.bytes(), sent.bytes(), "{name}");
+        assert_eq!(back, sent, "{name}");
         let kept = admit(&[("compression.type", "producer")], stored).unwrap();
-        assert_eq!(kept.header.compression, expected);
+        assert_eq!(header(&kept).compression, expected);
     }
 }
 
@@ -300,4 +295,21 @@ fn one_setting_is_changed_at_a_time() {
             format!("Can't {operation} to key retention.ms because its type is not LIST.");
         assert_eq!(apply(change, "retention.ms"), Err(expected));
     }
+}
+
+#[test]
+fn static_configs_are_the_defaults_of_topics() {
+    let value = |configs: &[&str], name: &str| {
+        let config = configs.iter().map(|it| super::statics::parse(it).unwrap()).collect();
+        let defaults = Defaults::of(&Args { config, ..Args::default() });
+        defaults.value(find(name).unwrap())
+    };
+    let own = |value: &str| (value.to_owned(), Source::Broker);
+    let (hours, ms) = ("log.retention.hours=2", "log.retention.ms= 5");
+    assert_eq!(value(&[hours], "retention.ms"), own("7200000"));
+    assert_eq!(value(&[ms, hours], "retention.ms"), own("5"));
+    assert_eq!(value(&["log.retention.minutes=-1", hours], "retention.ms"), own("-1"));
+    assert_eq!(value(&["message.max.bytes=9"], "max.message.bytes"), own("9"));
+    let ignored = value(&["log.preallocate=true"], "preallocate");
+    assert_eq!(ignored, ("false".to_owned(), Source::Default));
 }

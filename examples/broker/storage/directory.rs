@@ -4,6 +4,7 @@ use super::disk::{self, about};
 use super::{Journal, Reserve};
 use kafka_coordination::TopicId;
 use serde_json::Value;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -54,7 +55,7 @@ impl DataDir {
     }
 
     /// Where the log of a partition is.
-    pub(super) fn partition(&self, topic: TopicId, partition: usize) -> PathBuf {
+    pub(super) fn partition(&self, topic: TopicId, partition: impl Display) -> PathBuf {
         self.topic(topic).join(partition.to_string())
     }
 
@@ -67,7 +68,8 @@ impl DataDir {
     /// A directory with a segment among the partitions of a topic from `first` on.
     pub(super) fn log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
-        for partition in names.iter().filter_map(|name| name.parse().ok()).filter(|it| *it >= first)
+        for partition in
+            names.iter().filter_map(|name| name.parse().ok()).filter(|it: &usize| *it >= first)
         {
             let directory = self.partition(topic, partition);
             if disk::names(&directory)?.iter().any(|name| name.rsplit('.').next() == Some("log")) {
@@ -79,11 +81,18 @@ impl DataDir {
 
     /// Deletes all logs of a topic.
     pub(super) fn delete_topic(&self, topic: TopicId) -> io::Result<()> {
-        let path = self.topic(topic);
-        disk::if_found(disk::change(|| fs::remove_dir_all(&path))).map(drop).map_err(about(&path))
+        disk::remove_all(&self.topic(topic))
     }
 
-    fn topic(&self, topic: TopicId) -> PathBuf {
+    pub(super) fn delete_topic_if_empty(&self, topic: TopicId) {
+        let _has_other_logs = fs::remove_dir(self.topic(topic));
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub(super) fn topic(&self, topic: TopicId) -> PathBuf {
         self.root.join("topics").join(topic.to_string())
     }
 }

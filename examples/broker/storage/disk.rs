@@ -50,7 +50,7 @@ pub(crate) fn touch(path: &Path) -> io::Result<()> {
 }
 
 /// Appends to a file that has `len` valid bytes. After an error it has the same valid bytes; what
-/// may be left behind them is removed by the next append, or by recovery.
+/// may be left after them is removed by the next append, or by recovery.
 pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
     let appended = (|| {
         let mut file = change(|| OpenOptions::new().create(len == 0).append(true).open(path))?;
@@ -90,6 +90,16 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Deletes a file, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     if_found(change(|| fs::remove_file(path))).map(drop).map_err(about(path))
+}
+
+/// Deletes a directory with all that it has, if it exists.
+pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
+    if_found(change(|| fs::remove_dir_all(path))).map(drop).map_err(about(path))
+}
+
+/// Forces a file or a directory to the disk, if it exists.
+pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    if_found(change(|| File::open(path)?.sync_all())).map(drop).map_err(about(path))
 }
 
 /// The bytes of a file, if it exists.

@@ -1,4 +1,4 @@
-//! An append-only file of records: one JSON value a line, behind the checksum of its bytes.
+//! An append-only file of records: one JSON value a line, after the checksum of its bytes.
 //!
 //! A crash can leave the start of a last line, which is dropped. Any other line that does not match
 //! its checksum is damage. What editors do to whitespace, line ends and byte order marks is not.

@@ -1,15 +1,15 @@
-//! What the cluster's metadata log is in Kafka: which topics there are, and which producer ids were given out.
+//! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
 use super::disk::{BLOCK as DISK_BLOCK, damaged};
-use super::{DataDir, Journal, Priority, Reserve};
-use crate::settings::Given;
+use super::{Journal, Priority, Reserve, Store};
+use crate::settings::ConfigOverrides;
 use kafka_coordination::TopicId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
-/// How many producer ids are set aside at once. Those that are left when the process ends are never given out.
+/// How many producer ids are allocated at once. Those left when the process ends are never used.
 const BLOCK: i64 = 1_000;
 
 /// A topic, without its records.
@@ -17,19 +17,19 @@ const BLOCK: i64 = 1_000;
 pub(crate) struct StoredTopic {
     pub(crate) name: String,
     pub(crate) partitions: usize,
-    pub(crate) settings: Given,
+    pub(crate) settings: ConfigOverrides,
 }
 
 /// The metadata as it is stored.
 #[derive(Debug)]
-pub(super) struct Metadata {
+pub(crate) struct Metadata {
     journal: Journal,
     cluster_id: String,
     /// Whether the journal was empty.
     is_new: bool,
     topics: BTreeMap<TopicId, StoredTopic>,
     /// The configs of the groups that have any.
-    groups: BTreeMap<String, Given>,
+    groups: BTreeMap<String, ConfigOverrides>,
     /// Deleted topics whose logs may still be there. No other logs are ever deleted.
     deleted: BTreeSet<TopicId>,
     /// The first producer id that is not set aside.
@@ -39,7 +39,8 @@ pub(super) struct Metadata {
 impl Metadata {
     /// Reads what is stored, and checks that it covers all logs. Changes nothing. A cluster that is
     /// new gets this id.
-    pub(super) fn open(directory: &DataDir, cluster_id: String) -> io::Result<Self> {
+    pub(crate) fn open(store: &Store, cluster_id: String) -> io::Result<Self> {
+        let directory = &store.directory;
         let (journal, records) = directory.journal("metadata")?;
         let path = journal.path().clone();
         let mut metadata = Self {
@@ -66,22 +67,22 @@ impl Metadata {
     }
 
     /// Finishes the deletions that a crash has interrupted, and shortens the journal.
-    pub(super) fn recover(&mut self, directory: &DataDir) -> io::Result<()> {
-        self.deleted.retain(|id| directory.delete_topic(*id).is_err());
+    pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
+        self.deleted.retain(|id| store.delete_logs(*id).is_err());
         // Only the id of a new cluster is not stored yet. A full disk can still be read.
         self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
     }
 
-    pub(super) fn cluster_id(&self) -> &str {
+    pub(crate) fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, &StoredTopic)> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (TopicId, &StoredTopic)> {
         self.topics.iter().map(|(id, topic)| (*id, topic))
     }
 
     /// Stores a topic, or how many partitions and which settings it has from now on.
-    pub(super) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
+    pub(crate) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
         self.deleted.remove(&id);
@@ -90,7 +91,7 @@ impl Metadata {
     }
 
     /// Stores that a topic is no more. Its logs are to be deleted next.
-    pub(super) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
+    pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
         reserve
             .write(Priority::Release, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
         self.topics.remove(&id);
@@ -99,24 +100,30 @@ impl Metadata {
         Ok(())
     }
 
-    /// Notes that the logs of a deleted topic are gone.
-    pub(super) fn logs_deleted(&mut self, id: TopicId) {
-        self.deleted.remove(&id);
+    /// Forgets a deleted topic if its logs are gone. Otherwise the next start deletes them.
+    pub(crate) fn finish_deletion(&mut self, id: TopicId, store: &Store) {
+        if store.delete_logs(id).is_ok() {
+            self.deleted.remove(&id);
+        }
     }
 
-    pub(super) const fn group_configs(&self) -> &BTreeMap<String, Given> {
+    pub(crate) const fn group_configs(&self) -> &BTreeMap<String, ConfigOverrides> {
         &self.groups
     }
 
     /// Stores all configs of a group, which may be none.
-    pub(super) fn put_group_configs(&mut self, group_id: &str, configs: &Given) -> io::Result<()> {
+    pub(crate) fn put_group_configs(
+        &mut self,
+        group_id: &str,
+        configs: &ConfigOverrides,
+    ) -> io::Result<()> {
         self.journal.append(&group_record(group_id, configs))?;
         self.set_group_configs(group_id, configs.clone());
         self.shorten();
         Ok(())
     }
 
-    fn set_group_configs(&mut self, group_id: &str, configs: Given) {
+    fn set_group_configs(&mut self, group_id: &str, configs: ConfigOverrides) {
         if configs.is_empty() {
             self.groups.remove(group_id);
         } else {
@@ -125,7 +132,7 @@ impl Metadata {
     }
 
     /// Sets producer ids aside that were never given out.
-    pub(super) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
+    pub(crate) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
         let first = self.producer_ids;
         self.journal.append(&producer_ids_record(first + BLOCK))?;
         self.producer_ids = first + BLOCK;
@@ -158,7 +165,7 @@ impl Metadata {
             let topic = StoredTopic {
                 name: record.get("name")?.as_str()?.to_owned(),
                 partitions: record.get("partitions")?.as_u64()?.try_into().ok()?,
-                settings: record.get("settings").map_or(Some(Given::new()), settings)?,
+                settings: record.get("settings").map_or(Some(ConfigOverrides::new()), settings)?,
             };
             let id = id.as_str()?.parse().ok()?;
             self.topics.insert(id, topic);
@@ -183,11 +190,11 @@ fn topic_record(id: TopicId, topic: &StoredTopic) -> Value {
     record
 }
 
-fn group_record(group_id: &str, configs: &Given) -> Value {
+fn group_record(group_id: &str, configs: &ConfigOverrides) -> Value {
     json!({ "group": group_id, "settings": configs })
 }
 
-fn settings(record: &Value) -> Option<Given> {
+fn settings(record: &Value) -> Option<ConfigOverrides> {
     let value = |value: &Value| value.as_str().map(str::to_owned);
     record.as_object()?.iter().map(|(name, given)| Some((name.clone(), value(given)?))).collect()
 }

@@ -1,141 +1,132 @@
-//! What outlives the process: files below `--data-dir`.
+//! The files below `--data-dir`.
 //!
 //! ```text
-//! lock                                  held by the broker that runs
-//! metadata.journal                      the cluster's id, topics, configs of groups, and producer ids that were given out
-//! reserve                               disk space for deleting and ending
-//! topics/ID/PARTITION/                  a log, in files with Kafka's names and bytes:
-//!   00000000000000000000.log              record batches from that offset on
-//!   00000000000000000000.txnindex         aborted transactions whose markers are among them
-//!   00000000000000000100.snapshot         the producers, as of that offset
-//!   start                                 the offset at which the log begins, if a client has deleted records
-//!   *.exists, *.start                     empty; show that no segment is missing, and that `start` is right
+//! lock                              held by the broker that runs
+//! metadata.journal                  of a single node: cluster id, topics, configs, producer ids
+//! replication-offset-checkpoint     in a cluster: the high watermarks
+//! reserve                           disk space for deleting records and ending transactions
+//! topology-descriptions/N               on a single node, the topology description of a streams group
+//! topics/ID/PARTITION/              a log, in files with Kafka's names and bytes:
+//!   00000000000000000000.log          record batches from that offset on
+//!   00000000000000000000.txnindex     aborted transactions whose markers are among them
+//!   00000000000000000100.snapshot     the producers, as of that offset
+//!   leader-epoch-checkpoint           in a cluster: where each leader epoch starts
+//!   start                             the log start offset, after `DeleteRecords`
+//!   *.exists, *.start                 empty; show that no segment is missing and `start` is right
 //! ```
 //!
-//! The directory of a topic has its id for a name, because names return. Every change is in the operating system's hands
-//! before it is answered, so that it outlives the process; a power failure is another matter, for nothing is forced to
-//! the disk. So a write takes microseconds, and is made where it is due, under the lock of what it changes.
+//! A topic's directory is named by its id, because names are reused. Every change is written before
+//! it is acknowledged, so it survives the process. Only the shutdown of a member of a cluster
+//! forces files to the disk. So a write takes microseconds, and is made under the lock of what it
+//! changes.
 
 mod directory;
 pub(crate) mod disk;
+mod identity;
 mod journal;
 mod metadata;
 mod reserve;
 #[cfg(test)]
 mod tests;
 
-use crate::broker::lock;
-use crate::log::{Log, LogConfig};
-use crate::settings::{Defaults, Given, Settings};
-use crate::stats::Recovery;
-use crate::topics::{Topic, Topics};
 use directory::DataDir;
+pub(crate) use identity::{Identity, check_mode};
 use journal::Journal;
-use kafka_coordination::{Timestamp, TopicId, TopicName};
-use metadata::Metadata;
-pub(crate) use metadata::StoredTopic;
+use kafka_coordination::partition::checkpoint::{HIGH_WATERMARK_FILE, decode_offsets};
+use kafka_coordination::{TopicId, TopicIdPartition, TopicPartition};
+pub(crate) use metadata::{Metadata, StoredTopic};
 pub(crate) use reserve::{Priority, Reserve};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
-use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tracing::warn;
 
 /// The journal of transactions before `__transaction_state`.
 const OLD_TRANSACTIONS: &str = "transactions";
+
+/// The extensions of a log's directory while it is deleted, and once it is no replica any more.
+const DELETED: &str = "deleted";
+const STRAY: &str = "stray";
 
 /// Everything that is stored.
 #[derive(Debug)]
 pub(crate) struct Store {
     directory: DataDir,
-    metadata: Mutex<Metadata>,
     pub(crate) reserve: Arc<Reserve>,
 }
 
 impl Store {
-    /// Opens the store, of which no other process may be using the directory. A cluster that is new gets this id.
-    pub(crate) fn open(root: &Path, cluster_id: String) -> io::Result<Self> {
+    /// Opens and locks the data directory.
+    pub(crate) fn open(root: &Path) -> io::Result<Self> {
         let directory = DataDir::open(root)?;
-        let metadata = Mutex::new(Metadata::open(&directory, cluster_id)?);
         let reserve = Arc::new(directory.reserve()?);
-        Ok(Self { directory, metadata, reserve })
+        Ok(Self { directory, reserve })
     }
 
-    pub(crate) fn cluster_id(&self) -> String {
-        lock(&self.metadata).cluster_id().to_owned()
+    /// The directory of a partition's log.
+    pub(crate) fn log_directory(&self, id: TopicIdPartition) -> PathBuf {
+        self.directory.partition(id.topic_id, id.partition)
     }
 
-    /// All topics with their logs, as they were. No file is changed unless all logs are valid.
-    pub(crate) fn restore(
-        &self,
-        defaults: &Defaults,
-        config: impl Fn(&str, &Settings) -> LogConfig,
-        recovery: &Recovery,
-        now: Timestamp,
-    ) -> io::Result<Topics> {
-        let mut metadata = lock(&self.metadata);
-        let mut verified = Vec::new();
-        for (id, StoredTopic { name, partitions, settings }) in metadata.topics() {
-            let settings = Settings::restore(defaults, settings.clone());
-            let config = config(name, &settings);
-            // Boxed, so that each is freed as its log is made.
-            let verify = |it| Log::verify(&config, self.directory.partition(id, it)).map(Box::new);
-            let logs = (0..*partitions).map(verify).collect::<io::Result<Vec<_>>>()?;
-            let (name, settings) = (TopicName::from(name.as_str()), Arc::new(settings));
-            verified.push((Topic { id, name, settings, logs: Vec::new() }, logs));
+    /// Deletes a partition's log. It is renamed first, so that a crash leaves no part of it.
+    pub(crate) fn delete_log(&self, id: TopicIdPartition) -> io::Result<()> {
+        let directory = self.log_directory(id);
+        let deleted = disk::with_suffix(&directory, DELETED);
+        disk::remove_all(&deleted)?;
+        if disk::if_found(disk::rename(&directory, &deleted))?.is_some() {
+            disk::remove_all(&deleted)?;
+            self.directory.delete_topic_if_empty(id.topic_id);
         }
-        metadata.recover(&self.directory)?;
-        let mut topics = Topics::new(now);
-        for (mut topic, logs) in verified {
-            for log in logs {
-                let (log, recovered) = log.recover(now)?;
-                recovery.add(recovered);
-                topic.logs.push(Arc::new(Mutex::new(log)));
-            }
-            let name = topic.name.clone();
-            let put = topics.put(topic);
-            put.map_err(|error| io::Error::other(format!("topic {name}: {}", error.name())))?;
-        }
-        Ok(topics)
-    }
-
-    /// Opens the log of a new partition.
-    pub(crate) fn new_log(
-        &self,
-        topic: TopicId,
-        partition: usize,
-        config: &LogConfig,
-        now: Timestamp,
-    ) -> io::Result<Log> {
-        Log::open(config, self.directory.partition(topic, partition), now).map(|(log, _)| log)
-    }
-
-    /// Stores a topic, or how many partitions and which settings it has from now on.
-    pub(crate) fn put_topic(&self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
-        lock(&self.metadata).put_topic(id, topic)
-    }
-
-    /// The configs of the groups that have any.
-    pub(crate) fn group_configs(&self) -> BTreeMap<String, Given> {
-        lock(&self.metadata).group_configs().clone()
-    }
-
-    /// Stores all configs of a group, which may be none.
-    pub(crate) fn put_group_configs(&self, group_id: &str, configs: &Given) -> io::Result<()> {
-        lock(&self.metadata).put_group_configs(group_id, configs)
-    }
-
-    /// Stores that a topic is no more.
-    pub(crate) fn forget_topic(&self, id: TopicId) -> io::Result<()> {
-        lock(&self.metadata).delete_topic(id, &self.reserve)
-    }
-
-    /// Deletes the logs of a topic that was forgotten. What is left of them goes at the next start.
-    pub(crate) fn delete_logs(&self, id: TopicId) -> io::Result<()> {
-        self.directory.delete_topic(id)?;
-        lock(&self.metadata).logs_deleted(id);
         Ok(())
+    }
+
+    /// Renames the logs that are not this broker's any more, and finishes interrupted deletions.
+    /// As in Kafka such a log is kept, in case the metadata is wrong.
+    pub(crate) fn set_stray_logs_aside(
+        &self,
+        is_stray: impl Fn(TopicIdPartition) -> bool,
+    ) -> io::Result<()> {
+        for topic in self.directory.topics()? {
+            let directory = self.directory.topic(topic);
+            for name in disk::names(&directory)? {
+                let path = directory.join(&name);
+                if path.extension().is_some_and(|extension| extension == DELETED) {
+                    disk::remove_all(&path)?;
+                } else if name.parse().is_ok_and(|it| is_stray(TopicIdPartition::new(topic, it))) {
+                    let stray = disk::with_suffix(&path, STRAY);
+                    disk::remove_all(&stray)?;
+                    disk::rename(&path, &stray)?;
+                    warn!("{} is no replica of this broker, and may be deleted", stray.display());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The content of the checkpoint. Without a valid one, high watermarks start at the log start.
+    pub(crate) fn read_high_watermarks(&self) -> io::Result<BTreeMap<TopicPartition, i64>> {
+        let path = self.directory.root().join(HIGH_WATERMARK_FILE);
+        let bytes = disk::read(&path)?.unwrap_or_default();
+        let offsets = decode_offsets(&String::from_utf8_lossy(&bytes));
+        Ok(offsets.inspect_err(|error| warn!("{}: {error}", path.display())).unwrap_or_default())
+    }
+
+    pub(crate) fn write_high_watermarks(&self, text: &str) -> io::Result<()> {
+        let path = self.directory.root().join(HIGH_WATERMARK_FILE);
+        self.reserve.write(Priority::Release, text.len(), || disk::replace(&path, text.as_bytes()))
+    }
+
+    /// Forces the checkpoint and the names in the data directory to the disk.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let root = self.directory.root();
+        disk::sync(&root.join(HIGH_WATERMARK_FILE)).and_then(|()| disk::sync(root))
+    }
+
+    /// Deletes all logs of a topic.
+    pub(crate) fn delete_logs(&self, id: TopicId) -> io::Result<()> {
+        self.directory.delete_topic(id)
     }
 
     /// The transactions that version 0.1.0 kept in a journal of their own, if it is still there.
@@ -146,10 +137,5 @@ impl Store {
     /// Deletes that journal.
     pub(crate) fn delete_old_transactions(&self) -> io::Result<()> {
         self.directory.delete_journal(OLD_TRANSACTIONS)
-    }
-
-    /// Producer ids that were never given out.
-    pub(crate) fn take_producer_ids(&self) -> io::Result<Range<i64>> {
-        lock(&self.metadata).take_producer_ids()
     }
 }

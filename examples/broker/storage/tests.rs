@@ -102,7 +102,7 @@ fn what_editors_do_to_whitespace_loses_no_line() {
 }
 
 #[test]
-fn a_rewritten_journal_holds_what_it_was_told_and_goes_on() {
+fn a_rewritten_journal_has_its_new_records_and_takes_more() {
     let place = Place::new("rewritten");
     let (mut journal, _) = place.open().unwrap();
     for number in 0..30_000 {

@@ -1,4 +1,4 @@
-//! Whether what was acknowledged is there, once and in order.
+//! Checks that each acknowledged record is in the log, once and in order.
 
 use super::writer::Log;
 use crate::client::{Client, Failure};
@@ -58,7 +58,7 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
     let request = FetchRequest::default().with_max_bytes(FETCH).with_topics(vec![topic]);
     let response = client.call(VERSION, &request).await?;
     let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-    let partition = partitions.next().ok_or("no partition was answered")?;
+    let partition = partitions.next().ok_or("the response has no partition")?;
     match partition.error_code {
         0 => Ok(partition),
         code => Err(format!("error {code}").into()),
@@ -101,16 +101,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_doubled_or_moved_is_found() {
+    fn lost_duplicated_and_reordered_records_are_found() {
         assert!(passes(&["run/1", "run/2", "run/4"]));
         assert!(passes(&["run/0", "run/1", "other/1", "run/2", "run/3", "run/4", "run/9"]));
         assert!(!passes(&["run/1", "run/4"]), "lost");
         assert!(!passes(&["run/1", "run/2"]), "lost at the end");
         assert!(!passes(&["run/1", "run/2", "run/2", "run/4"]), "doubled");
         assert!(!passes(&["run/1", "run/4", "run/2"]), "moved");
-        assert!(
-            !passes(&["run/1", "run/2", "run/4", "run/3"]),
-            "one whose answer did not come, moved"
-        );
+        assert!(!passes(&["run/1", "run/2", "run/4", "run/3"]), "one without a response, moved");
     }
 }

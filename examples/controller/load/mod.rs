@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use writer::{Log, Run};
 
-/// Writers at work at a time: each waits for one response at a time.
+/// Concurrent writers, each with one request in flight.
 pub(crate) const WRITERS: usize = 4;
 
 /// How long nothing may be acknowledged before the run fails.
@@ -21,11 +21,11 @@ const STALLED: Duration = Duration::from_secs(30);
 /// How long the nodes may take to catch up at the end.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// The version of `DescribeCluster` and the type of endpoint by which controllers are asked.
+/// The version of `DescribeCluster`, and the endpoint type of controllers.
 const DESCRIBE_CLUSTER: i16 = 1;
 const CONTROLLER: i8 = 2;
 
-/// Appends so many records and checks them. Whether all is well.
+/// Appends the records and checks them. Returns whether the check has passed.
 pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, Failure> {
     let nodes: Vec<Address> = nodes.iter().map(|(_, address)| address.clone()).collect();
     let start = Instant::now();
@@ -61,8 +61,8 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     }
 }
 
-/// Looks for what was acknowledged on every node, until it is there or so much time is over. Gives
-/// how many records of the run there are.
+/// Waits until every node has all acknowledged records, or the timeout elapses. Returns the number
+/// of records of the run.
 pub(crate) async fn check_nodes(
     nodes: &[Address],
     logs: &[Log],

@@ -1,5 +1,5 @@
-//! Writers of numbered records. A number is never sent twice: what became of a record whose
-//! response did not come is not known, but it must not be there twice either.
+//! Writers of numbered records. A number is never sent twice, so a record without a response may be
+//! missing but must not be duplicated.
 
 use super::leader;
 use crate::client::{Client, Failure};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// The version of `Produce` that is spoken.
+/// The version of `Produce` that is sent.
 const VERSION: i16 = 12;
 
 /// How many records an append has.
@@ -26,26 +26,26 @@ const BATCH: u64 = 20;
 /// How long a writer waits before it looks for a leader again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What a writer has seen acknowledged.
+/// The acknowledged records of a writer.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
-    /// What its records begin with.
+    /// The prefix of its records.
     pub(crate) prefix: String,
     /// The numbers, ascending.
     pub(crate) acknowledged: Vec<u64>,
 }
 
-/// Writers at work.
+/// Running writers.
 #[derive(Debug)]
 pub(crate) struct Run {
     shared: Arc<Shared>,
     writers: Vec<JoinHandle<Log>>,
 }
 
-/// What writers have in common.
+/// The state that writers share.
 #[derive(Debug)]
 struct Shared {
-    /// Whom to ask for the leader.
+    /// The bootstrap servers.
     nodes: Mutex<Vec<Address>>,
     is_over: AtomicBool,
     acknowledged: AtomicU64,
@@ -72,12 +72,12 @@ impl Run {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Ask these nodes for the leader from now on.
+    /// Replaces the bootstrap servers.
     pub(crate) fn ask(&self, nodes: Vec<Address>) {
         *self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
-    /// Ends the run; what was acknowledged.
+    /// Ends the run. Returns the acknowledged records.
     pub(crate) async fn stop(self) -> Vec<Log> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         let mut logs = Vec::new();
@@ -116,7 +116,7 @@ async fn append(
         client
     } else {
         let nodes = shared.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (_, leader) = leader(&nodes).await.ok_or("nobody leads")?;
+        let (_, leader) = leader(&nodes).await.ok_or("there is no leader")?;
         connection.insert(Client::connect(&leader).await?)
     };
     let mut batch = Vec::new();

@@ -1,9 +1,9 @@
 //! The state machine that the log feeds: it keeps every record, in order.
 //!
-//! One of use keeps what the records amount to. This one lets tests see that no record was lost,
-//! doubled or moved. A snapshot of it is all records: right for what `--load` writes, but not for
-//! the metadata of a cluster, whose transactions have no place in a snapshot. So a node that has
-//! Kafka's controllers for peers is to make none.
+//! A real state machine keeps the result of the records. This one lets tests see that no record was
+//! lost, duplicated or reordered. Its snapshot is all records, which is right for what `--load`
+//! writes but not for a cluster's metadata, whose transactions do not belong in a snapshot. So a
+//! node whose peers are Kafka's controllers must not take snapshots.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ const BATCH: usize = 1_000;
 /// Bytes of records in one batch of a snapshot, the last record not counted.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// What the log amounts to, up to an offset.
+/// The state after applying the log up to an offset.
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     next_offset: i64,
@@ -41,7 +41,7 @@ impl Machine {
         &self.records
     }
 
-    /// Takes in a committed batch of the log, and skips one that it has.
+    /// Applies a committed batch of the log, unless it was applied before.
     pub(crate) fn apply(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.base_offset >= self.next_offset {
             self.take(batch)?;
@@ -60,7 +60,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Control records are the replica's business alone.
+    /// Control records concern only the replica.
     fn take(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.control_records.is_none() {
             for record in RecordBatch::read(batch.bytes)?.records()? {
@@ -70,7 +70,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The bytes of a snapshot that ends where the machine is.
+    /// The bytes of a snapshot that ends where the state machine is.
     pub(crate) fn snapshot(
         &self,
         header: &SnapshotHeader,

@@ -1,4 +1,4 @@
-//! What the state machine takes in and gives away.
+//! Applying batches, and taking and loading snapshots.
 
 use super::{BATCH, BATCH_BYTES, Machine};
 use kafka_coordination::Timestamp;
@@ -32,14 +32,14 @@ fn fed(records: &[Vec<u8>]) -> Machine {
 }
 
 #[test]
-fn control_records_are_passed_over() {
+fn control_records_are_skipped() {
     let machine = fed(&[b"one".to_vec(), b"two".to_vec()]);
     assert_eq!(machine.records(), ["one", "two"]);
     assert_eq!(machine.next_offset(), 3);
 }
 
 #[test]
-fn a_batch_that_comes_again_is_passed_over() {
+fn a_repeated_batch_is_skipped() {
     let mut machine = fed(&[b"one".to_vec()]);
     let mut again = Vec::new();
     encode_data_batch(1, 1, NOW, ["one"], &mut again).unwrap();
@@ -48,7 +48,7 @@ fn a_batch_that_comes_again_is_passed_over() {
 }
 
 #[test]
-fn a_snapshot_is_all_that_there_was() {
+fn a_snapshot_restores_all_records() {
     let small = |number: usize| number.to_string().into_bytes();
     let many: Vec<_> = (0..=BATCH * 2).map(small).collect();
     let large = vec![vec![7; BATCH_BYTES + 1], vec![8; 10], vec![9; BATCH_BYTES]];
@@ -63,7 +63,7 @@ fn a_snapshot_is_all_that_there_was() {
 }
 
 #[test]
-fn what_is_no_snapshot_changes_nothing() {
+fn an_invalid_snapshot_changes_nothing() {
     let mut machine = fed(&[b"one".to_vec()]);
     let mut bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();
     for byte in bytes.iter_mut().rev().take(70) {

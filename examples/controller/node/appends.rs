@@ -53,7 +53,7 @@ impl Node {
         }
     }
 
-    /// Has the records of a request written; the offsets of the first and of the last.
+    /// Appends the records of a request. Returns the first and the last offset.
     fn append_records(
         &mut self,
         version: i16,
@@ -105,7 +105,7 @@ impl Appends {
     }
 }
 
-/// The values of the records of a client's batches: what a record of the metadata log is.
+/// The record values of a client's batches. Records of the metadata log have no keys.
 fn values(mut bytes: &[u8]) -> Result<Vec<Bytes>, ErrorCode> {
     let mut values = Vec::new();
     while !bytes.is_empty() {
@@ -131,7 +131,7 @@ fn code(error: ReplicaAppendError) -> ErrorCode {
     match error {
         ReplicaAppendError::Empty => ErrorCode::InvalidRecord,
         ReplicaAppendError::TooLarge { .. } => ErrorCode::RecordListTooLarge,
-        // Not appended, and to be tried again.
+        // Not appended; the client retries.
         ReplicaAppendError::TooManyBatches { .. } => ErrorCode::NotEnoughReplicas,
         _ => ErrorCode::NotLeaderOrFollower,
     }

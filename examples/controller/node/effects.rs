@@ -1,7 +1,7 @@
-//! What the replica asks for, executed.
+//! Executes the replica's effects.
 //!
-//! Each effect has taken effect before the next one is looked at: a vote is on the disk before its
-//! response is on the way.
+//! Each effect is complete before the next one is polled: a vote is on the disk before its response
+//! is sent.
 
 use super::{Failure, Node};
 use crate::say;
@@ -44,8 +44,8 @@ impl Node {
                 say(&format!("no leader in epoch {epoch}"));
             }
             ReplicaEffect::ShutdownCompleted { is_graceful } => self.is_over = Some(is_graceful),
-            // Which epochs there are is read from the batches at the start, and what is committed
-            // is asked of the replica.
+            // The epochs are read from the batches at startup, and the replica tracks the high
+            // watermark.
             ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
             effect => return Err(format!("no such effect: {effect:?}").into()),
         }
@@ -58,7 +58,7 @@ impl Node {
         Ok(self.disk.log.append(&bytes)?)
     }
 
-    /// A snapshot was received. If it is sound and ahead of the log, it takes the log's place.
+    /// A snapshot was received. If it is valid and ahead of the log, it replaces the log.
     fn install(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         let records = self.disk.snapshots.complete_part()?;
         if self.replica.log().is_behind(id) {
@@ -69,9 +69,8 @@ impl Node {
         Ok(())
     }
 
-    /// A snapshot replaces what the state machine has. What is in the bootstrap checkpoint was
-    /// never committed: it is for the first leader's state machine to write it, and the one here
-    /// has nothing to write.
+    /// A snapshot replaces the state. The records of the bootstrap checkpoint were never committed:
+    /// the first leader's state machine has to write them, and this one has none to write.
     fn load(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         if id != OffsetAndEpoch::BOOTSTRAP {
             let bytes = self.disk.snapshots.read(id)?;

@@ -65,7 +65,7 @@ impl Node {
         let (epoch, now) = (self.replica.epoch(), self.clock.monotonic());
         match self.replica.upgrade_kraft_version(epoch, level, mode, now) {
             Ok(_) => Ok(()),
-            // To an administrator it is the controller that he has missed.
+            // An admin client expects `NOT_CONTROLLER`.
             Err(error) if error.code() == ErrorCode::NotLeaderOrFollower => {
                 Err((ErrorCode::NotController, error.to_string()))
             }

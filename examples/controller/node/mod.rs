@@ -1,8 +1,8 @@
-//! The node: a replica and what it is embedded in.
+//! The node: a replica and its host.
 //!
-//! One loop owns everything. It passes an input to the replica, or the time if that is due, and
-//! then executes all that the replica asks for before it looks at the next input. It runs on a
-//! thread of its own, so that the disk blocks no other task.
+//! One loop owns everything. It passes an input or a timeout to the replica, and then executes all
+//! effects before it takes the next input. It runs on a thread of its own, so that the disk blocks
+//! no other task.
 
 mod appends;
 mod describe;
@@ -62,11 +62,11 @@ pub(crate) enum Input {
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) body: Body,
-    /// Takes the bytes of the response.
+    /// Receives the bytes of the response.
     pub(crate) reply: oneshot::Sender<Bytes>,
 }
 
-/// The replica and its world.
+/// The replica with its storage, peers and state machine.
 #[derive(Debug)]
 pub(crate) struct Node {
     replica: Replica,
@@ -80,7 +80,7 @@ pub(crate) struct Node {
     /// Records of the log after which a snapshot is made.
     snapshot_records: u64,
     next_request: u64,
-    /// Requests that the replica owes a response to; a connection waits for at most one.
+    /// Requests that await the replica's response; at most one per connection.
     owed: HashMap<RequestId, Owed>,
     appends: Appends,
     /// The node has shut down, and whether it handed over in time.
@@ -91,7 +91,7 @@ impl Node {
     /// Runs until the node has shut down.
     ///
     /// # Errors
-    /// The disk fails, or the replica can go no further.
+    /// The disk fails, or the replica has a fatal error.
     pub(crate) fn run(mut self, inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         runtime.block_on(self.drive(inputs))
@@ -100,7 +100,7 @@ impl Node {
     async fn drive(&mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
         self.settle()?;
         loop {
-            // First the time, then an input: neither keeps the other from its turn.
+            // First the timeout, then one input, so that neither starves the other.
             let now = self.clock.monotonic();
             if self.replica.next_deadline().is_some_and(|deadline| deadline <= now) {
                 self.replica.handle_timeout(&mut self.random, now);
@@ -121,7 +121,7 @@ impl Node {
         }
     }
 
-    /// Waits until the replica has something to do.
+    /// Waits for the replica's next deadline.
     async fn wait(&self) {
         match self.replica.next_deadline() {
             Some(deadline) => {
@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// Executes what the replica asks for, until it asks for nothing more.
+    /// Executes the replica's effects until there are none.
     fn settle(&mut self) -> Result<(), Failure> {
         while let Some(effect) = self.replica.poll_effect() {
             self.carry_out(effect)?;

@@ -1,7 +1,6 @@
 //! Reads of the state machine, which Kafka's controllers do not serve: `Fetch` by the topic's name.
 //!
-//! Every node serves it, with what its own state machine has: record after record from the offset
-//! on, counted without the control records.
+//! Every node serves it from its own state machine. Offsets do not count control records.
 
 use super::{METADATA_TOPIC, Node};
 use crate::api;

@@ -1,4 +1,4 @@
-//! The replica's responses on their way back, with what they carry read from the disk.
+//! Encodes the replica's responses, with their records read from the disk.
 
 use super::requests::answer;
 use super::{Failure, Node};
@@ -8,11 +8,11 @@ use kafka_coordination::kraft::{ReadRecords, ReadSnapshot, Reply};
 use kafka_coordination::wire::kraft::ReplyTo;
 use tokio::sync::oneshot;
 
-/// Bytes that a response carries at most, but for a single batch: what a request may ask for has no
-/// bound.
+/// The most bytes in a response, unless a single batch is larger. A request's own limit is not
+/// trusted.
 const MAX_READ: usize = 8 << 20;
 
-/// A request that the replica owes a response to.
+/// A request that awaits the replica's response.
 #[derive(Debug)]
 pub(super) struct Owed {
     pub(super) to: ReplyTo,
@@ -23,8 +23,8 @@ impl Node {
     pub(super) fn reply(&mut self, request: RequestId, reply: &Reply) -> Result<(), Failure> {
         let Some(owed) = self.owed.remove(&request) else { return Ok(()) };
         let bytes = match reply {
-            Reply::Fetch(answer) => {
-                let partition = answer.partition.as_ref();
+            Reply::Fetch(response) => {
+                let partition = response.partition.as_ref();
                 match partition.and_then(|partition| partition.body.records) {
                     Some(ReadRecords { from, max_bytes, .. }) => {
                         let limit = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ);
@@ -33,8 +33,8 @@ impl Node {
                     None => Bytes::new(),
                 }
             }
-            Reply::FetchSnapshot(answer) => {
-                let partition = answer.partition.as_ref();
+            Reply::FetchSnapshot(response) => {
+                let partition = response.partition.as_ref();
                 match partition.and_then(|partition| partition.body.bytes) {
                     Some(ReadSnapshot { snapshot, position, length, .. }) => {
                         let position = u64::try_from(position)?;

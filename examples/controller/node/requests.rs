@@ -1,4 +1,4 @@
-//! Requests on their way into the replica.
+//! Passes requests to the replica.
 
 use super::replies::Owed;
 use super::{Node, Request};
@@ -22,7 +22,7 @@ impl Node {
             Body::Quorum(received) => self.take_received(&received, reply),
             Body::Other(to, request) => match &*request {
                 RequestKind::Produce(request) => self.take_append(to, request, reply),
-                request => answer(reply, self.answer_other(&to, request)),
+                request => answer(reply, self.handle_other(&to, request)),
             },
         }
     }
@@ -30,12 +30,12 @@ impl Node {
     fn take_received(&mut self, received: &Received, reply: oneshot::Sender<Bytes>) {
         let to = received.reply_to();
         let listener = self.listener.clone();
-        let Ok(asked) = received.asked(&listener) else {
+        let Ok(requested) = received.asked(&listener) else {
             return answer(reply, to.encode_error(ErrorCode::InvalidRequest));
         };
         let now = self.clock.monotonic();
         let id = RequestId(self.next_request);
-        match asked {
+        match requested {
             Asked::ApiVersions => {
                 return answer(reply, to.encode(&self.api_versions(to.version())));
             }
@@ -76,14 +76,14 @@ impl Node {
             Asked::UpdateVoter(request) => {
                 self.replica.handle_update_voter(id, &request, &mut self.random, now);
             }
-            // A later version of the crate knows of more; this one serves none of it.
+            // Requests that a later version of the crate adds are not served.
             _ => return,
         }
         self.next_request = self.next_request.wrapping_add(1);
         self.owed.insert(id, Owed { to: to.clone(), reply });
     }
 
-    fn answer_other(&mut self, to: &ReplyTo, request: &RequestKind) -> Result<Bytes, WireError> {
+    fn handle_other(&mut self, to: &ReplyTo, request: &RequestKind) -> Result<Bytes, WireError> {
         match request {
             RequestKind::DescribeCluster(request) => {
                 to.encode(&self.describe_cluster(to.version(), request))
@@ -92,16 +92,16 @@ impl Node {
                 to.encode(&self.update_features(to.version(), request))
             }
             RequestKind::Fetch(request) => to.encode(&self.read_machine(request)),
-            // Nothing else is let through.
+            // No other API passes the decoder.
             _ => to.encode_error(ErrorCode::UnsupportedVersion),
         }
     }
 }
 
 /// Passes a response to the waiting connection; without a response the connection is closed.
-pub(super) fn answer(reply: oneshot::Sender<Bytes>, answer: Result<Bytes, WireError>) {
-    if let Ok(answer) = answer {
+pub(super) fn answer(reply: oneshot::Sender<Bytes>, response: Result<Bytes, WireError>) {
+    if let Ok(response) = response {
         // A closed connection needs none.
-        drop(reply.send(answer));
+        drop(reply.send(response));
     }
 }

@@ -1,13 +1,12 @@
-//! When to make a snapshot, and when to delete what it has.
+//! When to take a snapshot, and when to delete the log before it.
 
 use super::{Failure, Node};
 use kafka_coordination::Clock;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 
 impl Node {
-    /// Makes a snapshot of what the state machine has, once there are enough records behind the
-    /// last one. The log keeps what is behind the one before: a follower that is a little behind
-    /// need not take a snapshot.
+    /// Takes a snapshot once there are enough records after the last one. The log is kept from the
+    /// previous snapshot on, so that a follower that is slightly behind need not fetch a snapshot.
     pub(super) fn maybe_snapshot(&mut self) -> Result<(), Failure> {
         let offset = self.machine.next_offset();
         let ids = self.disk.snapshots.ids();

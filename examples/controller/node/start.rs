@@ -20,7 +20,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 impl Node {
-    /// Starts the node that listens at `address`: what becomes of its requests comes by `inputs`.
+    /// Starts the node that listens at `address`. The results of its requests arrive through
+    /// `inputs`.
     ///
     /// # Errors
     /// The command line lacks something, or does not fit what is on the disk, or that cannot be
@@ -117,5 +118,5 @@ fn bootstrap(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Add
     }
     let voters: &VoterSet = storage.control.voters();
     let endpoints = voters.iter().filter_map(|voter| voter.endpoints.get(listener));
-    (2..).zip(endpoints).map(|(place, endpoint)| Address::at(-place, endpoint)).collect()
+    (2..).zip(endpoints).map(|(index, endpoint)| Address::at(-index, endpoint)).collect()
 }

@@ -1,4 +1,4 @@
-//! A connection to a peer: made when it is needed, versions negotiated first, made again after a
+//! A connection to a peer: it connects on demand, negotiates versions first, and reconnects after a
 //! failure.
 
 use super::{BROKEN, Context};
@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The largest response that is accepted: a batch of the log is 8 MiB at most, and a response has
 /// room for one in any case.
-const MAX_ANSWER: usize = 64 << 20;
+const MAX_RESPONSE: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
 const IDLE: Duration = Duration::from_secs(600);
 
-/// How long a connection is left alone after an attempt to make it (Kafka: `reconnect.backoff.ms`).
+/// The time between two attempts to connect (Kafka: `reconnect.backoff.ms`).
 const RECONNECT: Duration = Duration::from_millis(50);
 
 /// Sends requests to a peer and returns their outcomes, until the sender is dropped.
@@ -35,7 +35,7 @@ pub(super) async fn run(
     mut requests: mpsc::Receiver<(Correlation, Request)>,
 ) {
     let next_attempt = Instant::now();
-    let mut connection = Connection { context, peer, open: None, next_attempt, trouble: None };
+    let mut connection = Connection { context, peer, open: None, next_attempt, last_error: None };
     let Some(mut next) = requests.recv().await else { return };
     loop {
         let (correlation, request) = next;
@@ -50,8 +50,8 @@ pub(super) async fn run(
                 timeout(IDLE, requests.recv()).await.ok().flatten()
             }
         };
-        // The replica sends a second request only if it does not wait for the first one's response
-        // any more. The peer might hold that back for long, so the connection goes with it.
+        // The replica sends a second request only after it has abandoned the first. The peer might
+        // delay that response for long, so the connection is closed.
         match newer {
             Some(newer) => next = newer,
             None => return,
@@ -59,15 +59,15 @@ pub(super) async fn run(
     }
 }
 
-/// A connection, or the wish for one.
+/// A connection, which may not be open yet.
 struct Connection {
     context: Arc<Context>,
     peer: Node,
     open: Option<Open>,
-    /// When it may be made.
+    /// The earliest time of the next attempt.
     next_attempt: Instant,
     /// The last error that was reported for it.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 /// A connection that is open.
@@ -85,26 +85,26 @@ impl Connection {
         match timeout(self.context.timeout, self.try_call(open, request)).await {
             Ok(Ok((open, response))) => {
                 self.open = Some(open);
-                self.tell(refusal(&response).map(|error| error.name().to_owned()));
+                self.report(refusal(&response).map(|error| error.name().to_owned()));
                 response
             }
             Ok(Err(error)) => {
-                self.tell(Some(error.to_string()));
+                self.report(Some(error.to_string()));
                 BROKEN
             }
             Err(_) => {
-                self.tell(Some("no answer in time".to_owned()));
+                self.report(Some("the request timed out".to_owned()));
                 BROKEN
             }
         }
     }
 
     /// Reports an error to the operator, once.
-    fn tell(&mut self, trouble: Option<String>) {
-        if trouble != self.trouble {
+    fn report(&mut self, error: Option<String>) {
+        if error != self.last_error {
             let Node { host, port, .. } = &self.peer;
-            say(&format!("{host}:{port}: {}", trouble.as_deref().unwrap_or("answers again")));
-            self.trouble = trouble;
+            say(&format!("{host}:{port}: {}", error.as_deref().unwrap_or("reachable again")));
+            self.last_error = error;
         }
     }
 
@@ -122,8 +122,8 @@ impl Connection {
             Ok(sent) => sent,
             Err(error) => return Ok((open, Response::Failed(error))),
         };
-        let answer = open.exchange(&bytes).await?;
-        let response = decode_answer(sent, answer, &self.context.listener)?;
+        let result = open.exchange(&bytes).await?;
+        let response = decode_answer(sent, result, &self.context.listener)?;
         Ok((open, response))
     }
 
@@ -137,8 +137,8 @@ impl Connection {
         for _ in 0..2 {
             let sent = open.encode(&self.context, &Request::ApiVersions);
             let (sent, bytes) = sent.map_err(ErrorCode::name)?;
-            let answer = open.exchange(&bytes).await?;
-            let (error, versions) = PeerVersions::decode(sent, answer)?;
+            let response = open.exchange(&bytes).await?;
+            let (error, versions) = PeerVersions::decode(sent, response)?;
             open.versions = versions;
             match error {
                 ErrorCode::None => return Ok(open),
@@ -146,11 +146,11 @@ impl Connection {
                 error => return Err(error.name().into()),
             }
         }
-        Err("the peer does not say what it understands".into())
+        Err("the peer reports no API versions".into())
     }
 }
 
-/// Why a peer does not even look at a request: it is of another cluster, for one.
+/// The top-level error of a peer's response, such as a wrong cluster id.
 fn refusal(response: &Response) -> Option<ErrorCode> {
     let (Response::Failed(error)
     | Response::Vote(Answer { error, .. })
@@ -178,7 +178,7 @@ impl Open {
 
     async fn exchange(&mut self, bytes: &[u8]) -> Result<Bytes, Failure> {
         frame::write(&mut self.stream, bytes).await?;
-        let answer = frame::read(&mut self.stream, MAX_ANSWER).await?;
-        Ok(answer.ok_or("the peer has hung up")?)
+        let response = frame::read(&mut self.stream, MAX_RESPONSE).await?;
+        Ok(response.ok_or("the peer has hung up")?)
     }
 }

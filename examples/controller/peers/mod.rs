@@ -1,5 +1,4 @@
-//! Other nodes, as this one talks to them: a connection each, on which one request waits for its
-//! response.
+//! Connections to other nodes: one for each, with one request in flight.
 
 mod connection;
 
@@ -23,7 +22,7 @@ const MAX_PEERS: usize = 100;
 /// out.
 const REQUESTS: usize = 4;
 
-/// What all connections have in common.
+/// The state that all connections share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) cluster_id: String,
@@ -31,11 +30,11 @@ pub(crate) struct Context {
     pub(crate) listener: ListenerName,
     /// How long connecting may take, and a response.
     pub(crate) timeout: Duration,
-    /// Takes what becomes of requests.
+    /// Receives the results of requests.
     pub(crate) inputs: mpsc::Sender<Input>,
 }
 
-/// The peers that were talked to.
+/// The peers that have a connection task.
 #[derive(Debug)]
 pub(crate) struct Peers {
     context: Arc<Context>,
@@ -43,7 +42,7 @@ pub(crate) struct Peers {
     connections: BTreeMap<i32, Peer>,
 }
 
-/// A peer and the way to the task that has its connection.
+/// A peer, and the channel to its connection task.
 #[derive(Debug)]
 struct Peer {
     node: Node,
@@ -56,7 +55,7 @@ impl Peers {
         Self { context: Arc::new(context), runtime, connections: BTreeMap::new() }
     }
 
-    /// Sends a request, without waiting. What becomes of it comes as an [`Input::Response`].
+    /// Sends a request without waiting. Its result arrives as an [`Input::Response`].
     pub(crate) fn send(&mut self, correlation: Correlation, to: &Node, request: Request) {
         let peer = self.connections.get(&to.id).filter(|peer| peer.node == *to);
         let sent = match peer {
@@ -73,7 +72,7 @@ impl Peers {
     /// Starts a task for a connection to this peer, in place of any other.
     fn connect(&mut self, to: &Node) -> &mpsc::Sender<(Correlation, Request)> {
         if self.connections.len() >= MAX_PEERS {
-            // The one that is needed is made again.
+            // A connection that is still needed is reopened on demand.
             self.connections.clear();
         }
         let (requests, received) = mpsc::channel(REQUESTS);

@@ -16,10 +16,10 @@ use std::process::{Child, Command, Stdio};
 
 const CLUSTER_ID: &str = "ZzZzZzZzZzZzZzZzZzZzZg";
 
-/// Nodes that there are, or may be.
+/// The maximum number of nodes.
 const NODES: [i32; 5] = [1, 2, 3, 4, 5];
 
-/// The nodes. They end with this value.
+/// The nodes. They are killed when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Cluster {
     directory: PathBuf,
@@ -34,13 +34,13 @@ struct Node {
 }
 
 impl Cluster {
-    /// No node yet, but places for them.
+    /// Reserves addresses and directories, and starts no node yet.
     pub(super) fn new() -> Result<Self, Failure> {
         let mut random = HostRandom::new();
         let name = format!("kafka-coordination-controller-{}", std::process::id());
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory)?;
-        // All at a time, so that they differ; each is free again for its node.
+        // All ports are bound at once, so that they differ, and then released for their nodes.
         let listeners = NODES.map(|_| TcpListener::bind(("127.0.0.1", 0)));
         let mut nodes = BTreeMap::new();
         for (id, listener) in NODES.into_iter().zip(listeners) {
@@ -60,11 +60,11 @@ impl Cluster {
         for node in self.nodes.values_mut() {
             node.end();
         }
-        // What is left of it is no failure.
+        // A failed cleanup does not fail the test.
         drop(fs::remove_dir_all(&self.directory));
     }
 
-    /// Where the nodes are that run.
+    /// The addresses of the running nodes.
     pub(super) fn addresses(&self) -> Vec<Address> {
         let running = self.nodes.values().filter(|node| node.process.is_some());
         running.map(|node| node.address.clone()).collect()
@@ -113,7 +113,7 @@ impl Cluster {
         servers.join(",")
     }
 
-    /// Starts a node again, which finds on its disk what it has to know.
+    /// Restarts a node from its disk.
     pub(super) fn restart(&mut self, id: i32) -> Result<(), Failure> {
         self.start(id, &[])
     }
@@ -144,13 +144,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Holds a node as it is, or lets it continue.
+    /// Suspends or resumes a node's process.
     pub(super) fn pause(&self, id: i32, is_paused: bool) -> Result<(), Failure> {
         let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
         signal(process.ok_or("it does not run")?, if is_paused { "-STOP" } else { "-CONT" })
     }
 
-    /// Replaces a node by a new one at the same place, with an empty disk and a wish to be a voter.
+    /// Replaces a node by one with the same address, an empty disk and `--auto-join`.
     pub(super) fn replace(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;
         fs::remove_dir_all(self.data_dir(id))?;
@@ -188,7 +188,7 @@ impl Cluster {
     pub(super) async fn leader(&self) -> Result<(i32, Address), Failure> {
         let addresses = self.addresses();
         let mut found = None;
-        until("somebody leads", async || {
+        until("a leader is elected", async || {
             let Some((id, address)) = load::leader(&addresses).await else { return Ok(false) };
             // The reported leader may be dead, or may not know yet that it leads.
             let description = status::describe(&address).await?;
@@ -197,10 +197,10 @@ impl Cluster {
             Ok(leads)
         })
         .await?;
-        found.ok_or_else(|| "nobody leads".into())
+        found.ok_or_else(|| "there is no leader".into())
     }
 
-    /// Waits until a node has what the leader has now.
+    /// Waits until a node has caught up with the leader's current log.
     pub(super) async fn caught_up(&self, id: i32) -> Result<(), Failure> {
         let (_, leader) = self.leader().await?;
         let records = check::count(&leader).await?;
@@ -209,7 +209,7 @@ impl Cluster {
             .await
     }
 
-    /// Waits until these are the voters, by the leader's word.
+    /// Waits until the leader reports these voters.
     pub(super) async fn has_voters(&self, voters: &[i32]) -> Result<(), Failure> {
         until(&format!("the voters are {voters:?}"), async || {
             let (_, leader) = self.leader().await?;

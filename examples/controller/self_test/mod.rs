@@ -13,13 +13,13 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long anything may take that is to happen.
+/// The timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Records that have to be acknowledged after something has gone wrong.
 const PROGRESS: u64 = 400;
 
-/// Runs everything. Whether all of it held.
+/// Runs all scenarios. Returns whether they have passed.
 pub(crate) async fn run() -> Result<bool, Failure> {
     let start = Instant::now();
     let mut cluster = Cluster::new()?;
@@ -38,7 +38,7 @@ pub(crate) async fn run() -> Result<bool, Failure> {
     }
 }
 
-/// Gives how many records were written.
+/// Returns how many records were written.
 async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let first = [1, 2, 3];
     let all = [1, 2, 3, 4, 5];
@@ -148,7 +148,7 @@ async fn come_back(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), 
     Ok(())
 }
 
-/// Removes two voters, each while it leads. Gives those that are left.
+/// Removes two voters, each while it leads. Returns those that are left.
 async fn shrink(cluster: &Cluster, run: &Run, all: &[i32]) -> Result<Vec<i32>, Failure> {
     let mut left = all.to_vec();
     for _ in 0..2 {
@@ -172,7 +172,7 @@ async fn progress(run: &Run) -> Result<(), Failure> {
     until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
 }
 
-/// Waits until something holds. While it cannot be asked, it does not.
+/// Waits until a condition holds. An error counts as not yet.
 async fn until(
     what: &str,
     mut holds: impl AsyncFnMut() -> Result<bool, Failure>,

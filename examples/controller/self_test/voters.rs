@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 const AGAIN: [ErrorCode; 3] =
     [ErrorCode::NotLeaderOrFollower, ErrorCode::RequestTimedOut, ErrorCode::BrokerNotAvailable];
 
-/// Has a node added to the voters.
+/// Adds a node to the voters.
 pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     let (directory_id, at) = (cluster.directory_id(id)?, cluster.address(id)?);
     let listener = Listener::default()
@@ -35,7 +35,7 @@ pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     .await
 }
 
-/// Has a voter removed.
+/// Removes a voter.
 pub(super) async fn remove(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(None)
@@ -50,7 +50,7 @@ pub(super) async fn remove(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     .await
 }
 
-/// Whether the change was made; if not, it is to be asked for again.
+/// Whether the change was made. If not, the request is retried.
 fn is_done(code: i16) -> Result<bool, Failure> {
     let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
     match error {

@@ -1,4 +1,4 @@
-//! What every file of the directory needs: to be there whole, or not at all.
+//! Atomic and durable file operations.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// Makes the names in a directory durable: files that were made, renamed or deleted.
 pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
-    // Elsewhere a directory is no file that could be opened.
+    // Other platforms cannot open a directory as a file.
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
@@ -56,12 +56,12 @@ pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Says which file an error is about.
+/// Adds the path to an error.
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Content that makes no sense.
+/// The error for invalid content.
 pub(super) fn invalid(path: &Path, reason: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }

@@ -16,17 +16,17 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Who the node is, as the command line says it.
+/// The node's identity, from the command line.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) node_id: i32,
     /// None: that of the directory, or a new one.
     pub(crate) cluster_id: Option<String>,
-    /// Where others reach it.
+    /// The advertised endpoint.
     pub(crate) advertised: Endpoint,
 }
 
-/// Whom the quorum starts with, as the command line says it.
+/// The initial voters, from the command line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct First {
     pub(crate) quorum: InitialQuorum,
@@ -34,7 +34,7 @@ pub(crate) struct First {
     pub(crate) bootstrap: BootstrapServers,
 }
 
-/// Formats a directory that is not.
+/// Formats an unformatted directory.
 pub(super) fn format(
     root: &Path,
     identity: &Identity,
@@ -67,7 +67,8 @@ pub(super) fn format(
     if cluster_id.is_empty() {
         return Err(refused("a new node needs --cluster-id"));
     }
-    // Kafka's are 16 bytes in Base64. What a file of properties would have to escape is none.
+    // Kafka's cluster ids are 16 bytes in Base64. Characters that a properties file would have to
+    // escape are refused.
     if !cluster_id.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)) {
         return Err(refused("--cluster-id has other characters than letters, digits, - _ and ."));
     }
@@ -87,7 +88,7 @@ pub(super) fn format(
     fs::create_dir_all(&metadata).map_err(files::at(&metadata))?;
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
     files::replace(&metadata.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
-    // What makes the directory a formatted one comes last.
+    // `meta.properties` marks the directory as formatted, so it is written last.
     let meta = Meta {
         cluster_id: cluster_id.to_owned(),
         node_id: identity.node_id,
@@ -97,8 +98,8 @@ pub(super) fn format(
     Ok(meta)
 }
 
-/// Refuses a directory in which a node has been at work: with a new identity it would take its
-/// records for its own.
+/// Refuses a directory that a node has used: under a new identity it would treat those records as
+/// its own.
 fn refuse_used(root: &Path) -> io::Result<()> {
     let directory = root.join(METADATA);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {

@@ -1,8 +1,8 @@
 //! The log: record batches of format 2 in one file, named as Kafka names the segment that starts
 //! there.
 //!
-//! Where each batch stands is kept in memory, 40 bytes a batch. When the first records are dropped,
-//! those that stay are copied into a new file, which has its name once it is whole.
+//! The position of each batch is kept in memory, 40 bytes per batch. When a prefix is deleted, the
+//! remaining batches are copied into a new file, which is renamed once it is complete.
 
 use super::files;
 use crate::torn::is_torn;
@@ -13,14 +13,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// The bytes of a batch that tell how long it is.
+/// The size of a batch's offset and length fields.
 const LENGTH_END: usize = 12;
 
 /// The bytes behind the last valid batch that are examined. A batch has 8 MiB at most, so a damaged
 /// one and the next are in there.
 const TAIL: u64 = 17 << 20;
 
-/// What a file is called behind its number while it is written.
+/// The suffix of a file while it is written.
 const NEW: &str = ".log.new";
 
 /// A batch in the file.
@@ -39,7 +39,7 @@ impl Stored {
     }
 }
 
-/// The log's file and what is in it.
+/// The log's file and its index of batches.
 #[derive(Debug)]
 pub(crate) struct Log {
     directory: PathBuf,
@@ -56,9 +56,9 @@ impl Log {
         Ok(files::names(directory)?.iter().any(|name| segment_offset(name).is_some()))
     }
 
-    /// Opens the log, which is made if there is none, and cuts off what is no whole batch at its
-    /// end. Gives how many bytes that was, too. `may_start_at` says whether records before an
-    /// offset may be missing. No batch has a later epoch than `max_epoch`.
+    /// Opens or creates the log, and truncates an incomplete batch at its end. Also returns the
+    /// number of truncated bytes. `may_start_at` is whether records before an offset may be
+    /// missing. No batch has a later epoch than `max_epoch`.
     ///
     /// # Errors
     /// Records before the first one are missing; the file has other damage than a torn write;
@@ -93,8 +93,8 @@ impl Log {
         }
         log.file.sync_all()?;
         for older in segments {
-            // A crash has kept it from being deleted: all that counts of it is in the other one, or
-            // in a snapshot.
+            // A crash prevented its deletion. Its live records are in the other file, or in a
+            // snapshot.
             files::remove(&segment(directory, older))?;
         }
         Ok((log, cut))
@@ -169,26 +169,26 @@ impl Log {
 
     /// The batch that holds an offset.
     pub(crate) fn batch_at(&self, offset: i64) -> Option<&Stored> {
-        let place = self.place(offset);
-        self.batches.get(place).filter(|batch| batch.base_offset <= offset)
+        let index = self.place(offset);
+        self.batches.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
     /// The batch that ends at an offset, exclusive.
     pub(crate) fn batch_before(&self, end_offset: i64) -> Option<&Stored> {
-        let place = self.place(end_offset).checked_sub(1)?;
-        self.batches.get(place).filter(|batch| batch.end_offset() == end_offset)
+        let index = self.place(end_offset).checked_sub(1)?;
+        self.batches.get(index).filter(|batch| batch.end_offset() == end_offset)
     }
 
-    /// The place of the first batch that ends behind an offset.
+    /// The index of the first batch that ends after an offset.
     fn place(&self, offset: i64) -> usize {
         self.batches.partition_point(|batch| batch.last_offset < offset)
     }
 
-    fn end_position(&self, place: usize) -> u64 {
-        self.batches.get(place + 1).map_or(self.bytes, |next| next.position)
+    fn end_position(&self, index: usize) -> u64 {
+        self.batches.get(index + 1).map_or(self.bytes, |next| next.position)
     }
 
-    /// Appends a batch, which is durable once [`flush`](Self::flush) says so.
+    /// Appends a batch, which is durable after [`flush`](Self::flush).
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut batches = MetadataBatches::new(bytes);
         let batch = match (batches.next(), batches.next()) {
@@ -233,7 +233,8 @@ impl Log {
         Ok(bytes.into())
     }
 
-    /// Cuts the log off: it ends there, or before, for batches go as a whole. Gives where it ends.
+    /// Truncates the log to an offset, or to the start of the batch that contains it. Returns the
+    /// new end offset.
     pub(crate) fn truncate(&mut self, end_offset: i64) -> io::Result<i64> {
         let kept = self.place(end_offset);
         if let Some(first) = self.batches.get(kept) {
@@ -245,7 +246,7 @@ impl Log {
         Ok(self.end_offset())
     }
 
-    /// Empties the log and lets it start there: a snapshot has what was before.
+    /// Empties the log and starts it at the end offset of a snapshot.
     pub(crate) fn restart_at(&mut self, start_offset: i64) -> io::Result<()> {
         let old = self.start_offset;
         *self = Self::create(&self.directory, start_offset)?;
@@ -286,7 +287,7 @@ impl Log {
     }
 }
 
-/// Reads the bytes of a batch by its own word on its length. Gives whether they are there.
+/// Reads the bytes of a batch according to its length field. Returns whether they are complete.
 fn read_batch(file: &mut File, position: u64, end: u64, buffer: &mut Vec<u8>) -> io::Result<bool> {
     let mut head = [0; LENGTH_END];
     let rest = end.saturating_sub(position);

@@ -1,4 +1,4 @@
-//! `meta.properties`: whose directory it is. The file is Kafka's.
+//! `meta.properties`: the cluster, node and directory ids, in Kafka's format.
 
 use super::files;
 use kafka_coordination::kraft::voters::DirectoryId;
@@ -9,7 +9,7 @@ use std::path::Path;
 const FILE: &str = "meta.properties";
 const VERSION: &str = "1";
 
-/// Whose directory it is.
+/// The identity of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::struct_field_names, reason = "the names of the properties")]
 pub(crate) struct Meta {
@@ -79,11 +79,11 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
 /// Resolves escapes up to the first unescaped character that `ends` the text. Also returns the
 /// rest.
 fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
-    let mut text = String::new();
+    let mut string = String::new();
     loop {
         let mut letters = rest.chars();
         let letter = match letters.next().filter(|letter| !ends(*letter)) {
-            None => return Ok((text, rest)),
+            None => return Ok((string, rest)),
             Some('\\') => match letters.next().unwrap_or_default() {
                 't' => '\t',
                 'n' => '\n',
@@ -99,7 +99,7 @@ fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str
             },
             Some(letter) => letter,
         };
-        text.push(letter);
+        string.push(letter);
         rest = letters.as_str();
     }
 }

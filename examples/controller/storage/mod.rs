@@ -1,22 +1,22 @@
-//! What outlives the process: files below `--data-dir`, with Kafka's names and bytes.
+//! Durable state: files below `--data-dir`, with Kafka's names and formats.
 //!
 //! ```text
 //! .lock                                          held by the node that runs
-//! meta.properties                                whose directory it is
+//! meta.properties                                the cluster, node and directory ids
 //! __cluster_metadata-0/
-//!   quorum-state                                 what was promised in elections
+//!   quorum-state                                 the election state
 //!   00000000000000000000.log                     the log
 //!   00000000000000000000-0000000000.checkpoint   the first voters, as formatting wrote them
 //!   00000000000000001000-0000000003.checkpoint   a snapshot of what is before offset 1000
 //! ```
 //!
-//! Files that are replaced are written beside the old one, forced to the disk and then renamed, and
-//! a log is forced when the replica says so: the node outlives `kill -9`, and a power failure too.
-//! One that cannot write ends.
+//! A file is replaced by writing a new one, syncing it and renaming it, and the log is synced when
+//! the replica requests a flush. So the node survives `kill -9` and a power failure. A node that
+//! cannot write exits.
 //!
-//! A node that has lost what it had acknowledged must not vote as if nothing had happened: the
-//! records that are gone may be committed, and a quorum of its own might be all that it still knows
-//! of. So where it is plain that more is gone than a crash can take, the node does not start.
+//! A node that has lost acknowledged records must not vote as if nothing had happened: those
+//! records may be committed, and it may have lost the current voters too. So a node does not start
+//! if it detects more damage than a crash can cause.
 
 mod files;
 mod format;
@@ -52,7 +52,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Makes what a replica has promised durable.
+    /// Makes a replica's election state durable.
     pub(crate) fn persist(&self, persist: &Persist) -> io::Result<()> {
         quorum_state::write(&self.directory, persist)
     }
@@ -63,7 +63,7 @@ impl Disk {
         self.snapshots.delete_before(snapshot)
     }
 
-    /// Drops what this snapshot has: records and older snapshots.
+    /// Deletes the records and the older snapshots that this snapshot covers.
     pub(crate) fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> io::Result<()> {
         self.log.delete_before(snapshot.offset)?;
         self.snapshots.delete_before(snapshot)
@@ -81,8 +81,8 @@ fn lock(root: &Path) -> io::Result<File> {
     lock.try_lock().map_err(|error| match error {
         TryLockError::Error(error) => files::at(root)(error),
         TryLockError::WouldBlock => {
-            let text = format!("{}: another node is using it", root.display());
-            io::Error::new(io::ErrorKind::WouldBlock, text)
+            let string = format!("{}: another node is using it", root.display());
+            io::Error::new(io::ErrorKind::WouldBlock, string)
         }
     })?;
     Ok(lock)

@@ -1,4 +1,4 @@
-//! `quorum-state`: what the replica has promised in elections.
+//! `quorum-state`: the replica's election state.
 
 use super::files;
 use kafka_coordination::kraft::{ElectionState, Persist};

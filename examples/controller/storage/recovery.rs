@@ -1,12 +1,11 @@
-//! What a node finds on its disk when it starts.
+//! Recovery from the disk at startup.
 //!
-//! 1. `meta.properties` says whose directory it is; one without is formatted.
+//! 1. `meta.properties` identifies the directory; one without it is formatted.
 //! 2. The log is read, batch after batch, and a torn write at its end is cut off. If it has other
-//!    damage, or there is no log where promises were made, the disk has lost what no crash takes.
+//!    damage, or there is no log beside an election state, the disk has lost data.
 //! 3. If the latest snapshot is ahead of the log, a crash has come between the two: the log starts
 //!    there.
-//! 4. [`ControlLog::next_read`] says of which snapshot and which batches the control records are to
-//!    be read.
+//! 4. [`ControlLog::next_read`] names the snapshot and the batches whose control records are read.
 
 use super::format::{self, First, Identity};
 use super::log::Log;
@@ -24,21 +23,21 @@ use std::path::Path;
 /// Bytes of the log that are read at a time.
 const READ: usize = 1 << 20;
 
-/// What some versions of Kafka write when they format a node, in place of a directory for the log.
+/// The file that some versions of Kafka write when they format a node, instead of a log directory.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
 
-/// A disk that is ready, and what the replica is to know of it.
+/// The recovered disk, and the replica's initial state.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) meta: Meta,
     pub(crate) disk: Disk,
     pub(crate) storage: Storage,
-    /// Bytes that were no whole batch.
+    /// The number of truncated bytes.
     pub(crate) bytes_cut: u64,
 }
 
 impl Disk {
-    /// Opens the directory, of which no other process may be using it, and formats it before.
+    /// Locks and opens the directory, and formats it if necessary.
     pub(crate) fn open(
         root: &Path,
         identity: &Identity,
@@ -65,7 +64,7 @@ impl Disk {
             files::sync_directory(root)?;
         }
         let election = quorum_state::read(&directory)?;
-        // There was one before the first promise was made.
+        // The log is created before the first election state is written.
         if election.is_some() && !Log::exists(&directory)? {
             return Err(files::invalid(
                 &directory,
@@ -91,7 +90,7 @@ impl Disk {
         let mut index = match at_start {
             Some(snapshot) if start > 0 => {
                 let snapshot = *snapshot;
-                // Older ones were to be deleted.
+                // Finishes an interrupted deletion of older snapshots.
                 self.snapshots.delete_before(snapshot)?;
                 LogIndex::after_snapshot(snapshot)
             }
@@ -106,14 +105,14 @@ impl Disk {
         if index.truncate_to_latest_snapshot()
             && let Some(latest) = index.latest_snapshot()
         {
-            // It is to take the place of what is there.
+            // The snapshot replaces the log.
             self.snapshots.control_records(latest)?;
             self.restart_at(latest)?;
         }
         Ok(index)
     }
 
-    /// What the control records of the latest snapshot and of the log say.
+    /// Reads the control records of the latest snapshot and of the log.
     fn control_log(&mut self, index: &LogIndex, static_voters: VoterSet) -> io::Result<ControlLog> {
         let mut control = ControlLog::new(static_voters);
         let bad = |error: &dyn std::error::Error| files::invalid(Path::new(METADATA), error);

@@ -1,4 +1,4 @@
-//! Snapshots: `OFFSET-EPOCH.checkpoint`, and `.part` behind that while it is written.
+//! Snapshots: `OFFSET-EPOCH.checkpoint`, with the suffix `.part` while it is written.
 
 use super::files;
 use bytes::Bytes;
@@ -89,10 +89,10 @@ impl Snapshots {
         receiving.file.write_all(bytes)
     }
 
-    /// What was received is whole: its control records.
+    /// Completes a received snapshot. Returns its control records.
     ///
     /// # Errors
-    /// It is not, and changes nothing; or the disk fails.
+    /// The snapshot is invalid, which changes nothing; or the disk fails.
     pub(crate) fn complete_part(&mut self) -> io::Result<Vec<ControlRecord>> {
         let Receiving { id, file } = self.receiving.take().ok_or(io::ErrorKind::NotFound)?;
         let records = control_records(&self.part(id))?;
@@ -111,8 +111,8 @@ impl Snapshots {
         file.sync_all()?;
         fs::rename(self.part(id), self.path(id))?;
         files::sync_directory(&self.directory)?;
-        if let Err(place) = self.ids.binary_search(&id) {
-            self.ids.insert(place, id);
+        if let Err(index) = self.ids.binary_search(&id) {
+            self.ids.insert(index, id);
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Snapshots {
     }
 }
 
-/// What the control records of a file say, which is a snapshot from its header to its footer.
+/// The control records of a file, which must be a complete snapshot.
 fn control_records(path: &Path) -> io::Result<Vec<ControlRecord>> {
     let bytes = fs::read(path).map_err(files::at(path))?;
     let records = SnapshotReader::open(&bytes).and_then(SnapshotReader::control_records);

@@ -13,7 +13,7 @@ use core::mem;
 ///
 /// Dropping it leaves the session as it was.
 #[derive(Debug)]
-#[must_use = "a wish list has no effect until it is built"]
+#[must_use = "a request builder has no effect until it is built"]
 #[doc(alias("Builder", "RequestBuilder"))]
 pub struct WishList<'a> {
     session: &'a mut FetcherSession,

@@ -5,30 +5,38 @@ use alloc::vec::Vec;
 use core::mem;
 
 /// Lists whose lengths are known in advance, one after the other in one allocation.
-pub(super) struct Buckets<T> {
-    pub(super) items: Vec<T>,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct Buckets<T> {
+    pub(in crate::group) items: Vec<T>,
     /// Where the next item of each bucket goes; once the bucket is full, where it ends.
-    pub(super) ends: Vec<usize>,
+    pub(in crate::group) ends: Vec<usize>,
 }
 
 impl<T: Clone + Default> Buckets<T> {
     /// Empty buckets. The caller fills each to exactly its length before it reads any.
-    pub(super) fn new(mut lengths: Vec<usize>) -> Self {
+    pub(in crate::group) fn new(mut lengths: Vec<usize>) -> Self {
         let total = lengths.iter_mut().fold(0, |start, length| start + mem::replace(length, start));
         Self { items: vec![T::default(); total], ends: lengths }
     }
 
-    pub(super) fn push(&mut self, bucket: usize, item: T) {
+    pub(in crate::group) fn push(&mut self, bucket: usize, item: T) {
         if let Some(end) = self.ends.get_mut(bucket)
-            && let Some(place) = self.items.get_mut(*end)
+            && let Some(index) = self.items.get_mut(*end)
         {
             *end += 1;
-            *place = item;
+            *index = item;
         }
     }
 
+    /// The items of one bucket; none if there is no such bucket.
+    pub(in crate::group) fn get(&self, bucket: usize) -> &[T] {
+        let start = bucket.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
+        let end = self.ends.get(bucket).copied().unwrap_or_default();
+        self.items.get(start.unwrap_or_default()..end).unwrap_or_default()
+    }
+
     /// The items of each bucket.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[T]> {
+    pub(in crate::group) fn iter(&self) -> impl Iterator<Item = &[T]> {
         let mut start = 0;
         self.ends
             .iter()

@@ -39,12 +39,12 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     // The topic that was changed last: when it is reached again, nothing has moved since.
     let mut last = None;
     'rounds: for _ in 0..ROUNDS {
-        for (place, topic) in topics.iter_mut().enumerate() {
-            if last == Some(place) {
+        for (index, topic) in topics.iter_mut().enumerate() {
+            if last == Some(index) {
                 break 'rounds;
             }
             if balancer.balance(topic.subscribers, topic.owners) || last.is_none() {
-                last = Some(place);
+                last = Some(index);
             }
         }
     }

@@ -37,7 +37,7 @@
 //! broker.
 
 mod balance;
-mod buckets;
+pub(super) mod buckets;
 mod mixed;
 mod owners;
 mod range;
@@ -59,7 +59,7 @@ pub struct TopicSpec {
     pub partitions: Option<u32>,
 }
 
-/// A member of the group. Topics are named by their places in [`GroupSpec::topics`].
+/// A member of the group. Topics are named by their indexes in [`GroupSpec::topics`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct MemberSpec<'a> {
@@ -75,7 +75,7 @@ pub struct MemberSpec<'a> {
     pub owned: &'a [(u32, &'a [i32])],
 }
 
-/// Whether members differ in what they subscribe to. The uniform assignor gives different answers
+/// Whether members differ in what they subscribe to. The uniform assignor gives different results
 /// to the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's SubscriptionType")]
@@ -142,9 +142,9 @@ impl GroupAssignment {
     }
 
     /// What the member at this place gets: places of topics and their partitions, in order.
-    pub fn of_member(&self, place: usize) -> &[(u32, i32)] {
-        let start = place.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
-        let end = self.ends.get(place).copied().unwrap_or_default();
+    pub fn of_member(&self, index: usize) -> &[(u32, i32)] {
+        let start = index.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
+        let end = self.ends.get(index).copied().unwrap_or_default();
         self.partitions.get(start.unwrap_or_default()..end).unwrap_or_default()
     }
 

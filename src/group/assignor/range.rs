@@ -57,7 +57,7 @@ impl<'a> Cut<'a> {
     }
 }
 
-/// Static members come first, by instance id; the others by member id. As Java compares text.
+/// Static members come first, by instance id; the others by member id. As Java compares strings.
 fn compare(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> Ordering {
     match (one.instance_id, other.instance_id) {
         (Some(one), Some(other)) => compare_names(one, other),

@@ -113,7 +113,7 @@ impl Word {
     const END: Self = Self { index: u32::MAX, bits: 0 };
 }
 
-/// A set of members, by their places.
+/// A set of members, by their indexes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct MemberSet<'a> {
     len: u32,

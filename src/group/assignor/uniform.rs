@@ -68,8 +68,8 @@ fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
     for (owner, receiver) in free.zip(&mut least_loaded) {
         *owner = receiver;
     }
-    for (&place, receiver) in surplus.iter().zip(least_loaded) {
-        if let Some(owner) = owners.get_mut(place) {
+    for (&index, receiver) in surplus.iter().zip(least_loaded) {
+        if let Some(owner) = owners.get_mut(index) {
             *owner = receiver;
         }
     }

@@ -4,17 +4,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use super::error::ClassicGroupError;
-use super::group::{ClassicGroup, ClassicGroupState, ClassicTimer};
+use super::group::{ClassicGroup, ClassicGroupState};
 use super::members::{Member, MemberSlot};
-use crate::group::coordinator::{CommittedGroup, GroupCoordinator, GroupEnv, InspectGroups, Kind};
-use crate::group::timers::Timer;
+use crate::group::runtime::Timer;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
 /// A classic group as `DescribeGroups` returns it.
 #[derive(Clone, Copy, Debug)]
-pub struct ClassicGroupView<'a>(&'a ClassicGroup);
+pub struct ClassicGroupView<'a>(pub(in crate::group) &'a ClassicGroup);
 
 /// A member of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +52,8 @@ impl<'a> ClassicGroupView<'a> {
 
     /// The members, in the order in which they joined.
     pub fn members(self) -> impl Iterator<Item = ClassicMemberView<'a>> {
-        self.0.members.iter().map(move |(_, seat, member)| ClassicMemberView {
-            member_id: &seat.id,
+        self.0.members.iter().map(move |(_, slot, member)| ClassicMemberView {
+            member_id: &slot.id,
             instance_id: member.instance_id.as_deref(),
             client_id: &member.client_id,
             client_host: &member.client_host,
@@ -75,24 +73,6 @@ impl<'a> ClassicGroupView<'a> {
 
     fn is_stable(self) -> bool {
         self.0.state == ClassicGroupState::Stable
-    }
-}
-
-impl GroupCoordinator {
-    /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is
-    /// replicated. O(1).
-    ///
-    /// # Errors
-    /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and
-    /// [`NotClassic`](ClassicGroupError::NotClassic), whose response has the state `Dead`, and
-    /// below version 6 without an error; or that the coordinator does not serve.
-    pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
-        self.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
-        match self.committed_group(group_id) {
-            Some(CommittedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
-            Some(_) => Err(ClassicGroupError::NotClassic),
-            None => Err(ClassicGroupError::NoSuchGroup),
-        }
     }
 }
 
@@ -143,66 +123,52 @@ pub struct InspectedClassicMember<'a> {
     pub assignment: &'a [u8],
 }
 
-impl InspectGroups<'_> {
-    /// All classic groups.
-    pub fn classic(&self) -> impl Iterator<Item = InspectedClassicGroup<'_>> {
-        self.0.groups.iter().filter_map(|group| {
-            let Kind::Classic(classic) = &group.kind else { return None };
-            Some(InspectedClassicGroup {
-                group_id: &group.id,
-                born: group.incarnation,
-                state: classic.state,
-                changed: classic.changed,
-                generation: classic.generation,
-                protocol_type: classic.protocol_type.as_deref(),
-                protocol: classic.protocol.as_deref(),
-                leader: classic.leader_id(),
-                phase: classic.phase.as_ref().map(Timer::at),
-                is_initial: classic.is_initial(),
-                members: classic
-                    .members
-                    .iter()
-                    .map(|(_, seat, member)| InspectedClassicMember::new(classic, seat, member))
-                    .collect(),
-                pending: classic
-                    .members
-                    .iter_pending()
-                    .map(|seat| (&*seat.id, seat.session.as_ref().map(Timer::at)))
-                    .collect(),
-                instances: classic.members.instances(),
-            })
-        })
-    }
-}
-
-impl InspectGroups<'_> {
-    /// Ends the present phase of a classic group before its time.
-    pub fn end_phase(&mut self, group_id: &str, env: &mut GroupEnv<'_>) {
-        if let Some(group) = self.0.groups.find(group_id) {
-            self.0.classic_timer_is_due(ClassicTimer::Phase { group }, env);
-        }
-        self.0.finish_operation(None, env);
-    }
-}
-
 impl<'a> InspectedClassicMember<'a> {
-    fn new(group: &ClassicGroup, seat: &'a MemberSlot, member: &'a Member) -> Self {
+    fn new(group: &ClassicGroup, slot: &'a MemberSlot, member: &'a Member) -> Self {
         let subscription = group.protocol.as_deref().and_then(|name| member.metadata(name));
         Self {
-            member_id: &seat.id,
+            member_id: &slot.id,
             instance_id: member.instance_id.as_deref(),
-            session: seat.session.as_ref().map(Timer::at),
+            session: slot.session.as_ref().map(Timer::at),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             is_new: member.is_new,
             awaits_join: member.join().is_some(),
             awaits_sync: member.sync().is_some(),
             parked: { member.join().or_else(|| member.sync()) }
-                .filter(|parked| !parked.is_answered)
-                .map(|parked| parked.request),
-            owes_sync: member.owes_sync(),
+                .filter(|awaiting| !awaiting.has_response)
+                .map(|awaiting| awaiting.request),
+            owes_sync: member.is_sync_pending(),
             protocols: member.protocols.iter().map(|protocol| &*protocol.name).collect(),
             subscription: subscription.map_or(&[], Bytes::as_ref),
             assignment: &member.assignment,
+        }
+    }
+}
+
+impl<'a> InspectedClassicGroup<'a> {
+    pub(in crate::group) fn new(group_id: &'a str, born: u64, classic: &'a ClassicGroup) -> Self {
+        Self {
+            group_id,
+            born,
+            state: classic.state,
+            changed: classic.changed,
+            generation: classic.generation,
+            protocol_type: classic.protocol_type.as_deref(),
+            protocol: classic.protocol.as_deref(),
+            leader: classic.leader_id(),
+            phase: classic.phase.as_ref().map(Timer::at),
+            is_initial: classic.is_initial(),
+            members: classic
+                .members
+                .iter()
+                .map(|(_, slot, member)| InspectedClassicMember::new(classic, slot, member))
+                .collect(),
+            pending: classic
+                .members
+                .iter_pending()
+                .map(|slot| (&*slot.id, slot.session.as_ref().map(Timer::at)))
+                .collect(),
+            instances: classic.members.instances(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 use crate::error_code::ErrorCode;
-use crate::group::limits::GroupLimit;
+use crate::group::runtime::GroupLimit;
 
 /// Why a request of a classic member is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -1,18 +1,17 @@
-//! A classic group, and what a decision on it touches.
+//! A classic group, and what an operation on it touches.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use super::error::ClassicGroupError;
 use super::members::Members;
-use super::then::ClassicEvent;
-use crate::group::coordinator::{
-    DeferredEvent, Group, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupJournal,
-    GroupKey, Kind, TimerKey,
+use super::request::{JoinAnswer, SyncAnswer};
+use crate::group::runtime::{
+    GroupKey, Incarnation, MemberKey, Records, TimeoutKind, Timer, TimerKey, Timers,
 };
-use crate::group::timers::{Timer, Timers};
+use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 
@@ -62,7 +61,7 @@ pub(in crate::group) struct InitialDelay {
 
 /// A classic group.
 ///
-/// Its state is the truth, and its record is a copy: a failed write takes nothing back here.
+/// Its state is the truth, and its record is a copy: a failed write rolls nothing back here.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: ClassicGroupState,
@@ -74,8 +73,8 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) changed: Option<Timestamp>,
     pub(in crate::group) protocol_type: Option<Arc<str>>,
     pub(in crate::group) protocol: Option<Arc<str>>,
-    /// The seat of the member that assigns. Invariant: there is one as long as there are members.
-    pub(in crate::group) leader: Option<u32>,
+    /// The member that assigns. Invariant: there is one as long as there are members.
+    pub(in crate::group) leader: Option<MemberKey>,
     /// What the members of the present generation subscribe to, in order; `None` if that is not
     /// known.
     pub(super) topics: Option<Vec<TopicName>>,
@@ -130,7 +129,7 @@ impl ClassicGroup {
 
     /// The id of the member that assigns.
     pub(in crate::group) fn leader_id(&self) -> Option<Arc<str>> {
-        self.leader.and_then(|leader| self.members.seat(leader)).map(|seat| seat.id.clone())
+        self.leader.and_then(|leader| self.members.slot(leader)).map(|slot| slot.id.clone())
     }
 
     /// Whether it is without members, and no rebalance is under way.
@@ -156,146 +155,70 @@ impl ClassicGroup {
     }
 }
 
-/// The key of a timer of a classic group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::group) enum ClassicTimer {
-    /// The seat whose session ends.
-    Session { group: u32, seat: u32 },
-    /// The group whose members were to join, or to sync.
-    Phase { group: u32 },
-}
-
-impl ClassicTimer {
-    pub(in crate::group) const fn group(self) -> u32 {
-        match self {
-            Self::Session { group, .. } | Self::Phase { group } => group,
-        }
-    }
-}
-
 impl ClassicGroup {
-    /// Where the group holds a timer.
-    pub(in crate::group) fn timer(&mut self, timer: ClassicTimer) -> Option<&mut Option<Timer>> {
+    /// Where the group holds a timer: the end of its phase, or of a session.
+    pub(in crate::group) fn timer(&mut self, timer: TimerKey) -> Option<&mut Option<Timer>> {
         match timer {
-            ClassicTimer::Session { seat, .. } => Some(&mut self.members.seat_mut(seat)?.session),
-            ClassicTimer::Phase { .. } => Some(&mut self.phase),
+            TimerKey::Group(_) => Some(&mut self.phase),
+            TimerKey::Member(_, key, _) => Some(&mut self.members.slot_mut(key)?.session),
         }
     }
 
-    /// Each timer that the group has, for a group that a rollback restores.
-    pub(in crate::group) fn each_timer(
+    /// Queues the timers of a group that a rollback has restored.
+    pub(in crate::group) fn resume_timers(
         &mut self,
-        group: u32,
-        mut each: impl FnMut(&mut Option<Timer>, TimerKey),
+        group: GroupKey,
+        timers: &mut Timers<TimerKey>,
     ) {
-        each(&mut self.phase, TimerKey::Classic(ClassicTimer::Phase { group }));
-        self.members.each_seat(|seat, held| {
-            each(&mut held.session, TimerKey::Classic(ClassicTimer::Session { group, seat }));
-        });
+        timers.resume(&mut self.phase, TimerKey::Group(group));
+        self.members
+            .each_slot(|key, slot| timers.resume(&mut slot.session, session_timer(group, key)));
     }
 }
 
-/// A classic group for the length of one decision, with all that the decision touches.
-#[derive(Debug)]
-pub(in crate::group) struct ClassicGroupMut<'c> {
-    pub(in crate::group) key: GroupKey,
-    pub(super) id: &'c str,
-    pub(in crate::group) group: &'c mut ClassicGroup,
-    pub(super) config: &'c GroupConfig,
-    pub(super) journal: &'c mut GroupJournal,
-    pub(super) effects: &'c mut VecDeque<GroupEffect>,
-    timers: &'c mut Timers<TimerKey>,
-    emptied: &'c mut Vec<u32>,
-    now: Monotonic,
-    time: Timestamp,
+const fn session_timer(group: GroupKey, key: MemberKey) -> TimerKey {
+    TimerKey::Member(group, key, TimeoutKind::Session)
 }
 
-impl GroupCoordinator {
-    /// The classic group with this number, if it is one.
-    pub(in crate::group) fn classic(
-        &mut self,
-        number: u32,
-        env: &GroupEnv<'_>,
-    ) -> Option<ClassicGroupMut<'_>> {
-        let Self { config, groups, journal, effects, timers, emptied, .. } = self;
-        let parts = (journal, effects, timers, emptied);
-        ClassicGroupMut::new(number, groups.get_mut(number)?, config, parts, env)
-    }
-
-    /// The very classic group that a decision was about, also if a refused write has taken it back.
-    pub(super) fn classic_at(
-        &mut self,
-        key: GroupKey,
-        env: &GroupEnv<'_>,
-    ) -> Option<ClassicGroupMut<'_>> {
-        let Self { config, groups, lost, journal, effects, timers, emptied, .. } = self;
-        let is_it = |group: &&mut Group| group.incarnation == key.incarnation;
-        let here = groups.get_mut(key.number).filter(is_it);
-        // Changes are rolled back newest first, so `lost` is in descending order of birth.
-        let group = here.or_else(|| {
-            let place =
-                lost.binary_search_by(|group| key.incarnation.cmp(&group.incarnation)).ok()?;
-            lost.get_mut(place)
-        })?;
-        ClassicGroupMut::new(key.number, group, config, (journal, effects, timers, emptied), env)
-    }
-
-    /// Ends a decision on a classic group after which a request may wait for the group.
-    #[inline]
-    pub(super) fn finish_classic_operation(
-        &mut self,
-        then: Option<ClassicEvent>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        // A request that waits for its group alone is concerned only if something fails.
-        let matters = !matches!(then, None | Some(ClassicEvent::Awaiting { .. }));
-        if matters || !self.journal.is_idle() {
-            self.finish_operation(then.map(DeferredEvent::Classic), env);
-        }
-    }
-
-    /// Which kind of group a classic member's request is for. O(1).
-    pub(super) fn addressed(&self, group_id: &str) -> Addressed {
-        let found = self.groups.find(group_id);
-        let Some((number, group)) = found.and_then(|it| Some((it, self.groups.get(it)?))) else {
-            return Addressed::Other(None);
-        };
-        match &group.kind {
-            Kind::Classic(_) => Addressed::Classic(number),
-            Kind::Consumer(group) if !group.is_empty() => Addressed::Mixed(number),
-            Kind::Consumer(_) | Kind::Foreign(_) => Addressed::Other(Some(number)),
-        }
-    }
-}
-
-/// Which group a classic member's request is for, by its number.
+/// The broker's configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Addressed {
-    Classic(u32),
-    /// A consumer group, which may have members of both protocols.
-    Mixed(u32),
-    /// One in which no classic member can be, or none.
-    Other(Option<u32>),
+pub(in crate::group) struct ClassicConfig {
+    pub(in crate::group) session_timeouts_ms: (i32, i32),
+    pub(in crate::group) initial_rebalance_delay_ms: i32,
+    pub(in crate::group) group_max_size: usize,
+    pub(in crate::group) pending_members_max: usize,
 }
 
-impl<'c> ClassicGroupMut<'c> {
-    fn new(
-        number: u32,
-        group: &'c mut Group,
-        config: &'c GroupConfig,
-        (journal, effects, timers, emptied): (
-            &'c mut GroupJournal,
-            &'c mut VecDeque<GroupEffect>,
-            &'c mut Timers<TimerKey>,
-            &'c mut Vec<u32>,
-        ),
-        env: &GroupEnv<'_>,
-    ) -> Option<Self> {
-        let key = GroupKey { number, incarnation: group.incarnation };
-        let Kind::Classic(classic) = &mut group.kind else { return None };
-        let (id, now, time) = (&*group.id, env.now, env.time);
-        Some(Self { key, id, group: classic, config, journal, effects, timers, emptied, now, time })
-    }
+/// A response that a classic member may have to wait for.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum ClassicResponse {
+    Join(JoinAnswer),
+    Sync(Result<SyncAnswer, ClassicGroupError>),
+}
+
+/// The runtime as the handle of a classic group sees it.
+pub(in crate::group) trait ClassicRuntime {
+    /// The records of the current operation.
+    fn records(&mut self) -> &mut Records;
+    fn timers(&mut self) -> &mut Timers<TimerKey>;
+    fn respond(&mut self, request: RequestId, response: ClassicResponse);
+    /// Whether the write that has created a group, or replaced another with it, is uncommitted.
+    /// O(uncommitted changes).
+    fn is_uncommitted(&self, group: GroupKey) -> bool;
+}
+
+/// A borrowed classic group, with all that an operation touches.
+pub(in crate::group) struct ClassicGroupMut<'c> {
+    pub(in crate::group) incarnation: Incarnation,
+    pub(in crate::group) id: &'c str,
+    pub(in crate::group) group: &'c mut ClassicGroup,
+    pub(in crate::group) config: &'c ClassicConfig,
+    pub(in crate::group) batch_max_bytes: usize,
+    pub(in crate::group) runtime: &'c mut dyn ClassicRuntime,
+    /// Groups that may have lost their last member.
+    pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
+    pub(in crate::group) now: Monotonic,
+    pub(in crate::group) time: Timestamp,
 }
 
 impl ClassicGroupMut<'_> {
@@ -305,45 +228,60 @@ impl ClassicGroupMut<'_> {
         self.group.changed = Some(self.time);
         if state == ClassicGroupState::Empty {
             self.group.oversized_assignment_bytes = None;
-            self.emptied.push(self.key.number);
+            self.emptied.push(self.incarnation.key);
         }
     }
 
     /// Lets a session end after so long, unless it is renewed. O(1), if that is not earlier than it
     /// was, else O(log timers).
-    pub(super) fn set_session(&mut self, seat: u32, ms: i32) {
-        let key = TimerKey::Classic(ClassicTimer::Session { group: self.key.number, seat });
+    pub(super) fn set_session(&mut self, key: MemberKey, ms: i32) {
+        let timer = session_timer(self.incarnation.key, key);
         let at = self.now.saturating_add(ms.into());
-        if let Some(seat) = self.group.members.seat_mut(seat) {
-            self.timers.set(&mut seat.session, key, at);
+        if let Some(slot) = self.group.members.slot_mut(key) {
+            self.runtime.timers().set(&mut slot.session, timer, at);
         }
     }
 
     /// Gives a member the whole of its session timeout again.
     #[inline]
-    pub(in crate::group) fn renew_session(&mut self, seat: u32) {
-        let key = TimerKey::Classic(ClassicTimer::Session { group: self.key.number, seat });
-        if let Some(seat) = self.group.members.seat_mut(seat) {
-            let at = self.now.saturating_add(seat.session_timeout_ms.into());
-            self.timers.set(&mut seat.session, key, at);
+    pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
+        let timer = session_timer(self.incarnation.key, key);
+        if let Some(slot) = self.group.members.slot_mut(key) {
+            let at = self.now.saturating_add(slot.session_timeout_ms.into());
+            self.runtime.timers().set(&mut slot.session, timer, at);
         }
     }
 
-    pub(super) fn cancel_session(&mut self, seat: u32) {
-        if let Some(seat) = self.group.members.seat_mut(seat) {
-            self.timers.cancel(&mut seat.session);
+    /// Gives sessions to the members of a group that is back because the log has refused its
+    /// upgrade. A member whose session ended while it waited has none, and has got its response.
+    pub(in crate::group) fn restore_sessions(&mut self) {
+        self.group.members.each_slot(|key, slot| {
+            if slot.session.is_none() {
+                let at = self.now.saturating_add(slot.session_timeout_ms.into());
+                self.runtime.timers().set(
+                    &mut slot.session,
+                    session_timer(self.incarnation.key, key),
+                    at,
+                );
+            }
+        });
+    }
+
+    pub(super) fn cancel_session(&mut self, key: MemberKey) {
+        if let Some(slot) = self.group.members.slot_mut(key) {
+            self.runtime.timers().cancel(&mut slot.session);
         }
     }
 
     /// Lets the present phase of a rebalance end after so long.
     pub(super) fn set_phase(&mut self, ms: i32) {
-        let key = TimerKey::Classic(ClassicTimer::Phase { group: self.key.number });
+        let key = TimerKey::Group(self.incarnation.key);
         let at = self.now.saturating_add(ms.into());
-        self.timers.set(&mut self.group.phase, key, at);
+        self.runtime.timers().set(&mut self.group.phase, key, at);
     }
 
     pub(super) fn cancel_phase(&mut self) {
-        self.timers.cancel(&mut self.group.phase);
+        self.runtime.timers().cancel(&mut self.group.phase);
     }
 }
 

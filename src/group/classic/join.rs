@@ -4,26 +4,24 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::{debug, info};
+use tracing::info;
 use uuid::fmt::Hyphenated;
 
+use super::deferred::ClassicEvent;
 use super::error::ClassicGroupError;
-use super::group::{Addressed, ClassicGroup, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
+use super::group::{ClassicConfig, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
 use super::members::Awaiting;
 use super::protocols::Protocol;
 use super::request::{JoinAnswer, JoinGroup};
-use super::then::ClassicEvent;
-use crate::codec::SHORT_TEXT_MAX;
+use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::coordinator::{
-    ForeignKind, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv, Kind,
-};
 use crate::group::member_id::draw_uuid;
+use crate::group::runtime::MemberKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
 
 /// The first version in which a client is given its id before it joins.
-const MEMBER_ID_REQUIRED: i16 = 4;
+pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
 
 /// The first version in which a leader can be asked to skip the assignment.
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
@@ -33,10 +31,10 @@ const NEW_MEMBER_MS: i32 = 300_000;
 
 /// A static member that has rejoined under a new id, and what it was before.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct Return {
+pub(in crate::group) struct StaticRejoin {
     pub(super) request: RequestId,
-    /// Its new seat, and the id there.
-    seat: u32,
+    /// Its new slot, and the id there.
+    key: MemberKey,
     id: Arc<str>,
     former_id: Arc<str>,
     former_protocols: Vec<Protocol>,
@@ -47,93 +45,12 @@ pub(in crate::group) struct Return {
     can_skip_assignment: bool,
 }
 
-impl GroupCoordinator {
-    /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
-    /// response comes when all members have joined, or the time for it is over.
-    ///
-    /// O(protocols of the request); for the last one to join, O(protocols of all members).
-    /// So is the rejoin of a static member in a stable group, which writes the whole group.
-    pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
-        let refused = |error| JoinAnswer::refused(error, None);
-        let named = |error| {
-            let member_id = Some(join.member_id).filter(|id| !id.is_empty());
-            JoinAnswer::refused(error, member_id.map(Arc::from))
-        };
-        let addressed = match (self.config.check_join(join), self.serve()) {
-            (Err(error), _) => return self.reply(request, GroupAnswer::Join(named(error))),
-            (_, Err(code)) => {
-                let error = ClassicGroupError::Coordinator { code };
-                return self.reply(request, GroupAnswer::Join(refused(error)));
-            }
-            (Ok(()), Ok(())) => self.addressed(join.group_id),
-        };
-        if let Err(limit) = self.check_join_limits(addressed, join) {
-            debug!(group = join.group_id, %limit, "refused a join");
-            return self.reply(request, GroupAnswer::Join(named(limit.into())));
-        }
-        let group = match addressed {
-            Addressed::Classic(number) => Ok(number),
-            Addressed::Mixed(number) => {
-                return self.join_consumer_group(request, number, join, env);
-            }
-            Addressed::Other(number) => self.join_first(number, join, env),
-        };
-        let joined = group.and_then(|number| {
-            let handle = self.classic(number, env);
-            handle.ok_or(ClassicGroupError::UnknownMember)?.join(request, join, env.random)
-        });
-        let then = joined.unwrap_or_else(|error| {
-            let has_no_id = matches!(
-                error,
-                ClassicGroupError::Full { .. }
-                    | ClassicGroupError::NotStatic
-                    | ClassicGroupError::OtherType
-            );
-            let answer = if has_no_id { refused(error) } else { named(error) };
-            self.reply(request, GroupAnswer::Join(answer));
-            None
-        });
-        self.finish_classic_operation(then, env);
-    }
-
-    /// Makes a classic group for its first member. One of another type without members gives way,
-    /// but for a share group.
-    fn join_first(
-        &mut self,
-        found: Option<u32>,
-        join: &JoinGroup<'_>,
-        env: &GroupEnv<'_>,
-    ) -> Result<u32, ClassicGroupError> {
-        if let Some(Kind::Foreign(group)) =
-            found.and_then(|it| self.groups.get(it)).map(|it| &it.kind)
-            && (group.kind == ForeignKind::Share || !group.is_empty())
-        {
-            return Err(ClassicGroupError::OtherType);
-        }
-        // Deviation: Kafka makes the group, and writes its record, before it refuses the protocols.
-        if found.is_some() || join.member_id.is_empty() {
-            check_first_protocols(join)?;
-        }
-        // Deviation: Kafka forgets an empty group of another type here, in memory only.
-        if !join.member_id.is_empty() {
-            return Err(ClassicGroupError::UnknownMember);
-        }
-        if let Some(number) = found {
-            self.delete_group(number);
-        }
-        let group = ClassicGroup::new(self.config.offsets.hash_seed, env.time);
-        let (number, undo) = self.put_group(join.group_id, Kind::Classic(group));
-        self.journal.changed(undo);
-        if let Some(mut handle) = self.classic(number, env) {
-            handle.write_group();
-        }
-        Ok(number)
-    }
-}
-
-impl GroupConfig {
+impl ClassicConfig {
     /// Whether a request to join asks for what is allowed.
-    fn check_join(&self, join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
+    pub(in crate::group) fn check_join(
+        &self,
+        join: &JoinGroup<'_>,
+    ) -> Result<(), ClassicGroupError> {
         let (min_ms, max_ms) = self.session_timeouts_ms;
         let timeout_ms = join.session_timeout_ms;
         if join.group_id.is_empty() {
@@ -141,26 +58,28 @@ impl GroupConfig {
         } else if !(min_ms..=max_ms).contains(&timeout_ms) {
             Err(ClassicGroupError::SessionTimeout { timeout_ms, min_ms, max_ms })
         } else {
-            check_texts(join)
+            check_lengths(join)
         }
     }
 }
 
-/// Whether all texts fit into the group's record, with the member id that is made of them.
-fn check_texts(join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
+/// Whether all strings fit into the group's record, with the member id that is made of them.
+fn check_lengths(join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
     let name = join.instance_id.unwrap_or(join.client_id);
-    let texts = [join.group_id, join.client_id, join.client_host, join.protocol_type];
+    let strings = [join.group_id, join.client_id, join.client_host, join.protocol_type];
     let longest =
-        texts.iter().fold(name.len() + 1 + Hyphenated::LENGTH, |most, it| most.max(it.len()));
+        strings.iter().fold(name.len() + 1 + Hyphenated::LENGTH, |most, it| most.max(it.len()));
     let longest = join.protocols.iter().fold(longest, |most, it| most.max(it.name.len()));
-    if longest > SHORT_TEXT_MAX {
+    if longest > SHORT_STRING_MAX {
         return Err(ClassicGroupError::TextTooLong { bytes: longest });
     }
     Ok(())
 }
 
 /// A group without members takes any protocols, but it needs some.
-const fn check_first_protocols(join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
+pub(in crate::group) const fn check_first_protocols(
+    join: &JoinGroup<'_>,
+) -> Result<(), ClassicGroupError> {
     let has_some = !join.protocol_type.is_empty() && !join.protocols.is_empty();
     if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
@@ -177,16 +96,16 @@ fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
 
 impl ClassicGroupMut<'_> {
     /// Responds to the request, or returns what it waits for.
-    fn join(
+    pub(in crate::group) fn join(
         &mut self,
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
     ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
         let named = Some(join.member_id).filter(|id| !id.is_empty());
-        let seat = named.and_then(|id| self.group.members.find(id));
+        let key = named.and_then(|id| self.group.members.find(id));
         if self.group.members.len() >= self.config.group_max_size {
-            self.make_room(seat, join)?;
+            self.make_room(key, join)?;
         }
         if self.group.state == ClassicGroupState::Empty {
             check_first_protocols(join)?;
@@ -205,30 +124,30 @@ impl ClassicGroupMut<'_> {
                 }
             };
         }
-        let pending = seat.and_then(|seat| self.group.members.seat(seat));
-        if let Some(seat) = pending.filter(|seat| seat.member.is_none()) {
+        let pending = key.and_then(|key| self.group.members.slot(key));
+        if let Some(slot) = pending.filter(|slot| slot.member.is_none()) {
             if join.instance_id.is_some() {
                 return Err(ClassicGroupError::NotStatic);
             }
-            let id = seat.id.clone();
+            let id = slot.id.clone();
             return Ok(Some(self.add(&id, request, join)));
         }
-        let seat = self.group.members.check_seat(seat, join.member_id, join.instance_id)?;
-        Ok(self.join_again(seat, request, join))
+        let key = self.group.members.check_key(key, join.member_id, join.instance_id)?;
+        Ok(self.join_again(key, request, join))
     }
 
-    /// Refuses a client for which the group is too full, and forgets it.
+    /// Refuses a client for which the group is too full, and removes it.
     #[cold]
     fn make_room(
         &mut self,
-        named: Option<u32>,
+        named: Option<MemberKey>,
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let members = &self.group.members;
         // Deviation: a static member is known by its instance id. Kafka takes one that has lost its
-        // id for a stranger, and a full group refuses it for good.
-        let seat = join.instance_id.and_then(|id| members.find_instance(id)).or(named);
-        let joiner = match seat.and_then(|seat| members.member(seat)) {
+        // id for a new member, and a full group refuses it for good.
+        let key = join.instance_id.and_then(|id| members.find_instance(id)).or(named);
+        let joiner = match key.and_then(|key| members.member(key)) {
             None => Joiner::Stranger,
             Some(member) if member.join().is_some() => Joiner::Waiting,
             Some(_) => Joiner::Member,
@@ -237,8 +156,8 @@ impl ClassicGroupMut<'_> {
         if accepts(self.group.state, joiner, members.len(), members.joining(), max) {
             return Ok(());
         }
-        if let Some(seat) = seat {
-            self.evict(seat, "the group is full");
+        if let Some(key) = key {
+            self.evict(key, "the group is full");
         }
         // Deviation: in Kafka the members that wait for the refused member do so until their time
         // is over.
@@ -254,7 +173,7 @@ impl ClassicGroupMut<'_> {
     ) -> Option<ClassicEvent> {
         if let Some(instance_id) = join.instance_id {
             return Some(match self.group.members.find_instance(instance_id) {
-                Some(seat) => self.come_back(seat, id, request, join),
+                Some(key) => self.rejoin_static_member(key, id, request, join),
                 None => self.add(&id, request, join),
             });
         }
@@ -266,10 +185,10 @@ impl ClassicGroupMut<'_> {
         {
             self.evict(oldest, "too many member ids are pending");
         }
-        let seat = self.group.members.give_out(&id, join.session_timeout_ms);
-        self.renew_session(seat);
-        let answer = JoinAnswer::refused(ClassicGroupError::MemberIdRequired, Some(id));
-        self.answer_join(Awaiting::new(request), answer);
+        let key = self.group.members.add_pending(&id, join.session_timeout_ms);
+        self.renew_session(key);
+        let response = JoinAnswer::refused(ClassicGroupError::MemberIdRequired, Some(id));
+        self.respond_to_join(Awaiting::new(request), response);
         None
     }
 
@@ -281,17 +200,17 @@ impl ClassicGroupMut<'_> {
         if self.group.members.is_empty() {
             self.group.protocol_type = Some(join.protocol_type.into());
         }
-        let seat = self.group.members.add(id, join);
-        self.group.leader.get_or_insert(seat);
-        self.group.members.set_join(seat, Some(Awaiting::new(request)));
-        self.set_session(seat, NEW_MEMBER_MS);
+        let key = self.group.members.add(id, join);
+        self.group.leader.get_or_insert(key);
+        self.group.members.set_join(key, Some(Awaiting::new(request)));
+        self.set_session(key, NEW_MEMBER_MS);
         self.rebalance_or_complete("a new member has joined");
-        self.waits(seat, request)
+        self.waits(key, request)
     }
 
     /// A request waits for its group.
-    pub(super) const fn waits(&self, seat: u32, request: RequestId) -> ClassicEvent {
-        ClassicEvent::Awaiting { group: self.key, seat, request }
+    pub(super) const fn waits(&self, key: MemberKey, request: RequestId) -> ClassicEvent {
+        ClassicEvent::Awaiting { group: self.incarnation, key, request }
     }
 
     fn rebalance_or_complete(&mut self, reason: &'static str) {
@@ -305,12 +224,12 @@ impl ClassicGroupMut<'_> {
     /// A member joins again with its id.
     fn join_again(
         &mut self,
-        seat: u32,
+        key: MemberKey,
         request: RequestId,
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
-        let is_leader = self.group.is_leader(seat);
-        let is_same = || self.group.members.member(seat).is_some_and(|it| it.lists(join.protocols));
+        let is_leader = self.group.is_leader(key);
+        let is_same = || self.group.members.member(key).is_some_and(|it| it.lists(join.protocols));
         let knows_all = match self.group.state {
             ClassicGroupState::CompletingRebalance => is_same(),
             // The leader joins again if it has seen something that needs new assignments.
@@ -318,26 +237,26 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
         if knows_all {
-            let answer = self.group.joined(seat, is_leader);
-            self.answer_join(Awaiting::new(request), answer);
+            let response = self.group.joined(key, is_leader);
+            self.respond_to_join(Awaiting::new(request), response);
             return None;
         }
-        self.update(seat, request, join);
+        self.update(key, request, join);
         self.rebalance_or_complete(if is_leader {
             "the leader has rejoined"
         } else {
             "a member has rejoined with other metadata"
         });
-        Some(self.waits(seat, request))
+        Some(self.waits(key, request))
     }
 
-    /// Takes a member's new metadata, and parks its request.
-    fn update(&mut self, seat: u32, request: RequestId, join: &JoinGroup<'_>) {
-        let former = self.group.members.update(seat, join, Awaiting::new(request));
+    /// Takes a member's new metadata, and lets its request wait.
+    fn update(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
+        let former = self.group.members.update(key, join, Awaiting::new(request));
         // Deviation: Kafka never responds to the former request.
         if let Some(former) = former {
-            let id = self.group.members.seat(seat).map(|seat| seat.id.clone());
-            self.answer_join(former, JoinAnswer::refused(ClassicGroupError::Superseded, id));
+            let id = self.group.members.slot(key).map(|slot| slot.id.clone());
+            self.respond_to_join(former, JoinAnswer::refused(ClassicGroupError::Superseded, id));
         }
     }
 
@@ -346,19 +265,19 @@ impl ClassicGroupMut<'_> {
     ///
     /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id,
     /// and then rebalances.
-    fn rename(&mut self, seat: u32, id: &Arc<str>) -> Option<u32> {
-        let held = self.group.members.seat(seat)?;
-        let (former_id, session_ms) = (held.id.clone(), held.session_timeout_ms);
+    fn rename(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
+        let slot = self.group.members.slot(key)?;
+        let (former_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
-        if let Some(parked) = self.group.members.set_join(seat, None) {
-            self.answer_join(parked, JoinAnswer::refused(fenced, Some(former_id)));
+        if let Some(awaiting) = self.group.members.set_join(key, None) {
+            self.respond_to_join(awaiting, JoinAnswer::refused(fenced, Some(former_id)));
         }
-        if let Some(parked) = self.group.members.set_sync(seat, None) {
-            self.answer_sync(parked, fenced);
+        if let Some(awaiting) = self.group.members.set_sync(key, None) {
+            self.respond_to_sync(awaiting, fenced);
         }
-        self.cancel_session(seat);
-        let renamed = self.group.members.rename(seat, id)?;
-        if self.group.is_leader(seat) {
+        self.cancel_session(key);
+        let renamed = self.group.members.rename(key, id)?;
+        if self.group.is_leader(key) {
             self.group.leader = Some(renamed);
         }
         self.set_session(renamed, session_ms);
@@ -366,42 +285,42 @@ impl ClassicGroupMut<'_> {
     }
 
     /// A static member rejoins without its id: it was restarted.
-    fn come_back(
+    fn rejoin_static_member(
         &mut self,
-        seat: u32,
+        key: MemberKey,
         id: Arc<str>,
         request: RequestId,
         join: &JoinGroup<'_>,
     ) -> ClassicEvent {
         let members = &self.group.members;
         let former_leader = self.group.leader_id();
-        let former_id = members.seat(seat).map_or_else(|| id.clone(), |seat| seat.id.clone());
-        let session_ms = members.seat(seat).map_or(0, |seat| seat.session_timeout_ms);
-        let member = members.member(seat);
+        let former_id = members.slot(key).map_or_else(|| id.clone(), |slot| slot.id.clone());
+        let session_ms = members.slot(key).map_or(0, |slot| slot.session_timeout_ms);
+        let member = members.member(key);
         let former_timeouts = (session_ms, member.map_or(0, |member| member.rebalance_timeout_ms));
         let former_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
         let (group, instance) = (self.id, join.instance_id);
         info!(group, instance, member = &*id, fenced = &*former_id, "a static member has rejoined");
-        let seat = self.rename(seat, &id).unwrap_or(seat);
-        if let Some(member) = self.group.members.member_mut(seat) {
+        let key = self.rename(key, &id).unwrap_or(key);
+        if let Some(member) = self.group.members.member_mut(key) {
             member.is_new = false;
         }
-        self.update(seat, request, join);
+        self.update(key, request, join);
         if let Some(downgrade) = &mut self.group.downgrade {
             downgrade.has_new_static_id = true;
         }
         if self.group.state != ClassicGroupState::Stable
             || self.group.elect_protocol() != self.group.protocol
-            || self.group.outdates_assignment(seat, &former_protocols)
+            || self.group.outdates_assignment(key, &former_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
-            return self.waits(seat, request);
+            return self.waits(key, request);
         }
         self.write_group();
         let can_skip_assignment = join.version >= SKIP_ASSIGNMENT;
-        let returned = Return {
+        let complete_rejoin = StaticRejoin {
             request,
-            seat,
+            key,
             id,
             former_id,
             former_protocols,
@@ -409,31 +328,31 @@ impl ClassicGroupMut<'_> {
             former_leader,
             can_skip_assignment,
         };
-        ClassicEvent::Returned(self.key, Box::new(returned))
+        ClassicEvent::Rejoined(self.incarnation, Box::new(complete_rejoin))
     }
 
     /// The record of a static member's rejoin is committed, or its write has failed.
     ///
     /// Deviation: the new member id is rolled back only if the member has not received it. Kafka
     /// also rolls it back after a later response, and then fences the member.
-    pub(super) fn returned(&mut self, it: Return, result: Result<(), ErrorCode>) {
-        let seat = self.group.members.seat(it.seat).filter(|seat| seat.id == it.id);
-        let member = seat.and_then(|seat| seat.member.as_deref());
+    pub(super) fn complete_rejoin(&mut self, it: StaticRejoin, result: Result<(), ErrorCode>) {
+        let slot = self.group.members.slot(it.key).filter(|slot| slot.id == it.id);
+        let member = slot.and_then(|slot| slot.member.as_deref());
         let Some(member) = member else { return };
-        let parked = member.join().filter(|parked| parked.request == it.request);
-        match (parked, result) {
-            (Some(parked), Ok(())) => self.welcome_back(parked, &it),
-            (Some(parked), Err(code)) => {
-                let mut answer = self.group.joined(it.seat, false);
-                answer.result = Err(ClassicGroupError::Coordinator { code });
-                answer.member_id = None;
-                answer.leader = it.former_leader;
-                self.group.members.set_join(it.seat, None);
-                self.answer_join(parked, answer);
-                self.group.members.restore_protocols(it.seat, it.former_protocols);
-                self.group.members.set_timeouts(it.seat, it.former_timeouts);
+        let awaiting = member.join().filter(|awaiting| awaiting.request == it.request);
+        match (awaiting, result) {
+            (Some(awaiting), Ok(())) => self.respond_to_rejoin(awaiting, &it),
+            (Some(awaiting), Err(code)) => {
+                let mut response = self.group.joined(it.key, false);
+                response.result = Err(ClassicGroupError::Coordinator { code });
+                response.member_id = None;
+                response.leader = it.former_leader;
+                self.group.members.set_join(it.key, None);
+                self.respond_to_join(awaiting, response);
+                self.group.members.restore_protocols(it.key, it.former_protocols);
+                self.group.members.set_timeouts(it.key, it.former_timeouts);
                 if self.group.members.find(&it.former_id).is_none() {
-                    self.rename(it.seat, &it.former_id);
+                    self.rename(it.key, &it.former_id);
                 }
             }
             // The record of the next generation brings the id into the log.
@@ -444,24 +363,24 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    fn welcome_back(&mut self, parked: Awaiting, it: &Return) {
-        let is_leader = self.group.is_leader(it.seat);
-        let mut answer = if it.can_skip_assignment {
+    fn respond_to_rejoin(&mut self, awaiting: Awaiting, it: &StaticRejoin) {
+        let is_leader = self.group.is_leader(it.key);
+        let mut response = if it.can_skip_assignment {
             if is_leader && self.group.state == ClassicGroupState::PreparingRebalance {
                 // It takes part in the rebalance that has begun meanwhile.
                 return;
             }
-            self.group.joined(it.seat, is_leader)
+            self.group.joined(it.key, is_leader)
         } else {
             // A leader that cannot be asked to skip the assignment must not know that it leads.
-            JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.seat, false) }
+            JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.key, false) }
         };
-        answer.skip_assignment = it.can_skip_assignment && is_leader;
-        self.group.members.set_join(it.seat, None);
-        self.answer_join(parked, answer);
+        response.skip_assignment = it.can_skip_assignment && is_leader;
+        self.group.members.set_join(it.key, None);
+        self.respond_to_join(awaiting, response);
         // Deviation: its session may have ended while it waited. Kafka then never removes it.
-        if self.group.members.seat(it.seat).is_some_and(|seat| seat.session.is_none()) {
-            self.renew_session(it.seat);
+        if self.group.members.slot(it.key).is_some_and(|slot| slot.session.is_none()) {
+            self.renew_session(it.key);
         }
     }
 }

@@ -4,34 +4,35 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::{iter, ptr};
+use core::iter;
+use core::ptr;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::error::ClassicGroupError;
 use super::protocols::{Protocol, ProtocolCounts, is_same_list};
 use super::request::{GroupProtocol, JoinGroup};
-use crate::group::counts::Counts;
+use crate::group::counts::{Counts, RECOUNTED_MAX};
 use crate::group::heap::{self, HeapSize};
-use crate::group::inline_text::{ClientHost, ClientId};
-use crate::group::timers::Timer;
+use crate::group::inline_string::{ClientHost, ClientId};
+use crate::group::runtime::{MemberKey, Timer};
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
 
-/// Where no seat is.
-const NONE: u32 = u32::MAX;
+/// Where no slot is.
+const NONE: MemberKey = MemberKey(u32::MAX);
 
 /// A request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
     /// It has got a failure of the log, and the member still counts as waiting.
-    pub(in crate::group) is_answered: bool,
+    pub(in crate::group) has_response: bool,
 }
 
 impl Awaiting {
     pub(in crate::group) const fn new(request: RequestId) -> Self {
-        Self { request, is_answered: false }
+        Self { request, has_response: false }
     }
 }
 
@@ -58,7 +59,7 @@ pub(in crate::group) struct Member {
     /// Its first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
     /// It has not sent the `SyncGroup` of this generation.
-    owes_sync: bool,
+    is_sync_pending: bool,
 }
 
 impl Member {
@@ -82,7 +83,7 @@ impl Member {
             join: None,
             sync: None,
             is_new: false,
-            owes_sync: false,
+            is_sync_pending: false,
         }
     }
 
@@ -90,11 +91,11 @@ impl Member {
     #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         // Names of protocols are shared within a group.
-        let is_it = |held: &&Protocol| {
-            ptr::eq::<str>(held.name.as_ref(), protocol) || *held.name == *protocol
+        let is_it = |known: &&Protocol| {
+            ptr::eq::<str>(known.name.as_ref(), protocol) || *known.name == *protocol
         };
         let found = self.protocols.iter().find(is_it);
-        found.map(|held| &held.metadata)
+        found.map(|known| &known.metadata)
     }
 
     pub(in crate::group) const fn join(&self) -> Option<Awaiting> {
@@ -105,8 +106,8 @@ impl Member {
         self.sync
     }
 
-    pub(in crate::group) const fn owes_sync(&self) -> bool {
-        self.owes_sync
+    pub(in crate::group) const fn is_sync_pending(&self) -> bool {
+        self.is_sync_pending
     }
 
     pub(in crate::group) fn lists(&self, protocols: &[GroupProtocol<'_>]) -> bool {
@@ -121,8 +122,8 @@ pub(in crate::group) struct MemberSlot {
     /// When its session times out.
     pub(in crate::group) session: Option<Timer>,
     pub(in crate::group) session_timeout_ms: i32,
-    before: u32,
-    after: u32,
+    before: MemberKey,
+    after: MemberKey,
     /// `None`: the client has received the id and has not joined with it. Such an id is *pending*.
     pub(in crate::group) member: Option<Box<Member>>,
 }
@@ -133,38 +134,38 @@ impl Named for MemberSlot {
     }
 }
 
-/// Seats in the order in which they came. Their links are in the seats.
+/// Slots in the order in which they came. Their links are in the slots.
 #[derive(Clone, Copy, Debug)]
 struct Order {
-    first: u32,
-    last: u32,
+    first: MemberKey,
+    last: MemberKey,
     length: usize,
 }
 
 impl Order {
     const EMPTY: Self = Self { first: NONE, last: NONE, length: 0 };
 
-    fn push(&mut self, seats: &mut Registry<MemberSlot>, number: u32) {
-        if let Some(last) = seats.get_mut(self.last) {
-            last.after = number;
+    fn push(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
+        if let Some(last) = slots.get_mut(self.last.0) {
+            last.after = key;
         } else {
-            self.first = number;
+            self.first = key;
         }
-        if let Some(seat) = seats.get_mut(number) {
-            (seat.before, seat.after) = (self.last, NONE);
+        if let Some(slot) = slots.get_mut(key.0) {
+            (slot.before, slot.after) = (self.last, NONE);
         }
-        self.last = number;
+        self.last = key;
         self.length += 1;
     }
 
-    fn remove(&mut self, seats: &mut Registry<MemberSlot>, number: u32) {
-        let Some(&MemberSlot { before, after, .. }) = seats.get(number) else { return };
-        match seats.get_mut(before) {
-            Some(seat) => seat.after = after,
+    fn remove(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
+        let Some(&MemberSlot { before, after, .. }) = slots.get(key.0) else { return };
+        match slots.get_mut(before.0) {
+            Some(slot) => slot.after = after,
             None => self.first = after,
         }
-        match seats.get_mut(after) {
-            Some(seat) => seat.before = before,
+        match slots.get_mut(after.0) {
+            Some(slot) => slot.before = before,
             None => self.last = before,
         }
         self.length -= 1;
@@ -176,15 +177,15 @@ impl Order {
 /// All counts are kept: whether all members have joined is known in O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
-    seats: Registry<MemberSlot>,
+    slots: Registry<MemberSlot>,
     order: Order,
     pending: Order,
     /// Static members by instance id. Invariant: exactly those of the members.
-    instances: HashMap<Arc<str>, u32, FixedState>,
+    instances: HashMap<Arc<str>, MemberKey, FixedState>,
     protocols: ProtocolCounts,
     rebalance_timeouts: Counts<i32>,
     joining: usize,
-    owing_sync: usize,
+    pending_syncs: usize,
     /// The memory of ids and members, without assignments.
     bytes: usize,
 }
@@ -192,7 +193,7 @@ pub(in crate::group) struct Members {
 impl HeapSize for Members {
     fn heap_size(&self) -> usize {
         self.bytes
-            + heap::allocation(self.seats.table_bytes())
+            + heap::allocation(self.slots.table_bytes())
             + heap::allocation(self.instances.allocation_size())
             + self.protocols.table_bytes()
     }
@@ -202,16 +203,32 @@ impl Members {
     /// The seed is that of hash tables whose keys clients choose.
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
-            seats: Registry::new(seed),
+            slots: Registry::new(seed),
             order: Order::EMPTY,
             pending: Order::EMPTY,
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
             rebalance_timeouts: Counts::default(),
             joining: 0,
-            owing_sync: 0,
+            pending_syncs: 0,
             bytes: 0,
         }
+    }
+
+    /// Whether the counts and indexes agree with a recount. Debug builds ask after each call, so
+    /// this allocates nothing and skips a large group.
+    pub(in crate::group) fn is_consistent(&self) -> bool {
+        let count =
+            |is_counted: fn(&Member) -> bool| self.iter().filter(|(.., it)| is_counted(it)).count();
+        let timeouts = self.iter().map(|(.., member)| member.rebalance_timeout_ms);
+        self.slots.len() > RECOUNTED_MAX
+            || count(|_| true) == self.len()
+                && self.iter_pending().count() == self.pending()
+                && self.len() + self.pending() == self.slots.len()
+                && count(|it| it.join.is_some()) == self.joining
+                && count(|it| it.is_sync_pending) == self.pending_syncs
+                && count(|it| it.instance_id.is_some()) == self.instances.len()
+                && timeouts.max().as_ref() == self.rebalance_timeouts.max()
     }
 
     /// How many members there are. Pending ids do not count.
@@ -234,7 +251,7 @@ impl Members {
 
     /// Whether every member has sent the `SyncGroup` of this generation.
     pub(in crate::group) const fn have_all_synced(&self) -> bool {
-        self.owing_sync == 0
+        self.pending_syncs == 0
     }
 
     /// Whether the join phase is complete: each member has joined, and no id is pending.
@@ -243,68 +260,68 @@ impl Members {
     }
 
     #[inline]
-    pub(in crate::group) fn find(&self, member_id: &str) -> Option<u32> {
-        self.seats.find(member_id)
+    pub(in crate::group) fn find(&self, member_id: &str) -> Option<MemberKey> {
+        self.slots.find(member_id).map(MemberKey)
     }
 
     /// The static member with this instance id.
-    pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<u32> {
+    pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<MemberKey> {
         self.instances.get(instance_id).copied()
     }
 
-    pub(in crate::group) fn seat(&self, number: u32) -> Option<&MemberSlot> {
-        self.seats.get(number)
+    pub(in crate::group) fn slot(&self, key: MemberKey) -> Option<&MemberSlot> {
+        self.slots.get(key.0)
     }
 
-    pub(in crate::group) fn seat_mut(&mut self, number: u32) -> Option<&mut MemberSlot> {
-        self.seats.get_mut(number)
+    pub(in crate::group) fn slot_mut(&mut self, key: MemberKey) -> Option<&mut MemberSlot> {
+        self.slots.get_mut(key.0)
     }
 
-    pub(in crate::group) fn member(&self, number: u32) -> Option<&Member> {
-        self.seats.get(number)?.member.as_deref()
+    pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member> {
+        self.slots.get(key.0)?.member.as_deref()
     }
 
-    pub(in crate::group) fn member_mut(&mut self, number: u32) -> Option<&mut Member> {
-        self.seats.get_mut(number)?.member.as_deref_mut()
+    pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
+        self.slots.get_mut(key.0)?.member.as_deref_mut()
     }
 
     /// The member that joined first.
-    pub(in crate::group) fn first(&self) -> Option<u32> {
+    pub(in crate::group) fn first(&self) -> Option<MemberKey> {
         Some(self.order.first).filter(|&first| first != NONE)
     }
 
     /// The member that joined after this one.
-    pub(in crate::group) fn after(&self, number: u32) -> Option<u32> {
-        self.seats.get(number).map(|seat| seat.after).filter(|&after| after != NONE)
+    pub(in crate::group) fn after(&self, key: MemberKey) -> Option<MemberKey> {
+        self.slots.get(key.0).map(|slot| slot.after).filter(|&after| after != NONE)
     }
 
     /// The pending id that was given out first.
-    pub(in crate::group) fn first_pending(&self) -> Option<u32> {
+    pub(in crate::group) fn first_pending(&self) -> Option<MemberKey> {
         Some(self.pending.first).filter(|&first| first != NONE)
     }
 
-    /// The members in order, each with its seat.
+    /// The members in order, each with its slot.
     pub(in crate::group) fn iter(
         &self,
-    ) -> impl Iterator<Item = (u32, &MemberSlot, &Member)> + Clone {
+    ) -> impl Iterator<Item = (MemberKey, &MemberSlot, &Member)> + Clone {
         let mut next = self.order.first;
         iter::from_fn(move || {
-            let (number, seat) = (next, self.seats.get(next)?);
-            next = seat.after;
-            Some((number, seat, seat.member.as_deref()?))
+            let (key, slot) = (next, self.slots.get(next.0)?);
+            next = slot.after;
+            Some((key, slot, slot.member.as_deref()?))
         })
     }
 
     /// Pending ids in the order in which they were given out.
     pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &MemberSlot> {
-        iter::successors(self.first_pending(), |&number| self.after(number))
-            .filter_map(|number| self.seats.get(number))
+        iter::successors(self.first_pending(), |&key| self.after(key))
+            .filter_map(|key| self.slots.get(key.0))
     }
 
     /// Instance ids in order, each with the id that is found by it.
     pub(in crate::group) fn instances(&self) -> Vec<(&str, &str)> {
         let mut instances: Vec<(&str, &str)> = { self.instances.iter() }
-            .filter_map(|(name, &number)| Some((&**name, &*self.seats.get(number)?.id)))
+            .filter_map(|(name, &key)| Some((&**name, &*self.slots.get(key.0)?.id)))
             .collect();
         instances.sort_unstable();
         instances
@@ -316,19 +333,19 @@ impl Members {
         &self,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<u32, ClassicGroupError> {
-        self.check_seat(self.find(member_id), member_id, instance_id)
+    ) -> Result<MemberKey, ClassicGroupError> {
+        self.check_key(self.find(member_id), member_id, instance_id)
     }
 
-    /// The same for a member id whose seat is known, if it has one.
+    /// The same for a member id whose key is known, if it has one.
     #[inline]
-    pub(in crate::group) fn check_seat(
+    pub(in crate::group) fn check_key(
         &self,
-        seat: Option<u32>,
+        key: Option<MemberKey>,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<u32, ClassicGroupError> {
-        let member = seat.and_then(|seat| self.member(seat));
+    ) -> Result<MemberKey, ClassicGroupError> {
+        let member = key.and_then(|key| self.member(key));
         let is_known = |member: &Member| member.instance_id.as_deref() == instance_id;
         let owner = match instance_id {
             None => None,
@@ -336,12 +353,12 @@ impl Members {
             Some(id) => self.owner(id),
         };
         validate_member(member_id, instance_id, owner, member.is_some())?;
-        seat.ok_or(ClassicGroupError::UnknownMember)
+        key.ok_or(ClassicGroupError::UnknownMember)
     }
 
     /// The id of the static member with this instance id.
     fn owner(&self, instance_id: &str) -> Option<&str> {
-        self.seats.get(self.find_instance(instance_id)?).map(|seat| &*seat.id)
+        self.slots.get(self.find_instance(instance_id)?.0).map(|slot| &*slot.id)
     }
 
     /// Whether a member with these protocols can take part: one of them is listed by all members.
@@ -356,23 +373,27 @@ impl Members {
     }
 
     /// Gives out an id, which is pending until a client joins with it.
-    pub(in crate::group) fn give_out(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> u32 {
-        let number = self.take_seat(id, session_timeout_ms);
-        self.pending.push(&mut self.seats, number);
-        number
+    pub(in crate::group) fn add_pending(
+        &mut self,
+        id: &Arc<str>,
+        session_timeout_ms: i32,
+    ) -> MemberKey {
+        let key = self.take_slot(id, session_timeout_ms);
+        self.pending.push(&mut self.slots, key);
+        key
     }
 
-    /// A seat with this id, in no order. The id may be pending, but not a member's.
-    fn take_seat(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> u32 {
-        if let Some(number) = self.seats.find(id) {
-            self.pending.remove(&mut self.seats, number);
-            if let Some(seat) = self.seats.get_mut(number) {
-                seat.session_timeout_ms = session_timeout_ms;
+    /// A slot with this id, in no order. The id may be pending, but not a member's.
+    fn take_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
+        if let Some(key) = self.slots.find(id).map(MemberKey) {
+            self.pending.remove(&mut self.slots, key);
+            if let Some(slot) = self.slots.get_mut(key.0) {
+                slot.session_timeout_ms = session_timeout_ms;
             }
-            return number;
+            return key;
         }
         self.bytes += heap::allocation(id.len());
-        let seat = MemberSlot {
+        let slot = MemberSlot {
             id: id.clone(),
             session: None,
             session_timeout_ms,
@@ -380,11 +401,11 @@ impl Members {
             after: NONE,
             member: None,
         };
-        self.seats.find_or_insert(id, || seat)
+        MemberKey(self.slots.find_or_insert(id, || slot))
     }
 
     /// Adds a member, which stands last; its id may be pending. O(protocols).
-    pub(in crate::group) fn add(&mut self, id: &Arc<str>, join: &JoinGroup<'_>) -> u32 {
+    pub(in crate::group) fn add(&mut self, id: &Arc<str>, join: &JoinGroup<'_>) -> MemberKey {
         let client = (join.client_id, join.client_host);
         let protocols = self.protocols.hold(join.protocols);
         let timeout_ms = join.rebalance_timeout();
@@ -400,91 +421,91 @@ impl Members {
         id: &Arc<str>,
         session_timeout_ms: i32,
         member: Member,
-    ) -> u32 {
+    ) -> MemberKey {
         self.protocols.add(&member.protocols);
-        let number = self.take_seat(id, session_timeout_ms);
-        self.seat_member(number, Box::new(member));
-        number
+        let key = self.take_slot(id, session_timeout_ms);
+        self.fill_slot(key, Box::new(member));
+        key
     }
 
-    /// Puts a member whose protocols are counted into a free seat.
-    fn seat_member(&mut self, number: u32, member: Box<Member>) {
+    /// Puts a member whose protocols are counted into a free slot.
+    fn fill_slot(&mut self, key: MemberKey, member: Box<Member>) {
         if let Some(instance_id) = &member.instance_id {
-            self.instances.insert(instance_id.clone(), number);
+            self.instances.insert(instance_id.clone(), key);
         }
         self.bytes += member.metadata_bytes();
         self.rebalance_timeouts.add(member.rebalance_timeout_ms);
         self.joining += usize::from(member.join.is_some());
-        self.owing_sync += usize::from(member.owes_sync);
-        if let Some(seat) = self.seats.get_mut(number) {
-            seat.member = Some(member);
+        self.pending_syncs += usize::from(member.is_sync_pending);
+        if let Some(slot) = self.slots.get_mut(key.0) {
+            slot.member = Some(member);
         }
-        self.order.push(&mut self.seats, number);
+        self.order.push(&mut self.slots, key);
     }
 
-    /// Takes a member out of its seat. Its protocols stay counted.
-    fn unseat(&mut self, number: u32) -> Option<Box<Member>> {
-        let member = self.seats.get_mut(number)?.member.take()?;
-        self.order.remove(&mut self.seats, number);
+    /// Takes a member out of its slot. Its protocols stay counted.
+    fn vacate_slot(&mut self, key: MemberKey) -> Option<Box<Member>> {
+        let member = self.slots.get_mut(key.0)?.member.take()?;
+        self.order.remove(&mut self.slots, key);
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
         self.joining -= usize::from(member.join.is_some());
-        self.owing_sync -= usize::from(member.owes_sync);
+        self.pending_syncs -= usize::from(member.is_sync_pending);
         self.bytes -= member.metadata_bytes();
         self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
         Some(member)
     }
 
-    /// Forgets an id, and returns the member that had it. Its timer has to be cancelled before.
-    pub(in crate::group) fn remove(&mut self, number: u32) -> Option<Box<Member>> {
-        let member = self.unseat(number);
+    /// Removes an id, and returns the member that had it. Its timer has to be cancelled before.
+    pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
+        let member = self.vacate_slot(key);
         match &member {
             Some(member) => self.protocols.remove(&member.protocols),
-            None if self.seats.get(number).is_some() => {
-                self.pending.remove(&mut self.seats, number);
+            None if self.slots.get(key.0).is_some() => {
+                self.pending.remove(&mut self.slots, key);
             }
             None => {}
         }
-        self.remove_seat(number);
+        self.remove_slot(key);
         member
     }
 
-    fn remove_seat(&mut self, number: u32) {
-        self.bytes -= self.seats.remove(number).map_or(0, |seat| heap::allocation(seat.id.len()));
+    fn remove_slot(&mut self, key: MemberKey) {
+        self.bytes -= self.slots.remove(key.0).map_or(0, |slot| heap::allocation(slot.id.len()));
     }
 
     /// Gives a member another id, with which it stands last. Its former id is unknown from now on;
     /// the timer of that has to be cancelled before.
-    pub(in crate::group) fn rename(&mut self, number: u32, id: &Arc<str>) -> Option<u32> {
-        let session_timeout_ms = self.seats.get(number)?.session_timeout_ms;
-        let member = self.unseat(number)?;
-        self.remove_seat(number);
-        let number = self.take_seat(id, session_timeout_ms);
-        self.seat_member(number, member);
-        Some(number)
+    pub(in crate::group) fn rename(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
+        let session_timeout_ms = self.slots.get(key.0)?.session_timeout_ms;
+        let member = self.vacate_slot(key)?;
+        self.remove_slot(key);
+        let key = self.take_slot(id, session_timeout_ms);
+        self.fill_slot(key, member);
+        Some(key)
     }
 
-    /// Takes the metadata of a member's later request, which is parked. Returns the one that was
-    /// parked. O(protocols).
+    /// Takes the metadata of a member's later request, which is waiting. Returns the one that was
+    /// waiting. O(protocols).
     pub(in crate::group) fn update(
         &mut self,
-        number: u32,
+        key: MemberKey,
         join: &JoinGroup<'_>,
-        parked: Awaiting,
+        awaiting: Awaiting,
     ) -> Option<Awaiting> {
-        let Self { seats, protocols, joining, bytes, .. } = self;
-        let seat = seats.get_mut(number)?;
-        seat.session_timeout_ms = join.session_timeout_ms;
-        let member = seat.member.as_deref_mut()?;
+        let Self { slots, protocols, joining, bytes, .. } = self;
+        let slot = slots.get_mut(key.0)?;
+        slot.session_timeout_ms = join.session_timeout_ms;
+        let member = slot.member.as_deref_mut()?;
         member.synced_assignment = None;
         *bytes -= member.metadata_bytes();
         protocols.replace(&mut member.protocols, join.protocols);
         *bytes += member.metadata_bytes();
-        let former = member.join.replace(parked);
+        let former = member.join.replace(awaiting);
         *joining += usize::from(former.is_none());
         if member.rebalance_timeout_ms != join.rebalance_timeout() {
-            self.set_timeouts(number, (join.session_timeout_ms, join.rebalance_timeout()));
+            self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
         }
         former
     }
@@ -493,9 +514,9 @@ impl Members {
     /// common any more. O(protocols).
     ///
     /// Deviation: Kafka does not check that, and then no protocol can be selected.
-    pub(in crate::group) fn restore_protocols(&mut self, number: u32, former: Vec<Protocol>) {
+    pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, former: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
-        let member = self.seats.get_mut(number).and_then(|seat| seat.member.as_deref_mut());
+        let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
             if former.iter().any(|protocol| self.protocols.is_listed_by(&protocol.name, others)) {
@@ -510,12 +531,12 @@ impl Members {
     /// Sets the timeouts of the session and of rebalances. Returns the former ones.
     pub(in crate::group) fn set_timeouts(
         &mut self,
-        number: u32,
+        key: MemberKey,
         (session_ms, rebalance_ms): (i32, i32),
     ) -> Option<(i32, i32)> {
-        let seat = self.seats.get_mut(number)?;
-        let former_session_ms = core::mem::replace(&mut seat.session_timeout_ms, session_ms);
-        let member = seat.member.as_deref_mut()?;
+        let slot = self.slots.get_mut(key.0)?;
+        let former_session_ms = core::mem::replace(&mut slot.session_timeout_ms, session_ms);
+        let member = slot.member.as_deref_mut()?;
         let former_ms = core::mem::replace(&mut member.rebalance_timeout_ms, rebalance_ms);
         if former_ms != rebalance_ms {
             self.rebalance_timeouts.remove(&former_ms);
@@ -529,18 +550,18 @@ impl Members {
         self.rebalance_timeouts.max().copied().unwrap_or_default()
     }
 
-    /// Every id that was given out, with its seat.
-    pub(in crate::group) fn each_seat(&mut self, mut each: impl FnMut(u32, &mut MemberSlot)) {
-        self.seats.iter_mut().for_each(|(number, seat)| each(number, seat));
+    /// Every id that was given out, with its slot.
+    pub(in crate::group) fn each_slot(&mut self, mut each: impl FnMut(MemberKey, &mut MemberSlot)) {
+        self.slots.iter_mut().for_each(|(key, slot)| each(MemberKey(key), slot));
     }
 
-    /// Parks a member's `JoinGroup`, or takes it. Returns the one that was parked.
+    /// Holds a member's `JoinGroup`, or takes it. Returns the one that was waiting.
     pub(in crate::group) fn set_join(
         &mut self,
-        number: u32,
+        key: MemberKey,
         join: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let member = self.seats.get_mut(number)?.member.as_deref_mut()?;
+        let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
         let former = core::mem::replace(&mut member.join, join);
         self.joining += usize::from(join.is_some());
         self.joining -= usize::from(former.is_some());
@@ -548,44 +569,44 @@ impl Members {
     }
 
     /// A member is in the next generation, and has to sync. Returns its `JoinGroup`, if that is
-    /// parked, and its id.
+    /// waiting, and its id.
     pub(in crate::group) fn begin_generation(
         &mut self,
-        number: u32,
+        key: MemberKey,
     ) -> Option<(Awaiting, Arc<str>)> {
-        let seat = self.seats.get_mut(number)?;
-        let member = seat.member.as_deref_mut()?;
+        let slot = self.slots.get_mut(key.0)?;
+        let member = slot.member.as_deref_mut()?;
         member.is_new = false;
-        self.owing_sync += usize::from(!core::mem::replace(&mut member.owes_sync, true));
+        self.pending_syncs += usize::from(!core::mem::replace(&mut member.is_sync_pending, true));
         self.joining -= usize::from(member.join.is_some());
-        Some((member.join.take()?, seat.id.clone()))
+        Some((member.join.take()?, slot.id.clone()))
     }
 
     /// What the leader has assigned to a member counts from now on. Returns its `SyncGroup`, if
-    /// that is parked.
-    pub(in crate::group) fn begin_work(&mut self, number: u32) -> Option<Awaiting> {
-        let member = self.member_mut(number)?;
+    /// that is waiting.
+    pub(in crate::group) fn commit_assignment(&mut self, key: MemberKey) -> Option<Awaiting> {
+        let member = self.member_mut(key)?;
         member.assignment = core::mem::take(&mut member.next_assignment);
         member.sync.take()
     }
 
-    /// Parks a member's `SyncGroup`, or takes it. Returns the one that was parked.
+    /// Holds a member's `SyncGroup`, or takes it. Returns the one that was waiting.
     pub(in crate::group) fn set_sync(
         &mut self,
-        number: u32,
+        key: MemberKey,
         sync: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let member = self.member_mut(number)?;
+        let member = self.member_mut(key)?;
         core::mem::replace(&mut member.sync, sync)
     }
 
     /// Notes whether a member has yet to send the `SyncGroup` of this generation.
-    pub(in crate::group) fn set_owes_sync(&mut self, number: u32, owes_sync: bool) {
-        let member = self.seats.get_mut(number).and_then(|seat| seat.member.as_deref_mut());
+    pub(in crate::group) fn set_sync_pending(&mut self, key: MemberKey, is_sync_pending: bool) {
+        let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
-            self.owing_sync += usize::from(owes_sync);
-            self.owing_sync -= usize::from(member.owes_sync);
-            member.owes_sync = owes_sync;
+            self.pending_syncs += usize::from(is_sync_pending);
+            self.pending_syncs -= usize::from(member.is_sync_pending);
+            member.is_sync_pending = is_sync_pending;
         }
     }
 }

@@ -45,6 +45,7 @@
 //!   allows.
 //! - GC-25: no more members wait for a generation than a group may have.
 
+mod deferred;
 mod describe;
 mod error;
 mod group;
@@ -57,7 +58,6 @@ mod record;
 mod request;
 mod session;
 mod sync;
-mod then;
 mod topics;
 mod usage;
 
@@ -73,9 +73,12 @@ pub use request::{
     LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-pub(super) use group::{ClassicGroup, ClassicGroupMut, ClassicTimer, Downgrade};
-pub(super) use join::SKIP_ASSIGNMENT;
+pub(super) use deferred::ClassicEvent;
+pub(super) use group::{
+    ClassicConfig, ClassicGroup, ClassicGroupMut, ClassicResponse, ClassicRuntime, Downgrade,
+};
+pub(super) use join::{MEMBER_ID_REQUIRED, SKIP_ASSIGNMENT, check_first_protocols};
 pub(super) use members::{Awaiting, Member};
 pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
+pub(super) use record::load_classic_group;
 pub(super) use request::rebalance_timeout;
-pub(super) use then::ClassicEvent;

@@ -9,8 +9,7 @@ use uuid::fmt::Hyphenated;
 
 use super::group::{ClassicGroup, ClassicGroupMut};
 use super::request::JoinGroup;
-use crate::group::limits::GroupLimit;
-use crate::group::write::RecordsSize;
+use crate::group::runtime::{GroupLimit, MemberKey, RecordsSize};
 
 /// The bytes of a member in the record, from the lengths of its strings and its subscription, and
 /// without its assignment. Two timeouts and six lengths are fixed.
@@ -21,18 +20,18 @@ fn member_bytes(lengths: [usize; 5]) -> usize {
 impl ClassicGroup {
     /// The size of a batch with the group's record, without members.
     fn empty_batch_bytes(&self, group_id: &str) -> usize {
-        let texts = [&self.protocol_type, &self.protocol, &self.leader_id()];
-        let texts = texts.into_iter().flatten().map(|text| text.len()).sum::<usize>();
-        RecordsSize::record(28 + group_id.len() + texts).batch_bytes()
+        let strings = [&self.protocol_type, &self.protocol, &self.leader_id()];
+        let strings = strings.into_iter().flatten().map(|text| text.len()).sum::<usize>();
+        RecordsSize::record(28 + group_id.len() + strings).batch_bytes()
     }
 
-    /// For each member, oldest first: its seat, its bytes in the record without its assignment, and
+    /// For each member, oldest first: its slot, its bytes in the record without its assignment, and
     /// those of the assignment that is being written.
-    fn member_sizes(&self) -> impl Iterator<Item = (u32, usize, usize)> {
+    fn member_sizes(&self) -> impl Iterator<Item = (MemberKey, usize, usize)> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        self.members.iter().map(move |(key, seat, member)| {
+        self.members.iter().map(move |(key, slot, member)| {
             let bytes = member_bytes([
-                seat.id.len(),
+                slot.id.len(),
                 member.instance_id.as_deref().map_or(0, str::len),
                 member.client_id.len(),
                 member.client_host.len(),
@@ -44,14 +43,14 @@ impl ClassicGroup {
 
     /// Refuses a new member for which the record has no room. O(1), but O(members) in a group that
     /// has outgrown a batch.
-    pub(super) fn check_record_size(
+    pub(in crate::group) fn check_record_size(
         &self,
         join: &JoinGroup<'_>,
         max: usize,
     ) -> Result<(), GroupLimit> {
         let Some(assignment) = self.oversized_assignment_bytes else { return Ok(()) };
-        let is_new = match self.joining_seat(join) {
-            Some(seat) => self.members.member(seat).is_none(),
+        let is_new = match self.joining_key(join) {
+            Some(key) => self.members.member(key).is_none(),
             None => join.member_id.is_empty(),
         };
         if !is_new {
@@ -81,7 +80,7 @@ impl ClassicGroupMut<'_> {
     ///
     /// Deviation: in Kafka the group rebalances forever.
     pub(super) fn shrink_to_batch(&mut self) -> bool {
-        let max = self.config.offsets.batch_max_bytes;
+        let max = self.batch_max_bytes;
         let mut members: Vec<_> = self.group.member_sizes().enumerate().collect();
         let sizes = members.iter().map(|&(_, (_, bytes, assignment))| bytes + assignment);
         let mut total = self.group.empty_batch_bytes(self.id) + sizes.clone().sum::<usize>();
@@ -90,13 +89,13 @@ impl ClassicGroupMut<'_> {
             ((bytes + assignment) / smallest, position)
         });
         while total > max
-            && let Some((_, (seat, bytes, assignment))) = members.pop()
+            && let Some((_, (key, bytes, assignment))) = members.pop()
         {
             total -= bytes + assignment;
-            if let Some(parked) = self.group.members.set_sync(seat, None) {
-                self.answer_sync(parked, GroupLimit::RecordBytes { max }.into());
+            if let Some(awaiting) = self.group.members.set_sync(key, None) {
+                self.respond_to_sync(awaiting, GroupLimit::RecordBytes { max }.into());
             }
-            self.evict(seat, "the record of the group exceeds a batch");
+            self.evict(key, "the record of the group exceeds a batch");
         }
         let assignments = members.iter().map(|&(_, (_, _, assignment))| assignment).sum::<usize>();
         let mean = assignments.div_ceil(members.len().max(1));

@@ -38,15 +38,15 @@ pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, us
 }
 
 /// Whether a member lists what it listed before: the same names and metadata, in the same order.
-pub(in crate::group) fn is_same_list(held: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
-    have_same_names(held, listed)
-        && held.iter().zip(listed).all(|(held, listed)| held.metadata == listed.metadata)
+pub(in crate::group) fn is_same_list(known: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
+    have_same_names(known, listed)
+        && known.iter().zip(listed).all(|(known, listed)| known.metadata == listed.metadata)
 }
 
 #[inline]
-fn have_same_names(held: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
-    held.len() == listed.len()
-        && held.iter().zip(listed).all(|(held, listed)| *held.name == *listed.name)
+fn have_same_names(known: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
+    known.len() == listed.len()
+        && known.iter().zip(listed).all(|(known, listed)| *known.name == *listed.name)
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,17 +85,17 @@ impl ProtocolCounts {
 
     /// What a member lists, to be [counted](Self::add). Names that are known are shared.
     pub(in crate::group) fn hold(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
-        let held = listed.iter().map(|&GroupProtocol { name, metadata }| {
+        let known = listed.iter().map(|&GroupProtocol { name, metadata }| {
             let known = self.counts.get_key_value(name).map(|(name, _)| name.clone());
             Protocol::new(known.unwrap_or_else(|| name.into()), metadata)
         });
-        held.collect()
+        known.collect()
     }
 
     /// Counts what a member lists. O(protocols).
-    pub(in crate::group) fn add(&mut self, held: &[Protocol]) {
+    pub(in crate::group) fn add(&mut self, known: &[Protocol]) {
         self.lists += 1;
-        for Protocol { name, .. } in held {
+        for Protocol { name, .. } in known {
             let list = self.lists;
             match self.counts.get_mut(name) {
                 Some(count) if count.list == list => {}
@@ -105,17 +105,17 @@ impl ProtocolCounts {
         }
     }
 
-    /// Forgets what a member has listed. O(protocols).
-    pub(in crate::group) fn remove(&mut self, held: &[Protocol]) {
+    /// Removes what a member has listed. O(protocols).
+    pub(in crate::group) fn remove(&mut self, known: &[Protocol]) {
         self.lists += 1;
-        for Protocol { name, .. } in held {
+        for Protocol { name, .. } in known {
             let Some(count) = self.counts.get_mut(name) else { continue };
             if count.list != self.lists {
                 *count = Count { members: count.members.saturating_sub(1), list: self.lists };
             }
         }
         // Only now: a name may come again in the list.
-        for Protocol { name, .. } in held {
+        for Protocol { name, .. } in known {
             if self.is_listed_by(name, 0) {
                 self.counts.remove(name);
             }
@@ -128,19 +128,19 @@ impl ProtocolCounts {
     /// Takes what a member lists now for what it has listed. O(protocols).
     pub(in crate::group) fn replace(
         &mut self,
-        held: &mut Vec<Protocol>,
+        known: &mut Vec<Protocol>,
         listed: &[GroupProtocol<'_>],
     ) {
-        if have_same_names(held, listed) {
-            for (held, listed) in held.iter_mut().zip(listed) {
-                if held.metadata != listed.metadata {
-                    held.metadata = Bytes::copy_from_slice(listed.metadata);
+        if have_same_names(known, listed) {
+            for (known, listed) in known.iter_mut().zip(listed) {
+                if known.metadata != listed.metadata {
+                    known.metadata = Bytes::copy_from_slice(listed.metadata);
                 }
             }
         } else {
             let new = self.hold(listed);
             self.add(&new);
-            self.remove(&core::mem::replace(held, new));
+            self.remove(&core::mem::replace(known, new));
         }
     }
 }
@@ -163,16 +163,16 @@ where
     M: IntoIterator<Item: IntoIterator<Item = &'a str>> + Clone,
 {
     let mut counts = BTreeMap::<&str, (usize, usize)>::new();
-    let mut number = 0;
+    let mut seen = 0;
     for names in members.clone() {
-        number += 1;
+        seen += 1;
         for name in names {
             let (count, last) = counts.entry(name).or_default();
-            *count += usize::from(*last != number);
-            *last = number;
+            *count += usize::from(*last != seen);
+            *last = seen;
         }
     }
-    elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == number))
+    elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == seen))
 }
 
 /// How many names an election searches one by one.

@@ -5,11 +5,14 @@ use alloc::vec::Vec;
 use tracing::info;
 
 use super::error::ClassicGroupError;
-use super::group::{ClassicGroup, ClassicGroupMut, ClassicGroupState, InitialDelay};
+use super::group::{
+    ClassicGroup, ClassicGroupMut, ClassicGroupState, ClassicResponse, InitialDelay,
+};
 use super::members::{Awaiting, Member};
 use super::protocols::elect;
 use super::request::{JoinAnswer, JoinedMember};
-use crate::group::coordinator::{GroupAnswer, GroupEffect, Undo};
+use crate::group::runtime::MemberKey;
+use crate::request_id::RequestId;
 
 impl ClassicGroup {
     /// The protocol that the members would select now. O(protocols of all members).
@@ -26,8 +29,8 @@ impl ClassicGroup {
     /// All members as the leader sees them.
     fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let members = self.members.iter().map(|(_, seat, member)| JoinedMember {
-            member_id: seat.id.clone(),
+        let members = self.members.iter().map(|(_, slot, member)| JoinedMember {
+            member_id: slot.id.clone(),
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol).cloned().unwrap_or_default(),
         });
@@ -38,8 +41,8 @@ impl ClassicGroup {
 
     /// The `JoinGroup` response for a member of the present generation. `with_members` is for the
     /// leader alone.
-    pub(in crate::group) fn joined(&self, seat: u32, with_members: bool) -> JoinAnswer {
-        let member_id = self.members.seat(seat).map(|seat| seat.id.clone());
+    pub(in crate::group) fn joined(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
+        let member_id = self.members.slot(key).map(|slot| slot.id.clone());
         self.joined_as(member_id, self.leader_id(), with_members)
     }
 
@@ -61,8 +64,27 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn is_leader(&self, seat: u32) -> bool {
-        self.leader == Some(seat)
+    /// Takes all requests that wait in the group, and fails them through `respond`.
+    pub(in crate::group) fn fail_awaiting(
+        &mut self,
+        error: ClassicGroupError,
+        mut respond: impl FnMut(RequestId, ClassicResponse),
+    ) {
+        let mut next = self.members.first();
+        while let Some(key) = next {
+            next = self.members.after(key);
+            if let Some(join) = self.members.set_join(key, None).filter(|it| !it.has_response) {
+                let id = self.members.slot(key).map(|slot| slot.id.clone());
+                respond(join.request, ClassicResponse::Join(JoinAnswer::refused(error, id)));
+            }
+            if let Some(sync) = self.members.set_sync(key, None).filter(|it| !it.has_response) {
+                respond(sync.request, ClassicResponse::Sync(Err(error)));
+            }
+        }
+    }
+
+    pub(super) fn is_leader(&self, key: MemberKey) -> bool {
+        self.leader == Some(key)
     }
 
     /// Whether more members may come before the first generation after the group was empty.
@@ -72,17 +94,17 @@ impl ClassicGroup {
 }
 
 impl ClassicGroupMut<'_> {
-    pub(super) fn answer_join(&mut self, parked: Awaiting, answer: JoinAnswer) {
-        if !parked.is_answered {
-            let answer = GroupAnswer::Join(answer);
-            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
+    pub(super) fn respond_to_join(&mut self, awaiting: Awaiting, response: JoinAnswer) {
+        if !awaiting.has_response {
+            let response = ClassicResponse::Join(response);
+            self.runtime.respond(awaiting.request, response);
         }
     }
 
-    pub(super) fn answer_sync(&mut self, parked: Awaiting, error: ClassicGroupError) {
-        if !parked.is_answered {
-            let answer = GroupAnswer::Sync(Err(error));
-            self.effects.push_back(GroupEffect::Answer { request: parked.request, answer });
+    pub(super) fn respond_to_sync(&mut self, awaiting: Awaiting, error: ClassicGroupError) {
+        if !awaiting.has_response {
+            let response = ClassicResponse::Sync(Err(error));
+            self.runtime.respond(awaiting.request, response);
         }
     }
 
@@ -93,11 +115,11 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Removes a member or a pending member id, and logs why.
-    pub(super) fn evict(&mut self, seat: u32, reason: &'static str) {
-        if let Some(seat) = self.group.members.seat(seat).filter(|seat| seat.member.is_some()) {
-            info!(group = self.id, member = &*seat.id, reason, "removed a member");
+    pub(super) fn evict(&mut self, key: MemberKey, reason: &'static str) {
+        if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
+            info!(group = self.id, member = &*slot.id, reason, "removed a member");
         }
-        self.remove(seat, ClassicGroupError::UnknownMember);
+        self.remove(key, ClassicGroupError::UnknownMember);
     }
 
     /// Begins to gather the members of the next generation. O(1), if all members had synced, else
@@ -107,7 +129,7 @@ impl ClassicGroupMut<'_> {
             self.drop_assignments(ClassicGroupError::Rebalancing);
         }
         if !self.group.members.have_all_synced() {
-            self.each_member(|handle, seat| handle.group.members.set_owes_sync(seat, false));
+            self.each_member(|handle, key| handle.group.members.set_sync_pending(key, false));
         }
         let is_initial = self.group.state == ClassicGroupState::Empty;
         self.enter(ClassicGroupState::PreparingRebalance);
@@ -126,25 +148,25 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Calls `each` for every member, in order. It may remove that member.
-    pub(in crate::group) fn each_member(&mut self, mut each: impl FnMut(&mut Self, u32)) {
+    pub(in crate::group) fn each_member(&mut self, mut each: impl FnMut(&mut Self, MemberKey)) {
         let mut next = self.group.members.first();
-        while let Some(seat) = next {
-            next = self.group.members.after(seat);
-            each(self, seat);
+        while let Some(key) = next {
+            next = self.group.members.after(key);
+            each(self, key);
         }
     }
 
     /// Drops the assignments, and fails the requests that wait for them.
     pub(super) fn drop_assignments(&mut self, error: ClassicGroupError) {
         self.group.is_assigning = false;
-        self.each_member(|handle, seat| {
-            if let Some(member) = handle.group.members.member_mut(seat) {
+        self.each_member(|handle, key| {
+            if let Some(member) = handle.group.members.member_mut(key) {
                 member.assignment.clear();
                 member.next_assignment.clear();
             }
-            if let Some(parked) = handle.group.members.set_sync(seat, None) {
-                handle.answer_sync(parked, error);
-                handle.renew_session(seat);
+            if let Some(awaiting) = handle.group.members.set_sync(key, None) {
+                handle.respond_to_sync(awaiting, error);
+                handle.renew_session(key);
             }
         });
     }
@@ -162,7 +184,7 @@ impl ClassicGroupMut<'_> {
     }
 
     /// The time to join is over.
-    pub(super) fn join_phase_ends(&mut self) {
+    pub(super) fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
         let Some(initial) = &mut self.group.initial else { return self.complete() };
         if !initial.is_extended || initial.remaining_ms == 0 {
@@ -185,11 +207,11 @@ impl ClassicGroupMut<'_> {
         }
         let members = &self.group.members;
         if members.joining() < members.len() {
-            self.each_member(|handle, seat| {
+            self.each_member(|handle, key| {
                 let is_absent =
                     |member: &Member| member.instance_id.is_none() && member.join().is_none();
-                if handle.group.members.member(seat).is_some_and(is_absent) {
-                    handle.evict(seat, "it has not rejoined within the rebalance timeout");
+                if handle.group.members.member(key).is_some_and(is_absent) {
+                    handle.evict(key, "it has not rejoined within the rebalance timeout");
                 }
             });
             self.replace_absent_leader();
@@ -217,13 +239,13 @@ impl ClassicGroupMut<'_> {
         self.group.read_topics();
         self.enter(ClassicGroupState::CompletingRebalance);
         let Some(leader_id) = self.group.leader_id() else { return };
-        self.each_member(|handle, seat| {
-            if let Some((parked, id)) = handle.group.members.begin_generation(seat) {
-                let is_leader = handle.group.is_leader(seat);
-                let answer = handle.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
-                handle.answer_join(parked, answer);
+        self.each_member(|handle, key| {
+            if let Some((awaiting, id)) = handle.group.members.begin_generation(key) {
+                let is_leader = handle.group.is_leader(key);
+                let response = handle.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
+                handle.respond_to_join(awaiting, response);
             }
-            handle.renew_session(seat);
+            handle.renew_session(key);
         });
         self.set_phase(self.group.members.rebalance_timeout_ms());
     }
@@ -234,35 +256,34 @@ impl ClassicGroupMut<'_> {
     /// Deviation: Kafka does not wait. If the downgrade is rolled back, the consumer group fences a
     /// static member for the id that it has just received.
     fn awaits_downgrade(&self) -> bool {
-        let is_it =
-            |undo: &Undo| matches!(undo, Undo::Group { number, .. } if *number == self.key.number);
         self.group.downgrade.is_some_and(|it| it.has_new_static_id)
-            && self.journal.changes().any(is_it)
+            && self.runtime.is_uncommitted(self.incarnation.key)
     }
 
     /// The first member that has joined leads, if the leader has not.
     fn replace_absent_leader(&mut self) {
         let members = &self.group.members;
-        let has_joined = |seat: &u32| members.member(*seat).is_some_and(|it| it.join().is_some());
+        let has_joined =
+            |key: &MemberKey| members.member(*key).is_some_and(|it| it.join().is_some());
         if self.group.leader.as_ref().is_some_and(has_joined) {
             return;
         }
-        let first = members.iter().map(|(seat, _, _)| seat).find(has_joined);
+        let first = members.iter().map(|(key, _, _)| key).find(has_joined);
         self.group.leader = first.or(self.group.leader);
     }
 
     /// Takes a member out, or a pending id. Its waiting requests fail with `error`. O(protocols).
-    fn remove(&mut self, seat: u32, error: ClassicGroupError) {
-        self.cancel_session(seat);
-        let Some(member) = self.group.members.remove(seat) else { return };
-        if let Some(parked) = member.join() {
-            self.answer_join(parked, JoinAnswer::refused(error, None));
+    fn remove(&mut self, key: MemberKey, error: ClassicGroupError) {
+        self.cancel_session(key);
+        let Some(member) = self.group.members.remove(key) else { return };
+        if let Some(awaiting) = member.join() {
+            self.respond_to_join(awaiting, JoinAnswer::refused(error, None));
         }
         // Deviation: Kafka never responds to it.
-        if let Some(parked) = member.sync() {
-            self.answer_sync(parked, error);
+        if let Some(awaiting) = member.sync() {
+            self.respond_to_sync(awaiting, error);
         }
-        if self.group.is_leader(seat) {
+        if self.group.is_leader(key) {
             self.group.leader = self.group.members.first();
         }
     }

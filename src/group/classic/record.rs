@@ -1,19 +1,16 @@
 //! The log of classic groups: a group is written as a whole when a generation has its assignments,
 //! and when no member is left.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use super::error::ClassicGroupError;
 use super::group::{ClassicGroup, ClassicGroupMut, ClassicGroupState, Downgrade};
 use super::members::{Member, Members};
 use super::protocols::Protocol;
-use super::request::{JoinAnswer, rebalance_timeout};
-use crate::error_code::ErrorCode;
-use crate::group::coordinator::{GroupCoordinator, GroupEnv, Kind};
+use super::request::rebalance_timeout;
 use crate::group_record::{GroupMetadataMember, GroupMetadataValue, GroupRecord, List, Text};
+use crate::time::Timestamp;
 
 /// About how many bytes a member has in the record of its group.
 const MEMBER_BYTES: usize = 192;
@@ -29,7 +26,15 @@ impl ClassicGroupMut<'_> {
         self.write(|member| &member.next_assignment);
     }
 
-    /// Takes up the rebalance of a group whose last record was written by a downgrade.
+    /// All records are read: sessions begin.
+    pub(in crate::group) fn start_after_load(&mut self) {
+        self.each_member(Self::renew_session);
+        if self.group.members.len() > self.config.group_max_size {
+            self.rebalance("the group was loaded with more than group.max.size members");
+        }
+    }
+
+    /// Resumes the rebalance of a group whose last record was written by a downgrade.
     pub(in crate::group) fn resume_downgrade(&mut self) {
         self.group.downgrade = Some(Downgrade { is_loaded: true, has_new_static_id: false });
         self.rebalance("the group was loaded right after a downgrade");
@@ -39,14 +44,14 @@ impl ClassicGroupMut<'_> {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
         let mut members = Vec::with_capacity(group.members.len());
-        members.extend(group.members.iter().map(|(_, seat, member)| {
+        members.extend(group.members.iter().map(|(_, slot, member)| {
             GroupMetadataMember {
-                member_id: (&*seat.id).into(),
+                member_id: (&*slot.id).into(),
                 instance_id: member.instance_id.as_deref().map(Text::from),
                 client_id: (&*member.client_id).into(),
                 client_host: (&*member.client_host).into(),
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
-                session_timeout_ms: seat.session_timeout_ms,
+                session_timeout_ms: slot.session_timeout_ms,
                 subscription: { protocol.and_then(|protocol| member.metadata(protocol)) }
                     .map_or(&[], Bytes::as_ref),
                 assignment: assignment(member),
@@ -62,72 +67,20 @@ impl ClassicGroupMut<'_> {
             members: List::from(&*members),
         };
         let record = GroupRecord::GroupMetadata { group_id: self.id.into(), value: Some(value) };
-        self.journal.records().reserve(1, (members.len() + 1) * MEMBER_BYTES);
-        // Requests with texts that are too long for a record are refused before.
-        self.journal
+        self.runtime.records().reserve(1, (members.len() + 1) * MEMBER_BYTES);
+        // Requests with strings that are too long for a record are refused before.
+        self.runtime
             .records()
             .put(|key| _ = record.encode_key(key), |value| _ = record.encode_value(value));
     }
 }
 
-impl GroupCoordinator {
-    /// Replays the record of a classic group, or its tombstone.
-    pub(in crate::group) fn replay_classic(
-        &mut self,
-        group_id: &str,
-        record: Option<&GroupMetadataValue<'_>>,
-    ) {
-        if let Some(record) = record {
-            let group = load(record, self.config.offsets.hash_seed);
-            self.put_group(group_id, Kind::Classic(group));
-        } else if let Some(number) = self.groups.find(group_id) {
-            self.remove_group(number);
-        }
-    }
-
-    /// All records are read: sessions begin.
-    pub(in crate::group) fn classic_groups_are_loaded(&mut self, env: &mut GroupEnv<'_>) {
-        self.each_classic_group(env, |handle| {
-            handle.each_member(ClassicGroupMut::renew_session);
-            if handle.group.members.len() > handle.config.group_max_size {
-                handle.rebalance("the group was loaded with more than group.max.size members");
-            }
-        });
-        self.defer_operation(None, env);
-    }
-
-    /// Another broker coordinates these groups: all waiting requests get `NOT_COORDINATOR`.
-    pub(in crate::group) fn close_classic_groups(&mut self, env: &mut GroupEnv<'_>) {
-        let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
-        self.each_classic_group(env, |handle| {
-            handle.each_member(|handle, seat| {
-                if let Some(parked) = handle.group.members.set_join(seat, None) {
-                    let id = handle.group.members.seat(seat).map(|seat| seat.id.clone());
-                    handle.answer_join(parked, JoinAnswer::refused(error, id));
-                }
-                if let Some(parked) = handle.group.members.set_sync(seat, None) {
-                    handle.answer_sync(parked, error);
-                }
-            });
-        });
-    }
-
-    fn each_classic_group(
-        &mut self,
-        env: &GroupEnv<'_>,
-        mut each: impl FnMut(&mut ClassicGroupMut<'_>),
-    ) {
-        for number in 0..self.groups.end() {
-            if let Some(mut handle) = self.classic(number, env) {
-                each(&mut handle);
-            }
-        }
-    }
-}
-
 /// The group that a record describes. What Kafka never writes, a damaged log may hold: of two
 /// members with one id, or one instance id, the last stays.
-fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
+pub(in crate::group) fn load_classic_group(
+    record: &GroupMetadataValue<'_>,
+    seed: u64,
+) -> ClassicGroup {
     let text = |text: Text<'_>| -> Arc<str> { text.to_str_lossy().into() };
     let protocol = record.protocol.map(text);
     let mut members = Members::new(seed);
@@ -136,8 +89,8 @@ fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
         let id = text(member.member_id);
         let instance_id = member.instance_id.map(text);
         let twin = instance_id.as_ref().and_then(|id| members.find_instance(id));
-        for seat in members.find(&id).into_iter().chain(twin) {
-            members.remove(seat);
+        for key in members.find(&id).into_iter().chain(twin) {
+            members.remove(key);
         }
         let protocols = { protocol.iter().cloned() }
             .map(|name| Protocol { name, metadata: Bytes::copy_from_slice(member.subscription) });
@@ -164,14 +117,7 @@ fn load(record: &GroupMetadataValue<'_>, seed: u64) -> ClassicGroup {
         generation: record.generation,
         leader: leader.or_else(|| members.first()),
         members,
-        topics: None,
-        phase: None,
-        initial: None,
-        is_assigning: false,
-        downgrade: None,
-        fenced_consumers: Box::default(),
-        generation_bytes: 0,
-        oversized_assignment_bytes: None,
+        ..ClassicGroup::new(seed, Timestamp::default())
     };
     group.read_topics();
     group

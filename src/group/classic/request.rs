@@ -27,7 +27,7 @@ pub struct JoinGroup<'a> {
     pub version: i16,
     /// The group.
     pub group_id: &'a str,
-    /// The id that the member was given, or empty text.
+    /// The id that the member was given, or an empty string.
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
@@ -111,7 +111,7 @@ pub struct Heartbeat<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of MemberIdentity")]
 pub struct LeavingMember<'a> {
-    /// The member's id; empty text, if the instance id alone names it.
+    /// The member's id; an empty string, if the instance id alone names it.
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,

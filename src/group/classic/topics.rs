@@ -6,13 +6,12 @@ use bytes::Bytes;
 
 use super::group::ClassicGroup;
 use super::protocols::Protocol;
-use crate::group::protocol::{Assignment, Subscription, TopicPartitions, subscribed_topics};
+use crate::group::protocol::{
+    Assignment, CONSUMER, Subscription, TopicPartitions, subscribed_topics,
+};
+use crate::group::runtime::MemberKey;
 use crate::group_record::{List, Text};
 use crate::topic::TopicName;
-
-/// The protocol type of consumers. Of other groups nothing is known but that they are not
-/// subscribed to topics.
-const CONSUMER: &str = "consumer";
 
 impl ClassicGroup {
     /// Whether the group may consume a topic, so that offsets of it must stay. O(log topics).
@@ -52,9 +51,9 @@ impl ClassicGroup {
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
     /// Either leaves partitions without a consumer.
-    pub(super) fn outdates_assignment(&self, seat: u32, former: &[Protocol]) -> bool {
+    pub(super) fn outdates_assignment(&self, key: MemberKey, former: &[Protocol]) -> bool {
         let outdates = || {
-            let (member, protocol) = (self.members.member(seat)?, self.protocol.as_deref()?);
+            let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
             let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
             let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect());
             let before: BTreeSet<Text<'_>> = topics(former)?;

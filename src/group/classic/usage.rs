@@ -1,14 +1,14 @@
 //! The memory of a classic group, and what a request would add to it.
 
 use bytes::Bytes;
+use uuid::fmt::Hyphenated;
 
-use super::group::{Addressed, ClassicGroup, ClassicGroupState};
+use super::group::{ClassicGroup, ClassicGroupState};
 use super::members::{Member, MemberSlot};
 use super::protocols::{Protocol, protocols_bytes};
 use super::request::{JoinGroup, SyncGroup};
-use crate::group::coordinator::{Group, GroupCoordinator, Kind};
 use crate::group::heap::{self, HeapSize};
-use crate::group::limits::{GroupLimit, Usage};
+use crate::group::runtime::{MemberKey, Usage};
 use crate::topic::TopicName;
 
 /// The memory of a member, from the lengths of its strings and protocols.
@@ -55,8 +55,8 @@ impl ClassicGroup {
         self.generation_bytes = topics + fenced.sum::<usize>() + assignments.sum::<usize>();
     }
 
-    /// The seat that the sender of this request has, as a member or with a pending id.
-    pub(super) fn joining_seat(&self, join: &JoinGroup<'_>) -> Option<u32> {
+    /// The slot that the sender of this request has, as a member or with a pending id.
+    pub(super) fn joining_key(&self, join: &JoinGroup<'_>) -> Option<MemberKey> {
         if join.member_id.is_empty() {
             join.instance_id.and_then(|id| self.members.find_instance(id))
         } else {
@@ -64,70 +64,40 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member with `bytes` adds to the group by this request.
-    fn join_growth(&self, join: &JoinGroup<'_>, bytes: usize) -> Usage {
-        match self.joining_seat(join).map(|seat| self.members.member(seat)) {
-            Some(Some(member)) => Usage::bytes(bytes.saturating_sub(member.metadata_bytes())),
-            // The pending member id has its place among the members already.
-            Some(None) => Usage::bytes(bytes),
-            None if join.member_id.is_empty() => new_member(join, bytes),
+    /// What a `JoinGroup` adds to the group.
+    pub(in crate::group) fn join_growth(&self, join: &JoinGroup<'_>) -> Usage {
+        match self.joining_key(join).map(|key| self.members.member(key)) {
+            Some(Some(member)) => {
+                Usage::bytes(join.member_bytes().saturating_sub(member.metadata_bytes()))
+            }
+            // The pending member id is counted among the members already.
+            Some(None) => Usage::bytes(join.member_bytes()),
+            None if join.member_id.is_empty() => join.new_member(),
             None => Usage::NONE,
         }
     }
-}
 
-fn new_member(join: &JoinGroup<'_>, bytes: usize) -> Usage {
-    let id = join.instance_id.unwrap_or(join.client_id).len() + uuid::fmt::Hyphenated::LENGTH;
-    Usage::member(bytes + size_of::<MemberSlot>() + heap::allocation(id) + join.protocol_type.len())
-}
-
-impl GroupCoordinator {
-    /// Checks a `JoinGroup` against the limits. A consumer group checks its own.
-    pub(super) fn check_join_limits(
-        &self,
-        group: Addressed,
-        join: &JoinGroup<'_>,
-    ) -> Result<(), GroupLimit> {
-        let strings = [join.instance_id.unwrap_or_default(), join.client_id, join.client_host];
-        let protocols = join.protocols.iter().map(|it| (it.name.len(), it.metadata.len()));
-        let bytes = member_bytes(strings.map(str::len), protocols);
-        let added = match group {
-            Addressed::Classic(key) => {
-                let Some(group) = self.classic_group(key) else { return Ok(()) };
-                group.check_record_size(join, self.config.offsets.batch_max_bytes)?;
-                group.join_growth(join, bytes)
-            }
-            Addressed::Other(existing) if join.member_id.is_empty() => {
-                let mut added = new_member(join, bytes);
-                if existing.is_none() {
-                    added += Group::new_usage(join.group_id);
-                }
-                added
-            }
-            Addressed::Mixed(_) | Addressed::Other(_) => return Ok(()),
-        };
-        self.quota().check(added)
-    }
-
-    /// Checks the assignments of a leader's `SyncGroup` against the limits.
-    pub(super) fn check_sync_limits(
-        &self,
-        key: u32,
-        sync: &SyncGroup<'_>,
-    ) -> Result<(), GroupLimit> {
-        let is_assigning = |group: &&ClassicGroup| {
-            !sync.assignments.is_empty() && group.state == ClassicGroupState::CompletingRebalance
-        };
-        let Some(group) = self.classic_group(key).filter(is_assigning) else { return Ok(()) };
+    /// What the assignments of a leader's `SyncGroup` add to the group; `None` for another request.
+    pub(in crate::group) fn sync_growth(&self, sync: &SyncGroup<'_>) -> Option<Usage> {
+        let is_assigning =
+            !sync.assignments.is_empty() && self.state == ClassicGroupState::CompletingRebalance;
         let bytes = sync.assignments.iter().map(|it| heap::bytes(it.assignment.len()));
-        let added = bytes.sum::<usize>().saturating_sub(group.generation_bytes);
-        self.quota().check(Usage::bytes(added))
+        is_assigning
+            .then(|| Usage::bytes(bytes.sum::<usize>().saturating_sub(self.generation_bytes)))
+    }
+}
+
+impl JoinGroup<'_> {
+    fn member_bytes(&self) -> usize {
+        let strings = [self.instance_id.unwrap_or_default(), self.client_id, self.client_host];
+        let protocols = self.protocols.iter().map(|it| (it.name.len(), it.metadata.len()));
+        member_bytes(strings.map(str::len), protocols)
     }
 
-    fn classic_group(&self, key: u32) -> Option<&ClassicGroup> {
-        match &self.groups.get(key)?.kind {
-            Kind::Classic(group) => Some(group),
-            Kind::Consumer(_) | Kind::Foreign(_) => None,
-        }
+    /// What its sender adds as a new member.
+    pub(in crate::group) fn new_member(&self) -> Usage {
+        let id = self.instance_id.unwrap_or(self.client_id).len() + Hyphenated::LENGTH;
+        let slot = size_of::<MemberSlot>() + heap::allocation(id);
+        Usage::member(self.member_bytes() + slot + self.protocol_type.len())
     }
 }

@@ -1,49 +1,8 @@
-//! What a member owns, and how far it has come on the way to its target.
+//! What a member owns and shall own, and which offsets it may commit.
 
+use crate::group::modern::{AWAY, AssignmentRecord, MemberState};
 use crate::group::shared_list::SharedList;
 use crate::topic::{TopicId, TopicIdPartition};
-
-/// How far a member has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(
-    clippy::exhaustive_enums,
-    reason = "Kafka's states, and one for all that later versions add"
-)]
-pub enum MemberState {
-    /// It has all that it may have of the target of its epoch.
-    #[default]
-    Stable,
-    /// It has to revoke partitions, and stays in its epoch until it has. Kafka:
-    /// `UNREVOKED_PARTITIONS`.
-    Unrevoked,
-    /// It is in the new epoch, and other members still own some of its partitions. Kafka:
-    /// `UNRELEASED_PARTITIONS`.
-    Unreleased,
-    /// A later version of Kafka wrote the record.
-    Unknown,
-}
-
-impl MemberState {
-    /// The state with this number in a record.
-    pub const fn from_number(number: i8) -> Self {
-        match number {
-            0 => Self::Stable,
-            1 => Self::Unrevoked,
-            2 => Self::Unreleased,
-            _ => Self::Unknown,
-        }
-    }
-
-    /// Its number in a record.
-    pub const fn number(self) -> i8 {
-        match self {
-            Self::Stable => 0,
-            Self::Unrevoked => 1,
-            Self::Unreleased => 2,
-            Self::Unknown => 127,
-        }
-    }
-}
 
 /// A partition that a member owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -90,6 +49,34 @@ impl CurrentAssignment {
     }
 }
 
+impl AssignmentRecord for CurrentAssignment {
+    fn blank() -> &'static Self {
+        static BLANK: CurrentAssignment = CurrentAssignment::NEW;
+        &BLANK
+    }
+
+    fn state(&self) -> MemberState {
+        self.state
+    }
+
+    fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    fn former_epoch(&self) -> i32 {
+        self.former_epoch
+    }
+
+    fn for_replacement(&self) -> Self {
+        Self { epoch: 0, former_epoch: 0, ..self.clone() }
+    }
+
+    fn for_absence(&self) -> Self {
+        let assigned = self.assigned.iter().map(|owned| OwnedPartition { epoch: 0, ..*owned });
+        Self { epoch: AWAY, assigned: assigned.collect(), pending: SharedList::EMPTY, ..*self }
+    }
+}
+
 /// The partitions that a client owns, by its request: the partitions of each topic, in any order.
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
@@ -100,8 +87,8 @@ pub(super) fn find(
     partition: i32,
 ) -> Option<&OwnedPartition> {
     let wanted = TopicIdPartition { topic_id, partition };
-    let place = owned.binary_search_by(|owned| owned.partition.cmp(&wanted));
-    owned.get(place.ok()?)
+    let index = owned.binary_search_by(|owned| owned.partition.cmp(&wanted));
+    owned.get(index.ok()?)
 }
 
 /// Whether a client may still use one of these partitions: the request has one, or has no list.
@@ -110,4 +97,36 @@ pub(super) fn may_hold(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]
         partitions.iter().any(|&partition| find(owned, topic, partition).is_some())
     };
     report.is_none_or(|report| report.iter().any(holds))
+}
+
+/// Whether a member may commit an offset of this partition, if its request has this epoch.
+///
+/// In its present epoch it may commit any partition. A commit that was under way while the epoch
+/// rose still counts for a partition that the member has had since then, or for longer (KIP-1251).
+/// O(log partitions of the member).
+///
+/// ```
+/// use kafka_coordination::group::{CurrentAssignment, OwnedPartition, may_commit};
+/// use kafka_coordination::{TopicId, TopicIdPartition};
+///
+/// let partition = TopicIdPartition::new(TopicId::from_u128(1), 0);
+/// let owned = OwnedPartition { partition, epoch: 5 };
+/// let assigned = [owned].into_iter().collect();
+/// let member = CurrentAssignment { epoch: 7, assigned, ..CurrentAssignment::NEW };
+/// let epochs = [4, 5, 6, 7, 8].map(|epoch| may_commit(&member, epoch, partition));
+/// assert_eq!(epochs, [false, true, true, true, false]);
+/// ```
+pub fn may_commit(member: &CurrentAssignment, epoch: i32, partition: TopicIdPartition) -> bool {
+    let is_owned = || assignment_epoch(member, partition).is_some_and(|owned| owned <= epoch);
+    epoch == member.epoch || epoch < member.epoch && is_owned()
+}
+
+/// The epoch at which a member got a partition that it has, or has to revoke.
+pub(in crate::group) fn assignment_epoch(
+    member: &CurrentAssignment,
+    partition: TopicIdPartition,
+) -> Option<i32> {
+    let TopicIdPartition { topic_id, partition } = partition;
+    let assigned = find(&member.assigned, topic_id, partition);
+    assigned.or_else(|| find(&member.pending, topic_id, partition)).map(|owned| owned.epoch)
 }

@@ -4,11 +4,14 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::group::{ConsumerGroup, Member};
-use super::request::ConsumerGroupError;
-use crate::group::coordinator::{CommittedGroup, GroupCoordinator, Kind};
+use super::assignment::CurrentAssignment;
+use super::config::ConsumerConfig;
+use super::group::{Consumer, ConsumerGroup, ConsumerMember};
+use crate::group::modern::GroupType;
+use crate::group::runtime::{TimeoutKind, Timer};
 use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
+use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 
 /// How far a consumer group is with its assignment.
@@ -89,7 +92,7 @@ pub struct ConsumerMemberDescription {
 }
 
 impl ConsumerMemberDescription {
-    fn new(member: &Member, image: &dyn MetadataImage) -> Self {
+    fn new(member: &ConsumerMember, image: &dyn MetadataImage) -> Self {
         let exists = |partition: &TopicIdPartition| image.topic_by_id(partition.topic_id).is_some();
         let metadata = member.metadata();
         let owned = member.assignment().owned().map(|owned| owned.partition);
@@ -103,7 +106,7 @@ impl ConsumerMemberDescription {
             client_id: (*metadata.client_id).into(),
             client_host: (*metadata.client_host).into(),
             topics: metadata.topics.clone(),
-            expression: metadata.expression.clone().unwrap_or_default(),
+            expression: metadata.regex.clone().unwrap_or_default(),
             assignment,
             target: member.target().iter().copied().filter(exists).collect(),
             is_classic: metadata.classic.is_some(),
@@ -112,54 +115,63 @@ impl ConsumerMemberDescription {
 }
 
 impl ConsumerGroup {
-    /// O(log different epochs of members).
-    pub(in crate::group) fn state(&self) -> ConsumerGroupState {
-        if self.is_empty() {
-            ConsumerGroupState::Empty
-        } else if self.needs_target() {
-            ConsumerGroupState::Assigning
-        } else if self.is_reconciled() {
-            ConsumerGroupState::Stable
-        } else {
-            ConsumerGroupState::Reconciling
+    pub(in crate::group) fn description(
+        &self,
+        config: &ConsumerConfig,
+        image: &dyn MetadataImage,
+    ) -> ConsumerGroupDescription {
+        let assignor = config.preferred(self);
+        let members = self.members();
+        ConsumerGroupDescription {
+            state: Consumer::state(self),
+            epoch: self.epoch(),
+            assignment_epoch: self.assignment_epoch(),
+            assignor: assignor.map(|assignor| assignor.name().into()).unwrap_or_default(),
+            members: members.map(|(_, it)| ConsumerMemberDescription::new(it, image)).collect(),
         }
     }
 }
 
-impl GroupCoordinator {
-    /// `ConsumerGroupDescribe`: a consumer group as far as the log is committed. O(members and
-    /// partitions), and O(changes that are not replicated).
-    ///
-    /// # Errors
-    /// `NoGroup`, `NotConsumer`, `Unavailable`.
-    pub fn describe_consumer_group(
-        &self,
-        group_id: &str,
-        image: &dyn MetadataImage,
-    ) -> Result<ConsumerGroupDescription, ConsumerGroupError> {
-        self.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
-        match self.committed_group(group_id) {
-            Some(CommittedGroup { kind: Kind::Consumer(group), later, .. }) => {
-                Ok(self.description(&group.before(&later), image))
-            }
-            Some(_) => Err(ConsumerGroupError::NotConsumer),
-            None => Err(ConsumerGroupError::NoGroup),
-        }
-    }
+/// A member of a consumer group with all that hosts need not know.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InspectedConsumerMember {
+    pub member_id: Box<str>,
+    pub assignment: CurrentAssignment,
+    pub target: Vec<TopicIdPartition>,
+    pub instance_id: Option<Box<str>>,
+    pub rack_id: Option<Box<str>>,
+    pub topics: Vec<TopicName>,
+    pub expression: Option<Box<str>>,
+    /// The session timeout of a member of the classic protocol, and the protocols that it supports.
+    pub classic: Option<(i32, Vec<Box<str>>)>,
+    pub session: Option<Monotonic>,
+    pub rebalance: Option<Monotonic>,
+    pub join: Option<Monotonic>,
+    pub sync: Option<Monotonic>,
+}
 
-    pub(in crate::group) fn description(
-        &self,
-        group: &ConsumerGroup,
-        image: &dyn MetadataImage,
-    ) -> ConsumerGroupDescription {
-        let assignor = self.config.consumer.preferred(group);
-        let members = group.members();
-        ConsumerGroupDescription {
-            state: group.state(),
-            epoch: group.epoch(),
-            assignment_epoch: group.assignment_epoch(),
-            assignor: assignor.map(|assignor| assignor.name().into()).unwrap_or_default(),
-            members: members.map(|(_, it)| ConsumerMemberDescription::new(it, image)).collect(),
+impl InspectedConsumerMember {
+    pub(in crate::group) fn new(member: &ConsumerMember) -> Self {
+        let at = |timeout| member.timers.get(timeout).map(Timer::at);
+        let metadata = member.metadata();
+        Self {
+            member_id: member.id().into(),
+            assignment: member.assignment().clone(),
+            target: member.target().into(),
+            instance_id: metadata.instance_id.clone(),
+            rack_id: metadata.rack_id.clone(),
+            topics: metadata.topics.to_vec(),
+            expression: metadata.regex().map(Into::into),
+            classic: metadata.classic.as_ref().map(|classic| {
+                let names = classic.protocols.iter().map(|protocol| (&*protocol.name).into());
+                (classic.session_timeout_ms, names.collect())
+            }),
+            session: at(TimeoutKind::Session),
+            rebalance: at(TimeoutKind::Rebalance),
+            join: at(TimeoutKind::Join),
+            sync: at(TimeoutKind::Sync),
         }
     }
 }

@@ -1,121 +1,47 @@
-//! `ConsumerGroupHeartbeat`, from the request to its response.
+//! The steps of a `ConsumerGroupHeartbeat` that does not leave: the member's metadata, the group
+//! epoch, the target, and the member's assignment.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use tracing::{debug, info};
 
-use super::assignment::{MemberState, OwnedReport, may_hold};
-use super::group::{Change, MemberKey};
-use super::handle::ConsumerGroupMut;
-use super::members::Sender;
+use super::assignment::{OwnedReport, may_hold};
+use super::group::{
+    ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
+};
 use super::reconcile::{MemberTarget, reconcile};
-use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, JOIN};
-use crate::group::coordinator::{Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind};
-use crate::group::limits::Usage;
-use crate::group::member_id::draw_uuid;
-use crate::id_text;
-use crate::metadata::TopicView;
+use super::records::sorted_topics;
+use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
+use crate::codec::SHORT_STRING_MAX;
+use crate::group::member_id::draw_member_id;
+use crate::group::modern::{
+    Change, JOIN, Member, MemberState, MetadataRecord, ModernError, Sender,
+};
+use crate::group::name_order::compare_names;
+use crate::group::runtime::MemberKey;
+use crate::metadata::{MetadataImage, TopicView};
 use crate::random::Random;
 use crate::request_id::RequestId;
+use crate::topic::TopicName;
 
-impl GroupCoordinator {
-    /// `ConsumerGroupHeartbeat`: a member of the consumer protocol joins, reports its subscription
-    /// and its partitions, receives its assignment, or leaves.
-    ///
-    /// The host has checked before that the protocol is enabled (else `UNSUPPORTED_VERSION`), and
-    /// that the client may read the group and describe the topics that it names.
-    ///
-    /// A heartbeat that changes nothing looks up the group and the member, compares the fields that
-    /// are present, and allocates nothing. A change of the group's subscription costs a new target
-    /// assignment: O(members and partitions), and what the assignor takes.
-    pub fn consumer_heartbeat(
-        &mut self,
-        request: RequestId,
-        heartbeat: &ConsumerHeartbeat<'_>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        match self.handle_heartbeat(request, heartbeat, env) {
-            Ok(response) => {
-                self.release_awaiting_members();
-                let response = GroupAnswer::ConsumerHeartbeat(Ok(response));
-                self.reply_when_committed(request, response, env);
-            }
-            Err(error) => {
-                let (group, member) = (heartbeat.group_id, heartbeat.member_id);
-                if matches!(error, ConsumerGroupError::Epoch { .. } | ConsumerGroupError::Fenced) {
-                    info!(group, member, reason = %error, "member fenced");
-                }
-                self.abandon();
-                self.reply(request, GroupAnswer::ConsumerHeartbeat(Err(error)));
-            }
-        }
-    }
-
-    fn handle_heartbeat(
-        &mut self,
-        request: RequestId,
-        heartbeat: &ConsumerHeartbeat<'_>,
-        env: &mut GroupEnv<'_>,
-    ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
-        self.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
-        heartbeat.check()?;
-        if heartbeat.assignor.is_some_and(|name| !self.config.consumer.has_assignor(name)) {
-            return Err(ConsumerGroupError::Assignor);
-        }
-        if heartbeat.member_epoch == JOIN {
-            // A join may write each time that it is repeated.
-            self.quota().check(Usage::NONE)?;
-        }
-        if heartbeat.member_epoch < JOIN {
-            return self.handle_leave(heartbeat, env);
-        }
-        let (number, needs_target) = self.group_to_join(heartbeat, env)?;
-        let mut group = self.consumer(number, env).ok_or(ConsumerGroupError::NoGroup)?;
-        group.heartbeat(request, heartbeat, needs_target, env.random)
-    }
-
-    /// Finds the consumer group of a heartbeat. A member that joins creates it, or upgrades a
-    /// classic group. Also returns whether an upgrade has left the group in need of a new target.
-    fn group_to_join(
-        &mut self,
-        heartbeat: &ConsumerHeartbeat<'_>,
-        env: &GroupEnv<'_>,
-    ) -> Result<(u32, bool), ConsumerGroupError> {
-        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
-        match self.groups.find_mut(id).map(|(number, group)| (number, &group.kind)) {
-            Some((number, Kind::Consumer(_))) => Ok((number, false)),
-            // Deviation: a member whose removal has downgraded its group joins again, like any that
-            // was removed. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
-            Some((_, Kind::Classic(group))) if !joins && group.has_fenced(heartbeat.member_id) => {
-                Err(ConsumerGroupError::NoMember)
-            }
-            _ if !joins => Err(ConsumerGroupError::NoGroup),
-            Some((_, Kind::Foreign(_))) => Err(ConsumerGroupError::NoGroup),
-            Some((_, Kind::Classic(group))) if group.is_empty() => {
-                Ok((self.replace_classic_group(id), false))
-            }
-            Some((number, Kind::Classic(_))) => Ok((number, self.upgrade(number, env)?)),
-            // Refused before the group is created, so that the refusal allocates nothing.
-            None if heartbeat.invalid_regex().is_some() => Err(ConsumerGroupError::Expression),
-            None => {
-                self.quota().check(Group::new_usage(id))?;
-                let (number, undo) = self.put_group(id, Kind::Consumer(self.new_consumer_group()));
-                self.journal.changed(undo);
-                Ok((number, false))
-            }
-        }
-    }
-}
-
-impl ConsumerHeartbeat<'_> {
-    /// The regex of the request, if the host's engine does not compile it.
-    fn invalid_regex(&self) -> Option<&str> {
-        self.expression.filter(|it| !it.compiles && !it.text.is_empty()).map(|it| it.text)
-    }
+/// What a request has changed in its member.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct Update {
+    pub(in crate::group) member: MemberKey,
+    /// The request has added it to the group.
+    pub(super) is_new: bool,
+    /// Its topics or its regex have changed.
+    pub(in crate::group) has_new_subscription: bool,
+    /// The reason for a new group epoch, if there is one.
+    pub(in crate::group) bump: Option<&'static str>,
+    /// It replaces a member without a target, so the empty target that it was given stands for
+    /// none.
+    pub(super) lacks_target: bool,
 }
 
 impl ConsumerGroupMut<'_> {
     /// The steps of a heartbeat that does not leave.
-    fn heartbeat(
+    pub(in crate::group) fn heartbeat(
         &mut self,
         request: RequestId,
         heartbeat: &ConsumerHeartbeat<'_>,
@@ -123,18 +49,23 @@ impl ConsumerGroupMut<'_> {
         random: &mut dyn Random,
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
         let joins = heartbeat.member_epoch == JOIN;
-        let (group, max_size) = (&*self.group, self.config.consumer.max_size);
+        let (group, max_size) = (&*self.group, self.context.config.modern.max_size);
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
         if let Sender::Member(member) = sender {
-            group.check_epoch(member, heartbeat.member_epoch, heartbeat.owned)?;
+            group.check_epoch(member, heartbeat.member_epoch, |it| heartbeat.fits(it))?;
         }
-        if heartbeat.invalid_regex().is_some_and(|regex| group.expression(regex).is_none()) {
+        if heartbeat.invalid_regex().is_some_and(|regex| group.regex_entry(regex).is_none()) {
             return Err(ConsumerGroupError::Expression);
         }
         let new_member_id = heartbeat.member_id.is_empty().then(|| draw_member_id(random));
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);
 
-        let update = self.update_member(request, sender, member_id, heartbeat)?;
+        let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
+        let update =
+            self.update_metadata(request, sender, member_id, compiles, |before| match before {
+                Some(before) => before.updated(heartbeat),
+                None => MemberMetadata::blank().updated(heartbeat),
+            })?;
         self.bump_epoch_if_due(update.bump.or_else(|| is_upgrade_unfinished.then_some("upgrade")))?;
         self.assign(Some(&update))?;
         let has_other_assignment =
@@ -149,6 +80,109 @@ impl ConsumerGroupMut<'_> {
             heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
             assignment: has_assignment.then(|| member.assignment().assigned.clone()),
         })
+    }
+
+    /// Replaces a static member that rejoins, and writes what `updated` makes of the member's
+    /// metadata unless that is `None`. Asks for a resolution of the group's regexes if one is due.
+    pub(in crate::group) fn update_metadata(
+        &mut self,
+        request: RequestId,
+        sender: Sender,
+        member_id: &str,
+        compiles: bool,
+        updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
+    ) -> Result<Update, ConsumerGroupError> {
+        let (key, lacks_target, mut bump) = match sender {
+            Sender::Member(key) => (Some(key), false, None),
+            Sender::New => (None, false, None),
+            Sender::Replaces(former) => {
+                let member = self.group.member(former).ok_or(ConsumerGroupError::NoMember)?;
+                let lacks_target = member.target_record().is_none();
+                let has_displaced = self.replace_member(former, member_id, |group, other| {
+                    group.delete_unused_regexes(other.regex());
+                })?;
+                (
+                    self.group.find(member_id),
+                    lacks_target,
+                    has_displaced.then_some("member replaced"),
+                )
+            }
+        };
+        let mut regexes = self.group.regexes();
+        let before = key.and_then(|key| self.group.member(key)).map(Member::metadata);
+        let mut has_new_subscription = false;
+        if let Some(metadata) = updated(before) {
+            if !metadata.fits_record() {
+                return Err(ConsumerGroupError::Failed);
+            }
+            self.quota().check(self.group.metadata_growth(member_id, &metadata))?;
+            let blank = MemberMetadata::blank();
+            let before = before.unwrap_or(&blank);
+            let has_other_topics = before.topics != metadata.topics;
+            let regex_change = (before.regex != metadata.regex)
+                .then(|| [before, &metadata].map(|it| it.regex().map(Box::<str>::from)));
+            has_new_subscription = has_other_topics || regex_change.is_some();
+            let assignor = self.context.config.preferred_index(self.group);
+            self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
+            if assignor != self.context.config.preferred_index(self.group) {
+                bump = Some("assignor changed");
+            }
+            let mut has_other_matches = false;
+            if let Some([former, regex]) = regex_change {
+                (regexes.has_new, has_other_matches) =
+                    self.change_regex(former.as_deref(), regex.as_deref(), compiles)?;
+            }
+            if has_other_topics || has_other_matches {
+                bump = Some(if key.is_some() { "subscription changed" } else { "member joined" });
+            }
+            self.sync_subscription();
+        }
+        let member = key.or_else(|| self.group.find(member_id));
+        let member = member.ok_or(ConsumerGroupError::NoMember)?;
+        if self.group.subscribed_regexes() > 0
+            && self.resolve_if_due(request, regexes)
+            && self.group.has_stale_target(self.image, true)
+        {
+            bump = bump.or(Some("regex cannot be resolved"));
+        }
+        Ok(Update { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
+    }
+
+    /// Bumps the group epoch if the request has a reason for it, or if a metadata refresh is due
+    /// and finds one.
+    ///
+    /// # Errors
+    /// `Failed`, if there is no next epoch.
+    pub(in crate::group) fn bump_epoch_if_due(
+        &mut self,
+        reason: Option<&'static str>,
+    ) -> Result<(), ConsumerGroupError> {
+        if reason.is_none() && !self.group.metadata.has_expired(self.now) {
+            return Ok(());
+        }
+        self.bump(reason)?;
+        self.group.metadata.refreshed(self.now);
+        if self.group.own.has_legacy_record {
+            self.write(Change::Group(ConsumerRecord::Legacy(false)));
+        }
+        Ok(())
+    }
+
+    /// Writes a new group epoch if the caller has a reason, or the metadata hash or the target is
+    /// out of date. Returns whether it did.
+    pub(super) fn bump(&mut self, reason: Option<&'static str>) -> Result<bool, ModernError> {
+        let hash = self.metadata_hash();
+        let reason = match reason {
+            Some(reason) => reason,
+            None if hash != self.group.metadata.metadata_hash() => "topic metadata changed",
+            None if self.group.has_stale_target(self.image, false) => "regex matches other topics",
+            None => return Ok(false),
+        };
+        let epoch = self.group.next_epoch()?;
+        self.write(Change::Group(ConsumerRecord::Epoch(Some((epoch, hash)))));
+        self.stats.epochs += 1;
+        info!(group = self.id, epoch, reason, "rebalance");
+        Ok(true)
     }
 
     /// Moves a member one step towards its target. Returns whether its assigned partitions changed.
@@ -190,14 +224,103 @@ impl ConsumerGroupMut<'_> {
     }
 }
 
-/// A member id as clients of version 1 make them: 16 random bytes in URL-safe base64 that do not
-/// begin with `-`.
-pub(in crate::group) fn draw_member_id(random: &mut dyn Random) -> Box<str> {
-    let id = loop {
-        let id = id_text::write(draw_uuid(random).as_u128());
-        if !id.starts_with(b"-") {
-            break id;
+impl ConsumerGroup {
+    /// Whether the target gives a member a topic that its resolved regex does not match, and no new
+    /// target is due. After a failed resolution, a regex that is not resolved matches nothing.
+    /// O(members and partitions) in a group with regexes, else O(1).
+    ///
+    /// Deviation: Kafka bumps the epoch neither for a new regex nor for an empty resolution, so the
+    /// partitions of a member whose new regex matches nothing have no consumer (KAFKA-21582).
+    pub(super) fn has_stale_target(&self, image: &dyn MetadataImage, has_failed: bool) -> bool {
+        let is_stale = |member: &ConsumerMember| {
+            let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
+            let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
+            (has_failed || self.matches(member.metadata()).is_some())
+                && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
+        };
+        self.subscribed_regexes() > 0
+            && !self.needs_target()
+            && self.members().any(|(_, member)| is_stale(member))
+    }
+}
+
+impl MemberMetadata {
+    /// Whether Kafka can read its record. It takes no longer string in a value than in a key.
+    fn fits_record(&self) -> bool {
+        let strings = [&self.instance_id, &self.rack_id, &self.assignor];
+        let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
+        { strings.into_iter().filter_map(Option::as_deref) }
+            .chain([&*self.client_id, &*self.client_host])
+            .chain(self.topics.iter().map(TopicName::as_str))
+            .chain(protocols.map(|protocol| &*protocol.name))
+            .all(|string| string.len() <= SHORT_STRING_MAX)
+    }
+
+    /// The metadata after this request; `None` if it is unchanged.
+    fn updated(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
+        let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
+            *heartbeat;
+        let expression = heartbeat.expression.map(|expression| expression.text);
+        let topics = heartbeat.topics.filter(|topics| are_others(&self.topics, topics));
+        let is_same = topics.is_none()
+            && *self.client_id == *heartbeat.client_id
+            && *self.client_host == *heartbeat.client_host
+            && self.classic.is_none()
+            && !differs(self.instance_id.as_deref(), instance_id)
+            && !differs(self.rack_id.as_deref(), rack_id)
+            && [-1, self.rebalance_timeout_ms].contains(&rebalance_timeout_ms)
+            && !differs(self.regex.as_deref(), expression)
+            && !differs(self.assignor.as_deref(), assignor);
+        if is_same {
+            return None;
         }
-    };
-    core::str::from_utf8(&id).unwrap_or_default().into()
+        let string = |sent: Option<&str>, known: &Option<Box<str>>| {
+            sent.map(Box::from).or_else(|| known.clone())
+        };
+        Some(Self {
+            instance_id: string(instance_id, &self.instance_id),
+            rack_id: string(rack_id, &self.rack_id),
+            client_id: heartbeat.client_id.into(),
+            client_host: heartbeat.client_host.into(),
+            topics: match topics {
+                Some(topics) => {
+                    sorted_topics(topics.iter().copied().map(TopicName::from).collect())
+                }
+                None => self.topics.clone(),
+            },
+            regex: string(expression, &self.regex),
+            rebalance_timeout_ms: match rebalance_timeout_ms {
+                -1 => self.rebalance_timeout_ms,
+                timeout => timeout,
+            },
+            assignor: string(assignor, &self.assignor),
+            classic: None,
+        })
+    }
+}
+
+/// Whether a request has a value, and another one than the member.
+fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
+    sent.is_some_and(|sent| Some(sent) != known)
+}
+
+/// Whether a request names other topics than the member's sorted ones. It may name them in any
+/// order, and more than once. Allocates only for more than 16,384 topics that are out of order.
+fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
+    if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
+        return false;
+    }
+    let (mut few, mut many) = ([false; 16_384], Vec::new());
+    let is_sent = few.get_mut(..known.len()).unwrap_or_else(|| {
+        many.resize(known.len(), false);
+        &mut many
+    });
+    for name in sent {
+        let index = known.binary_search_by(|known| compare_names(known, name));
+        let Some(is_sent) = index.ok().and_then(|index| is_sent.get_mut(index)) else {
+            return true;
+        };
+        *is_sent = true;
+    }
+    is_sent.contains(&false)
 }

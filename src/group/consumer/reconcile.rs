@@ -2,11 +2,9 @@
 
 use alloc::vec::Vec;
 use core::iter;
-use thiserror::Error;
 
-use super::assignment::{
-    CurrentAssignment, MemberState, OwnedPartition, OwnedReport, find, may_hold,
-};
+use super::assignment::{CurrentAssignment, OwnedPartition, OwnedReport, find, may_hold};
+use crate::group::modern::{MemberState, UnknownMemberState};
 use crate::group::shared_list::SharedList;
 use crate::topic::{TopicId, TopicIdPartition};
 
@@ -28,13 +26,6 @@ pub struct MemberTarget<'a> {
     /// The owned partitions of the request; `None` if that field is null.
     pub owned: Option<OwnedReport<'a>>,
 }
-
-/// The member's state was written by a later version of Kafka, and the client has not reported that
-/// it owns nothing. It has to drop its partitions and join again: `FENCED_MEMBER_EPOCH`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the member is in an unknown state, and must abandon all its partitions and join again")]
-#[non_exhaustive]
-pub struct UnknownMemberState;
 
 /// What a member becomes with its next heartbeat; `None` if it stays what it is. Kafka:
 /// `CurrentAssignmentBuilder`.

@@ -5,13 +5,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use super::assignment::{CurrentAssignment, MemberState, OwnedPartition};
-use super::group::{Change, ClassicMetadata, MemberMetadata};
-use super::index::Resolution;
+use super::assignment::{CurrentAssignment, OwnedPartition};
+use super::group::{ClassicMetadata, Consumer, ConsumerRecord, MemberMetadata, Resolution};
 use crate::group::classic::Protocol;
+use crate::group::modern::{Change, MemberState};
+use crate::group::name_order::compare_names;
+use crate::group::runtime::Records;
 use crate::group::shared_list::SharedList;
 use crate::group::topic_hash::MetadataHash;
-use crate::group::write::Records;
 use crate::group_record::{
     AssignedPartitions, ClassicMemberMetadata, ClassicProtocol,
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
@@ -21,22 +22,22 @@ use crate::group_record::{
 };
 use crate::topic::{TopicIdPartition, TopicName};
 
-impl<'a> Change<'a> {
+impl<'a> Change<'a, Consumer> {
     /// The change that a record of a consumer group makes; `None` for a record of another kind.
     ///
     /// # Errors
-    /// [`GroupRecordError::Text`], if an id or expression is not UTF-8: no client can name it.
-    pub(super) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
+    /// [`GroupRecordError::Text`], if an id or regex is not UTF-8: no client can name it.
+    pub(in crate::group) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
         let id = |text: &Text<'a>| text.as_str().ok_or(GroupRecordError::Text);
         Ok(Some(match record {
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
                 let epoch = |value: &ConsumerGroupMetadataValue| {
                     (value.epoch, MetadataHash::from_i64(value.metadata_hash))
                 };
-                Self::Epoch(value.as_ref().map(epoch))
+                Self::Group(ConsumerRecord::Epoch(value.as_ref().map(epoch)))
             }
             GroupRecord::ConsumerGroupPartitionMetadata { is_present, .. } => {
-                Self::Legacy(*is_present)
+                Self::Group(ConsumerRecord::Legacy(*is_present))
             }
             GroupRecord::ConsumerGroupTargetAssignmentMetadata { value, .. } => {
                 Self::Assigned(value.as_ref().map(|value| (value.epoch, value.time)))
@@ -47,7 +48,10 @@ impl<'a> Change<'a> {
                     version: value.version,
                     time: value.time,
                 };
-                Self::Expression(id(regex)?, value.as_ref().map(resolution))
+                Self::Group(ConsumerRecord::Regex(
+                    id(regex)?.into(),
+                    value.as_ref().map(resolution),
+                ))
             }
             GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => Self::Metadata(
                 id(member_id)?,
@@ -77,23 +81,21 @@ impl<'a> Change<'a> {
         }))
     }
 
-    /// Adds the record of this change.
-    pub(in crate::group) fn put(&self, group_id: &str, records: &mut Records) {
-        // Requests with strings that are too long for a key are refused before.
-        self.put_record(group_id, records).unwrap_or_default();
-    }
-
-    fn put_record(&self, group_id: &str, records: &mut Records) -> Result<(), TextTooLong> {
+    pub(super) fn put_record(
+        &self,
+        group_id: &str,
+        records: &mut Records,
+    ) -> Result<(), TextTooLong> {
         let group_id = Text::from(group_id);
         match self {
-            Self::Epoch(change) => {
+            Self::Group(ConsumerRecord::Epoch(change)) => {
                 let value = change.map(|(epoch, hash)| ConsumerGroupMetadataValue {
                     epoch,
                     metadata_hash: hash.as_i64(),
                 });
                 records.put_record(&GroupRecord::ConsumerGroupMetadata { group_id, value })
             }
-            &Self::Legacy(is_present) => records
+            &Self::Group(ConsumerRecord::Legacy(is_present)) => records
                 .put_record(&GroupRecord::ConsumerGroupPartitionMetadata { group_id, is_present }),
             Self::Assigned(change) => {
                 let value = change.map(|(epoch, time)| {
@@ -104,14 +106,14 @@ impl<'a> Change<'a> {
                     value,
                 })
             }
-            &Self::Expression(regex, ref resolution) => {
+            Self::Group(ConsumerRecord::Regex(regex, resolution)) => {
                 let topics = resolution.iter().flat_map(|resolution| &resolution.topics);
                 let topics: Vec<Text<'_>> = topics.map(|topic| topic.as_str().into()).collect();
                 let value = resolution.as_ref().map(|resolution| {
                     let (version, time) = (resolution.version, resolution.time);
                     ConsumerGroupRegularExpressionValue { topics: (&*topics).into(), version, time }
                 });
-                let regex = regex.into();
+                let regex = (&**regex).into();
                 records.put_record(&GroupRecord::ConsumerGroupRegularExpression {
                     group_id,
                     regex,
@@ -200,7 +202,7 @@ impl MemberMetadata {
             client_id: (*value.client_id.to_str_lossy()).into(),
             client_host: (*value.client_host.to_str_lossy()).into(),
             topics: topics(&value.topics),
-            expression: value.regex.map(text),
+            regex: value.regex.map(text),
             rebalance_timeout_ms: value.rebalance_timeout_ms,
             assignor: value.assignor.map(text),
             classic: value.classic.as_ref().map(classic),
@@ -222,7 +224,7 @@ impl MemberMetadata {
             client_id: (&*self.client_id).into(),
             client_host: (&*self.client_host).into(),
             topics: (&*topics).into(),
-            regex: self.expression.as_deref().map(Text::from),
+            regex: self.regex.as_deref().map(Text::from),
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             assignor: self.assignor.as_deref().map(Text::from),
             classic: self.classic.as_ref().map(|classic| ClassicMemberMetadata {
@@ -240,7 +242,7 @@ fn topics(names: &List<'_, Text<'_>>) -> SharedList<TopicName> {
 
 /// Topics in the order of their UTF-16, each once.
 pub(in crate::group) fn sorted_topics(mut topics: Vec<TopicName>) -> SharedList<TopicName> {
-    topics.sort_unstable_by(|one, other| crate::group::name_order::compare_names(one, other));
+    topics.sort_unstable_by(|one, other| compare_names(one, other));
     topics.dedup();
     topics.into()
 }

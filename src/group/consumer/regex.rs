@@ -1,17 +1,16 @@
 //! Regular expressions: their subscribers, and when the host is asked for their topics.
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use tracing::warn;
 
-use super::group::{Change, ConsumerGroup, MemberMetadata};
-use super::handle::ConsumerGroupMut;
-use super::index::Resolution;
+use super::group::{ConsumerGroupMut, ConsumerRecord, Resolution};
 use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
-use crate::group::coordinator::{GroupCoordinator, GroupEffect, GroupEnv};
-use crate::group::limits::Usage;
-use crate::group::regex::GroupRegexes;
-use crate::group::write::RecordsSize;
+use crate::group::modern::Change;
+use crate::group::regex::{GroupRegexes, NewTopics};
+use crate::group::runtime::{RecordsSize, Usage};
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicName;
@@ -24,60 +23,24 @@ pub struct ResolvedExpressions<'a> {
     /// The [offset](crate::metadata::MetadataImage::offset) of the image in which they were looked
     /// up.
     pub image_offset: i64,
-    /// When the look-up began.
+    /// When the lookup began.
     pub started: Timestamp,
-    /// Every expression that was asked for, in any order, with its topics. One that matches nothing
+    /// Every regex that was asked for, in any order, with its topics. One that matches nothing
     /// has an empty list.
     pub topics: &'a [(&'a str, &'a [&'a str])],
 }
 
-impl ConsumerGroup {
-    /// The state of the group's regexes, as [`resolve_if_due`](ConsumerGroupMut::resolve_if_due)
-    /// needs it from before a request.
-    pub(super) fn regexes(&self) -> GroupRegexes {
-        GroupRegexes {
-            subscribed: self.subscribed_regexes(),
-            resolved: self.resolved(),
-            last_resolution: self.last_resolution(),
-            has_new: false,
-            is_running: false,
-        }
-    }
-
-    /// Whether a member subscribes to any topic, existing or not.
-    pub(super) fn is_subscribed(&self, member: &MemberMetadata) -> bool {
-        !member.topics.is_empty() || self.matches(member).is_some_and(|topics| !topics.is_empty())
-    }
+/// What decides on resolutions beyond the state of one group.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct Resolutions {
+    /// The groups whose regexes the host is resolving.
+    pub(in crate::group) running: BTreeSet<Box<str>>,
+    pub(in crate::group) new_topics: NewTopics,
 }
 
-impl GroupCoordinator {
-    /// What became of a [look-up](GroupEffect::Resolve) of topics: which topics match each
-    /// expression; `None` if that is not known. Members get the result with their next heartbeats.
-    /// After a failure, here or in the log, the group asks again in 10 seconds at the earliest.
-    ///
-    /// O(topics found), and O(names log names) for those that are new.
-    pub fn resolved(
-        &mut self,
-        group_id: &str,
-        resolved: Option<&ResolvedExpressions<'_>>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        self.resolving.remove(group_id);
-        if self.serve().is_err() {
-            return;
-        }
-        let Some(mut group) = self.find_consumer(group_id, env) else { return };
-        let result = resolved.map(|resolved| group.write_resolution(resolved));
-        if result != Some(Ok(())) || resolved.is_some_and(|it| it.topics.is_empty()) {
-            let error = result.and_then(Result::err).map(tracing::field::display);
-            warn!(group = group_id, error, "regular expressions were not resolved");
-            group.backoff.resolution_failed(group.now);
-        }
-        if matches!(result, Some(Err(_))) {
-            self.abandon();
-        }
-        self.finish_operation(None, env);
-    }
+/// Asks the host for the topics that match the regexes of a group.
+pub(in crate::group) trait Resolver {
+    fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>);
 }
 
 impl ConsumerGroupMut<'_> {
@@ -94,7 +57,7 @@ impl ConsumerGroupMut<'_> {
     ) -> Result<(bool, bool), ConsumerGroupError> {
         self.delete_unused_regexes(former);
         let Some(regex) = regex else { return Ok((false, former.is_some())) };
-        match self.group.expression(regex).filter(|regex| regex.subscribers > 1) {
+        match self.group.regex_entry(regex).filter(|regex| regex.subscribers > 1) {
             Some(shared) => Ok((false, shared.resolution.is_some())),
             None if compiles => Ok((true, false)),
             None => Err(ConsumerGroupError::Expression),
@@ -107,8 +70,8 @@ impl ConsumerGroupMut<'_> {
         regexes: impl IntoIterator<Item = impl AsRef<str>>,
     ) {
         for regex in regexes {
-            if self.group.expression(regex.as_ref()).is_none_or(|it| it.subscribers == 0) {
-                self.write(Change::Expression(regex.as_ref(), None));
+            if self.group.regex_entry(regex.as_ref()).is_none_or(|it| it.subscribers == 0) {
+                self.write(Change::Group(ConsumerRecord::Regex(regex.as_ref().into(), None)));
             }
         }
     }
@@ -117,25 +80,28 @@ impl ConsumerGroupMut<'_> {
     /// has repeated a resolution that failed.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.subscribed_regexes();
-        if subscribed == 0 || !self.backoff.may_resolve(self.now) {
+        if !self.backoff.may_resolve(self.now) {
             return false;
         }
-        let is_running = self.resolving.contains(self.id);
+        let is_running = self.context.resolutions.running.contains(self.id);
         let regexes = GroupRegexes { subscribed, is_running, ..before };
-        if !self.config.consumer.regex_refresh.is_due(regexes, self.new_topics, self.time) {
+        if !self.context.config.regex_refresh.is_due(
+            regexes,
+            self.context.resolutions.new_topics,
+            self.time,
+        ) {
             return false;
         }
-        let used = self.group.expressions().filter(|(_, regex)| regex.subscribers > 0);
+        let used = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
         let expressions = used.map(|(regex, _)| regex.into()).collect();
-        self.resolving.insert(self.id.into());
-        let group = self.id.into();
-        self.effects.push_back(GroupEffect::Resolve { request, group, expressions });
+        self.context.resolutions.running.insert(self.id.into());
+        self.context.resolver.resolve(request, self.id.into(), expressions);
         self.backoff.take_failed_resolution()
     }
 
     /// Regexes whose topics exceed a batch are written last, with a group epoch of their own. If
     /// the log refuses them, the others are resolved all the same, and no rebalance is repeated.
-    fn write_resolution(
+    pub(in crate::group) fn write_resolution(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
@@ -167,7 +133,7 @@ impl ConsumerGroupMut<'_> {
     ) -> Result<(), ConsumerGroupError> {
         let mut resolutions = Vec::new();
         for &(regex, topics) in resolved.topics {
-            let Some(known) = self.group.expression(regex).filter(|it| it.subscribers > 0) else {
+            let Some(known) = self.group.regex_entry(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
             let topics = sorted_topics(topics.iter().copied().map(TopicName::from).collect());
@@ -189,11 +155,23 @@ impl ConsumerGroupMut<'_> {
             // Those before it may have taken its room.
             if self.admit_resolution(regex, &resolution) {
                 has_other_topics |= is_changed;
-                self.write(Change::Expression(regex, Some(resolution)));
+                self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
                 self.journal.split_point();
             }
         }
         self.refresh_after_resolution(has_other_topics)
+    }
+
+    /// Bumps the group epoch if it is due after a resolution of regexes.
+    /// The refresh deadline stays if nothing has changed.
+    fn refresh_after_resolution(
+        &mut self,
+        has_other_topics: bool,
+    ) -> Result<(), ConsumerGroupError> {
+        if self.bump(has_other_topics.then_some("regex matches other topics"))? {
+            self.group.metadata.refreshed(self.now);
+        }
+        Ok(())
     }
 
     /// Whether the limit of bytes has room for a resolution. If not, the regex keeps the topics

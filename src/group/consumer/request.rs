@@ -4,16 +4,12 @@
 use alloc::boxed::Box;
 use thiserror::Error;
 
-use super::assignment::{OwnedPartition, OwnedReport};
-use crate::codec::SHORT_TEXT_MAX;
+use super::assignment::{CurrentAssignment, OwnedPartition, OwnedReport, find};
+use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::limits::GroupLimit;
+use crate::group::modern::{AWAY, JOIN, LEAVE, ModernError, is_blank};
+use crate::group::runtime::GroupLimit;
 use crate::group::shared_list::SharedList;
-
-/// The epoch of a member that joins, in a request.
-pub(super) const JOIN: i32 = 0;
-/// That of a member that leaves.
-pub(super) const LEAVE: i32 = -1;
 
 /// `ConsumerGroupHeartbeat`: all that a member of the consumer protocol ever sends. `None` is null,
 /// which means that nothing has changed.
@@ -173,9 +169,22 @@ impl ConsumerGroupError {
     }
 }
 
-/// Whether there is nothing in a string but what Java trims.
-fn is_blank(text: &str) -> bool {
-    text.bytes().all(|byte| byte <= b' ')
+impl From<ModernError> for ConsumerGroupError {
+    fn from(error: ModernError) -> Self {
+        match error {
+            ModernError::UnknownMember => Self::NoMember,
+            ModernError::Full { max_size } => Self::Full { max_size },
+            ModernError::FencedInstance => Self::Fenced,
+            ModernError::UnreleasedInstance => Self::InstanceInUse,
+            ModernError::FencedEpoch { received, current } => Self::Epoch { received, current },
+            ModernError::Limit(limit) => Self::Limit(limit),
+            ModernError::LastEpoch => Self::Failed,
+            ModernError::BackingOff { is_oversized: true } => Self::TooLarge,
+            ModernError::BackingOff { .. } => {
+                Self::Unavailable { code: ErrorCode::CoordinatorNotAvailable }
+            }
+        }
+    }
 }
 
 impl ConsumerHeartbeat<'_> {
@@ -184,7 +193,7 @@ impl ConsumerHeartbeat<'_> {
     /// # Errors
     /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for strings that no record
     /// can hold.
-    pub(super) fn check(&self) -> Result<(), ConsumerGroupError> {
+    pub(in crate::group) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;
         let not_blank = |field, text: Option<&str>| {
@@ -212,14 +221,30 @@ impl ConsumerHeartbeat<'_> {
         if self.member_epoch < LEAVE && self.instance_id.is_none() {
             return error("InstanceId", "can't be null");
         }
-        if self.member_epoch < super::group::AWAY {
+        if self.member_epoch < AWAY {
             return error("MemberEpoch", "is invalid");
         }
         let expression = self.expression.map_or("", |expression| expression.text);
-        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > SHORT_TEXT_MAX) {
+        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > SHORT_STRING_MAX)
+        {
             return Err(ConsumerGroupError::Failed);
         }
         Ok(())
+    }
+
+    /// The regex of the request, if the host's engine does not compile it.
+    pub(in crate::group) fn invalid_regex(&self) -> Option<&str> {
+        self.expression.filter(|it| !it.compiles && !it.text.is_empty()).map(|it| it.text)
+    }
+
+    /// Whether the request has a list of owned partitions, and all of them are assigned.
+    pub(super) fn fits(&self, CurrentAssignment { assigned, .. }: &CurrentAssignment) -> bool {
+        let has_all = |&(topic, partitions): &(_, &[i32])| {
+            let index = assigned.partition_point(|owned| owned.partition.topic_id < topic);
+            assigned.get(index).is_some_and(|owned| owned.partition.topic_id == topic)
+                && partitions.iter().all(|&partition| find(assigned, topic, partition).is_some())
+        };
+        self.owned.is_some_and(|owned| owned.iter().all(has_all))
     }
 
     /// Whether it is a full request, as after an error or a lost response. The response then has

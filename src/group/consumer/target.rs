@@ -4,30 +4,32 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
+use tracing::warn;
 
-use super::group::{Change, ConsumerGroup, Member};
-use super::handle::ConsumerGroupMut;
-use super::members::Update;
+use super::group::{ConsumerGroup, ConsumerGroupMut, ConsumerMember};
+use super::heartbeat::Update;
 use super::request::ConsumerGroupError;
 use super::usage::PARTITION_BYTES;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };
-use crate::group::limits::Usage;
+use crate::group::modern::{GroupType, TargetRecord};
 use crate::group::shared_list::SharedList;
-use crate::group::write::RecordsSize;
 use crate::metadata::{MetadataImage, TopicView};
-use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
-use tracing::warn;
 
 /// The partitions that a member shall own, in order.
 type Target = SharedList<TopicIdPartition>;
 
-/// At most the size of the record of a target, whose key has ids of this length.
-fn record_size(ids: usize, target: &[TopicIdPartition]) -> RecordsSize {
-    let topics = target.chunk_by(|one, next| one.topic_id == next.topic_id).count();
-    RecordsSize::record(32 + ids + 22 * topics + 4 * target.len())
+impl TargetRecord for Target {
+    fn record_bytes(&self) -> usize {
+        22 * self.chunk_by(|one, next| one.topic_id == next.topic_id).count() + 4 * self.len()
+    }
+
+    fn without_revoked(&self, next: &Self) -> Option<Self> {
+        let kept: Self = self.iter().copied().filter(|it| next.binary_search(it).is_ok()).collect();
+        (kept.len() < self.len()).then_some(kept)
+    }
 }
 
 impl ConsumerGroupMut<'_> {
@@ -50,20 +52,14 @@ impl ConsumerGroupMut<'_> {
         {
             return Ok(());
         }
-        let epoch = group.epoch();
         let without_target = update.filter(|it| it.lacks_target).map(|it| it.member);
-        let assignor = self.config.consumer.preferred(group).ok_or(ConsumerGroupError::Failed)?;
+        let assignor = self.context.config.preferred(group).ok_or(ConsumerGroupError::Failed)?;
         let input = Input::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
-        let added = partitions.saturating_sub(group.peak_partitions());
-        let mut growth = Usage::bytes(added.saturating_mul(PARTITION_BYTES));
-        let mut quota = self.quota();
-        if update.is_some_and(|it| it.is_new) {
-            // A new member may not use the reserve. It is counted already.
-            (growth.members, quota.used.members) = (1, quota.used.members - 1);
-        }
-        if let Err(limit) = quota.check(growth) {
+        let added = partitions.saturating_sub(group.own.peak_partitions);
+        let is_new = update.is_some_and(|it| it.is_new);
+        if let Err(limit) = self.check_growth(added.saturating_mul(PARTITION_BYTES), is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
                 return Err(limit.into());
             }
@@ -77,69 +73,25 @@ impl ConsumerGroupMut<'_> {
         })?;
         let changed: Vec<(Box<str>, Target)> = { group.members() }
             .enumerate()
-            .filter_map(|(place, (key, member))| {
-                let now = || input.partitions(&assignment, place);
+            .filter_map(|(index, (key, member))| {
+                let now = || input.partitions(&assignment, index);
                 let is_same = { member.target_record().filter(|_| without_target != Some(key)) }
                     .is_some_and(|before| before.iter().copied().eq(now()));
                 (!is_same).then(|| (member.id().into(), now().collect()))
             })
             .collect();
         self.write_targets(changed);
-        self.write(Change::Assigned(Some((epoch, self.time))));
-        self.journal.split_point();
         Ok(())
-    }
-
-    /// Writes the targets that have changed.
-    ///
-    /// Deviation: if they exceed one batch, they are split; in Kafka such a group is never assigned
-    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last,
-    /// so the group is assigned anew. And members first lose partitions and only then gain others,
-    /// so no partition is in two targets.
-    fn write_targets(&mut self, mut targets: Vec<(Box<str>, Target)>) {
-        let group_id = self.id.len();
-        let sizes = targets.iter().map(|(id, target)| record_size(group_id + id.len(), target));
-        let size = sizes.fold(record_size(group_id, &[]), RecordsSize::plus);
-        let is_split = !self.journal.fits_batch(size);
-        if is_split {
-            let group = &*self.group;
-            let reduced = targets.iter().filter_map(|(id, target)| {
-                let before = group.member(group.find(id)?)?.target();
-                let kept = before.iter().filter(|it| target.binary_search(it).is_ok());
-                let kept: Target = kept.copied().collect();
-                (kept.len() < before.len()).then(|| (id.clone(), kept))
-            });
-            let reduced: BTreeMap<Box<str>, Target> = reduced.collect();
-            targets.retain(|(id, target)| reduced.get(id) != Some(target));
-            targets.splice(..0, reduced);
-        }
-        self.journal.split_point();
-        for (id, target) in targets {
-            self.write(Change::Target(&id, Some(target)));
-            if is_split {
-                self.journal.split_point();
-            }
-        }
-    }
-
-    /// Whether the present target assignment is to be kept for a while.
-    ///
-    /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock
-    /// was set back is not assigned until the clock has come so far again.
-    fn is_assigned_recently(&self) -> bool {
-        let made = self.group.assignment_time();
-        let until = made.saturating_add(self.settings.assignment_interval_ms.into());
-        made != Timestamp::default() && (made..until).contains(&self.time)
     }
 }
 
 /// The input of an assignor. Members are in the order of their ids, and so are topics.
 ///
 /// Deviation: whether members subscribe to the same is found out anew each time. Kafka may pass
-/// what held before an expression changed.
+/// what held before a regex changed.
 struct Input<'g> {
     topics: Vec<TopicSpec>,
-    /// Lists of topics by their places. Members that subscribe to the same have the same list.
+    /// Lists of topics by their indexes. Members that subscribe to the same have the same list.
     lists: Vec<Vec<u32>>,
     members: Vec<MemberInput<'g>>,
     subscriptions: Subscriptions,
@@ -159,7 +111,7 @@ struct MemberInput<'g> {
 impl<'g> Input<'g> {
     fn new(group: &'g ConsumerGroup, image: &dyn MetadataImage) -> Self {
         // Names with ids, by name, of those topics that exist.
-        let existing: Vec<(&str, TopicView<'_>)> = { group.topics() }
+        let existing: Vec<(&str, TopicView<'_>)> = { group.own.topics() }
             .filter_map(|name| Some((name.as_str(), image.topic_by_name(name)?)))
             .collect();
         let mut topics: Vec<TopicSpec> = { existing.iter() }
@@ -180,7 +132,7 @@ impl<'g> Input<'g> {
         let mut known = BTreeMap::new();
         let (mut before, mut list) = (None, 0);
         for (_, member) in group.members() {
-            let (names, expression) = (&member.metadata().topics, member.metadata().expression());
+            let (names, expression) = (&member.metadata().topics, member.metadata().regex());
             // Most members subscribe to the same as the one before, which takes no search.
             if before.replace((names, expression)) != Some((names, expression)) {
                 list = *known.entry((&**names, expression)).or_insert_with(|| {
@@ -202,26 +154,27 @@ impl<'g> Input<'g> {
         names: impl Iterator<Item = &'g TopicName>,
         existing: &[(&str, TopicView<'_>)],
     ) -> usize {
-        let places = names.filter_map(|name| {
-            let place = existing.binary_search_by_key(&name.as_str(), |(name, _)| name);
-            self.place(existing.get(place.ok()?)?.1.id())
+        let indexes = names.filter_map(|name| {
+            let index = existing.binary_search_by_key(&name.as_str(), |(name, _)| name);
+            self.topic_index(existing.get(index.ok()?)?.1.id())
         });
-        let mut places: Vec<u32> = places.collect();
-        places.sort_unstable();
-        places.dedup();
-        self.lists.push(places);
+        let mut indexes: Vec<u32> = indexes.collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        self.lists.push(indexes);
         self.lists.len() - 1
     }
 
-    fn add_member(&mut self, member: &'g Member, list: usize) {
+    fn add_member(&mut self, member: &'g ConsumerMember, list: usize) {
         let start = self.owned.len();
         for topic in member.target().chunk_by(|one, next| one.topic_id == next.topic_id) {
-            let Some(place) = topic.first().and_then(|first| self.place(first.topic_id)) else {
+            let Some(index) = topic.first().and_then(|first| self.topic_index(first.topic_id))
+            else {
                 continue;
             };
             let first = self.numbers.len();
             self.numbers.extend(topic.iter().map(|partition| partition.partition));
-            self.owned.push((place, first..self.numbers.len()));
+            self.owned.push((index, first..self.numbers.len()));
         }
         self.members.push(MemberInput {
             id: member.id(),
@@ -232,9 +185,9 @@ impl<'g> Input<'g> {
     }
 
     /// Where a topic stands.
-    fn place(&self, id: TopicId) -> Option<u32> {
-        let place = self.topics.binary_search_by_key(&id, |topic| topic.id).ok()?;
-        u32::try_from(place).ok()
+    fn topic_index(&self, id: TopicId) -> Option<u32> {
+        let index = self.topics.binary_search_by_key(&id, |topic| topic.id).ok()?;
+        u32::try_from(index).ok()
     }
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {
@@ -258,9 +211,9 @@ impl<'g> Input<'g> {
     fn partitions(
         &self,
         assignment: &GroupAssignment,
-        place: usize,
+        index: usize,
     ) -> impl Iterator<Item = TopicIdPartition> {
-        assignment.of_member(place).iter().filter_map(|&(topic, partition)| {
+        assignment.of_member(index).iter().filter_map(|&(topic, partition)| {
             let topic = self.topics.get(topic as usize)?;
             Some(TopicIdPartition::new(topic.id, partition))
         })

@@ -2,24 +2,21 @@
 
 use alloc::boxed::Box;
 
-use super::assignment::OwnedPartition;
-use super::group::{ClassicMetadata, ConsumerGroup, Member, MemberMetadata};
-use super::index::{Expression, Resolution};
+use super::assignment::{CurrentAssignment, OwnedPartition};
+use super::group::{
+    ClassicMetadata, ConsumerGroup, ConsumerMember, ConsumerRecord, MemberMetadata, RegexEntry,
+    Resolution,
+};
 use crate::group::classic::{Protocol, protocols_bytes};
 use crate::group::heap::{self, HeapSize};
-use crate::group::limits::Usage;
+use crate::group::runtime::Usage;
+use crate::group::shared_list::SharedList;
 use crate::topic::{TopicIdPartition, TopicName};
 
 /// A partition: in a target, in a current assignment, and in the index of owners.
 pub(in crate::group) const PARTITION_BYTES: usize = size_of::<TopicIdPartition>()
     + size_of::<OwnedPartition>()
     + heap::table_entry::<(TopicIdPartition, u32)>();
-
-/// A member, without its slot in the table, its metadata and its partitions. The constant is for
-/// the headers of its lists, its entries in the group's counts, and the timers of a classic member.
-pub(super) const fn member_bytes(id: &str) -> usize {
-    320 + heap::allocation(id.len())
-}
 
 /// A topic of a group: in the group's index, and in `Subscriptions`.
 pub(super) const fn topic_bytes(name: &str) -> usize {
@@ -31,7 +28,7 @@ pub(super) const fn topic_bytes(name: &str) -> usize {
 
 /// A regular expression in the index of its group.
 pub(super) const fn regex_bytes(regex: &str) -> usize {
-    heap::allocation(regex.len()) + heap::tree_entry::<(Box<str>, Expression)>()
+    heap::allocation(regex.len()) + heap::tree_entry::<(Box<str>, RegexEntry)>()
 }
 
 fn names_bytes(topics: &[TopicName]) -> usize {
@@ -42,6 +39,26 @@ fn names_bytes(topics: &[TopicName]) -> usize {
 impl HeapSize for Resolution {
     fn heap_size(&self) -> usize {
         names_bytes(&self.topics)
+    }
+}
+
+impl HeapSize for ConsumerRecord {
+    fn heap_size(&self) -> usize {
+        let Self::Regex(regex, resolution) = self else { return 0 };
+        heap::allocation(regex.len()) + resolution.as_ref().map_or(0, HeapSize::heap_size)
+    }
+}
+
+impl HeapSize for SharedList<TopicIdPartition> {
+    fn heap_size(&self) -> usize {
+        heap::array::<TopicIdPartition>(self.len())
+    }
+}
+
+impl HeapSize for CurrentAssignment {
+    fn heap_size(&self) -> usize {
+        heap::array::<OwnedPartition>(self.assigned.len())
+            + heap::array::<OwnedPartition>(self.pending.len())
     }
 }
 
@@ -61,7 +78,7 @@ impl HeapSize for MemberMetadata {
         self.client_id.heap_size()
             + self.client_host.heap_size()
             + string(&self.rack_id)
-            + string(&self.expression)
+            + string(&self.regex)
             + indexed.sum::<usize>()
             + names_bytes(&self.topics)
             + classic
@@ -71,19 +88,21 @@ impl HeapSize for MemberMetadata {
 impl ConsumerGroup {
     /// What the group grows by if a member, new or not, gets this metadata.
     pub(super) fn metadata_growth(&self, member_id: &str, metadata: &MemberMetadata) -> Usage {
-        let regex = metadata.expression().filter(|regex| self.expression(regex).is_none());
+        let regex = metadata.regex().filter(|regex| self.regex_entry(regex).is_none());
         let bytes = metadata.heap_size()
             + self.new_topics_bytes(&metadata.topics)
             + regex.map_or(0, regex_bytes);
         match self.find(member_id).and_then(|member| self.member(member)) {
             Some(member) => Usage::bytes(bytes.saturating_sub(member.metadata().heap_size())),
-            None => Usage::member(bytes + size_of::<Member>() + member_bytes(member_id)),
+            None => Usage::member(
+                bytes + size_of::<ConsumerMember>() + ConsumerMember::bytes(member_id),
+            ),
         }
     }
 
     /// What the group grows by if a regular expression gets this resolution.
     pub(super) fn resolution_growth(&self, regex: &str, resolution: &Resolution) -> Usage {
-        let before = self.expression(regex).and_then(|it| it.resolution.as_ref());
+        let before = self.regex_entry(regex).and_then(|it| it.resolution.as_ref());
         let bytes = resolution.heap_size() + self.new_topics_bytes(&resolution.topics);
         Usage::bytes(bytes.saturating_sub(before.map_or(0, HeapSize::heap_size)))
     }

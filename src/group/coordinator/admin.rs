@@ -5,12 +5,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use thiserror::Error;
 
-use super::{
-    CommittedGroup, DeferredEvent, ForeignKind, Group, GroupAnswer, GroupCoordinator, GroupEffect,
-    GroupEnv, Kind,
-};
+use super::committed::CommittedGroup;
+use super::output::GroupResponse;
+use super::table::{Group, Kind};
+use super::unsupported::UnsupportedType;
+use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
-use crate::group_record::GroupRecord;
+use crate::group::runtime::{GroupEnv, GroupKey};
+use crate::group::streams::{StreamsGroup, StreamsGroupState};
 use crate::request_id::RequestId;
 
 /// A group as `ListGroups` names it.
@@ -38,8 +40,16 @@ pub struct GroupFilter<'a> {
 }
 
 impl GroupFilter<'_> {
+    /// Deviation: the state `NotReady` passes under that name too. Kafka's filter knows it only as
+    /// `not_ready`.
     fn passes(&self, group: &ListedGroup<'_>) -> bool {
-        let is_state = |state: &&str| state.trim().eq_ignore_ascii_case(group.state);
+        let alias = (group.state == StreamsGroupState::NotReady.name()).then_some("not_ready");
+        let is_state = |state: &&str| {
+            alias
+                .into_iter()
+                .chain([group.state])
+                .any(|name| state.trim().eq_ignore_ascii_case(name))
+        };
         let is_type = |group_type: &&str| group_type.eq_ignore_ascii_case(group.group_type);
         (self.states.is_empty() || self.states.iter().any(is_state))
             && (self.types.is_empty() || self.types.iter().any(is_type))
@@ -62,6 +72,10 @@ pub enum DeleteGroupError {
         /// The code for the response.
         code: ErrorCode,
     },
+    /// The plugin may still hold the description of the streams group's topology. The client can
+    /// try again.
+    #[error("the description of the group's topology is not deleted")]
+    DescriptionStored,
 }
 
 impl DeleteGroupError {
@@ -71,6 +85,7 @@ impl DeleteGroupError {
             Self::NoSuchGroup => ErrorCode::GroupIdNotFound,
             Self::NotEmpty => ErrorCode::NonEmptyGroup,
             Self::Coordinator { code } => *code,
+            Self::DescriptionStored => ErrorCode::GroupDeletionFailed,
         }
     }
 }
@@ -88,14 +103,20 @@ impl<'a> CommittedGroup<'a> {
             Kind::Consumer(consumer) => ListedGroup {
                 group_id,
                 protocol_type: "consumer",
-                state: self.state.unwrap_or_else(|| consumer.state()).name(),
+                state: self.state(consumer).name(),
                 group_type: "consumer",
             },
-            Kind::Foreign(foreign) => ListedGroup {
+            Kind::Streams(streams) => ListedGroup {
                 group_id,
-                protocol_type: foreign.kind.name(),
-                state: foreign.state(),
-                group_type: foreign.kind.name(),
+                protocol_type: "streams",
+                state: self.state(streams).state.name(),
+                group_type: "streams",
+            },
+            Kind::Unsupported(unsupported) => ListedGroup {
+                group_id,
+                protocol_type: unsupported.kind.name(),
+                state: unsupported.state(),
+                group_type: unsupported.kind.name(),
             },
         }
     }
@@ -114,7 +135,7 @@ impl GroupCoordinator {
         &'a self,
         filter: &'a GroupFilter<'a>,
     ) -> Result<impl Iterator<Item = ListedGroup<'a>>, ErrorCode> {
-        self.serve()?;
+        self.runtime.serve()?;
         // A filter may be long, and there are few states and types.
         let mut verdicts = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
@@ -122,7 +143,7 @@ impl GroupCoordinator {
         }))
     }
 
-    /// `DeleteGroups`: forgets groups without members. Each id is answered once, when that is
+    /// `DeleteGroups`: deletes groups without members. Each id gets one result, when that is
     /// replicated. O(ids × log ids).
     pub fn delete_groups(
         &mut self,
@@ -130,62 +151,64 @@ impl GroupCoordinator {
         group_ids: &[&str],
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.serve() {
+        if let Err(code) = self.runtime.serve() {
             let refused = Err(DeleteGroupError::Coordinator { code });
             let groups = group_ids.iter().map(|&id| (Box::from(id), refused)).collect();
-            let answer = GroupAnswer::Delete(groups);
-            return self.effects.push_back(GroupEffect::Answer { request, answer });
+            return self.respond(request, GroupResponse::DeleteGroups(groups));
         }
-        let mut judged: Vec<(Box<str>, _)> = Vec::new();
+        let mut results: Vec<(Box<str>, _)> = Vec::new();
         let mut named = BTreeSet::new();
         for &id in group_ids {
             if named.insert(id) {
-                judged.push((id.into(), self.may_delete(id)));
+                results.push((id.into(), self.may_delete(id)));
             }
         }
-        for (id, result) in &judged {
+        for (id, result) in &results {
             if result.is_ok()
-                && let Some(number) = self.groups.find(id)
+                && let Some(key) = self.groups.key(id)
             {
                 self.delete_offsets_of(id);
-                self.delete_group(number);
+                self.delete_group(key);
             }
         }
         self.finish_operation(
-            Some(DeferredEvent::Answer { request, answer: GroupAnswer::Delete(judged) }),
+            Some(DeferredEvent::Respond(request, GroupResponse::DeleteGroups(results))),
             env,
         );
     }
 
     fn may_delete(&self, group_id: &str) -> Result<(), DeleteGroupError> {
-        let group = self.groups.find(group_id).and_then(|number| self.groups.get(number));
-        match &group.ok_or(DeleteGroupError::NoSuchGroup)?.kind {
+        let (_, group) = self.groups.find(group_id).ok_or(DeleteGroupError::NoSuchGroup)?;
+        match &group.kind {
             Kind::Classic(classic) if classic.is_empty() => Ok(()),
             Kind::Consumer(consumer) if consumer.is_empty() => Ok(()),
-            Kind::Foreign(foreign) if foreign.kind == ForeignKind::Share => {
+            Kind::Streams(streams) if streams.is_empty() => {
+                let is_stored = self.per_type.streams.may_hold_description(streams);
+                if is_stored { Err(DeleteGroupError::DescriptionStored) } else { Ok(()) }
+            }
+            Kind::Unsupported(unsupported) if unsupported.kind == UnsupportedType::Share => {
                 Err(DeleteGroupError::NoSuchGroup)
             }
-            Kind::Foreign(foreign) if foreign.is_empty() => Ok(()),
+            Kind::Unsupported(unsupported) if unsupported.is_empty() => Ok(()),
             _ => Err(DeleteGroupError::NotEmpty),
         }
     }
 
-    /// Forgets a group, and writes so.
-    pub(in crate::group) fn delete_group(&mut self, number: u32) {
-        let Some(Group { id, kind, .. }) = self.groups.get(number) else { return };
+    /// Removes a group, and writes the tombstones.
+    pub(super) fn delete_group(&mut self, key: GroupKey) {
+        let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { return };
+        if let Kind::Streams(group) = kind {
+            group.own.end(&mut self.runtime.timers);
+        }
         match kind {
-            Kind::Consumer(group) => group.put_tombstones(id, self.journal.records()),
-            Kind::Classic(_) => {
-                let record = GroupRecord::GroupMetadata { group_id: (&**id).into(), value: None };
-                self.journal.records().put_record(&record).unwrap_or_default();
-            }
-            Kind::Foreign(_) => {
-                let id = id.clone();
-                self.put_streams_tombstones(&id);
+            Kind::Consumer(group) => group.put_tombstones(id, self.runtime.journal.records()),
+            Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
+            Kind::Streams(_) | Kind::Unsupported(_) => {
+                StreamsGroup::put_tombstones(id, self.runtime.journal.records());
             }
         }
-        if let Some(undo) = self.remove_group(number) {
-            self.journal.changed(undo);
+        if let Some(undo) = self.remove_group(key) {
+            self.runtime.journal.changed(undo);
         }
     }
 }

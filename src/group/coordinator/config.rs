@@ -1,8 +1,14 @@
 //! How a group coordinator behaves.
 
+use alloc::vec::Vec;
+
+use crate::group::classic::ClassicConfig;
 use crate::group::config_error::GroupConfigError;
-use crate::group::consumer::ConsumerConfig;
+use crate::group::consumer::{Assignors, ConsumerConfig, MigrationPolicy, SharedAssignor};
+use crate::group::modern::Bounded;
 use crate::group::offsets::OffsetsConfig;
+use crate::group::regex::RegexRefresh;
+use crate::group::streams::StreamsConfig;
 
 /// How a [`GroupCoordinator`](super::GroupCoordinator) behaves. The defaults are Kafka's, apart
 /// from the limits below. Call [`validate`](Self::validate) on a config that an operator has set.
@@ -19,10 +25,10 @@ use crate::group::offsets::OffsetsConfig;
 /// | [bytes](Self::with_bytes_max) | 1 GiB | all of these |
 /// | [pending bytes](Self::with_pending_bytes_max) | 64 MiB | joins and commits, until the log has caught up |
 ///
-/// A refused request changes nothing, and its error has the [`GroupLimit`](crate::group::GroupLimit).
-/// Joins get `GROUP_MAX_SIZE_REACHED` and commits `POLICY_VIOLATION`; for pending bytes both get
-/// `COORDINATOR_NOT_AVAILABLE`, on which clients retry. Leaving, deleting and ending a transaction
-/// always work, and a load drops nothing.
+/// A refused request changes nothing, and its error has the
+/// [`GroupLimit`](crate::group::GroupLimit). Joins get `GROUP_MAX_SIZE_REACHED` and commits
+/// `POLICY_VIOLATION`; for pending bytes both get `COORDINATOR_NOT_AVAILABLE`, on which clients
+/// retry. Leaving, deleting and ending a transaction always work, and a load drops nothing.
 ///
 /// ```
 /// use kafka_coordination::group::GroupConfig;
@@ -42,6 +48,7 @@ use crate::group::offsets::OffsetsConfig;
 /// | one batch holds | about | beyond that |
 /// | --- | --- | --- |
 /// | the assignment of one member | 130,000 partitions | its heartbeat fails |
+/// | the topology of a streams group | 1 MiB of names and configs | the join fails |
 /// | the topics of one regular expression | 1 MiB of names | it stays unresolved |
 /// | a classic group | 5,000 members | members are removed until it fits |
 /// | an upgrade to a consumer group | 2,500 members | the new consumer's heartbeat fails, and the group stays classic |
@@ -54,102 +61,109 @@ use crate::group::offsets::OffsetsConfig;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// What groups and offsets have in common: how they are written, and how long they are kept.
-    pub(in crate::group) offsets: OffsetsConfig,
-    pub(in crate::group) session_timeouts_ms: (i32, i32),
-    pub(in crate::group) initial_rebalance_delay_ms: i32,
-    pub(in crate::group) group_max_size: usize,
-    pub(in crate::group) pending_members_max: usize,
-    pub(in crate::group) consumer: ConsumerConfig,
-    pub(in crate::group) retention_check_interval_ms: i64,
+    pub(super) offsets: OffsetsConfig,
+    pub(super) classic: ClassicConfig,
+    pub(super) consumer: ConsumerConfig,
+    /// `None` while streams groups are off.
+    pub(super) streams: Option<StreamsConfig>,
+    pub(super) retention_check_interval_ms: i64,
 }
 
 impl Default for GroupConfig {
     fn default() -> Self {
         Self {
             offsets: OffsetsConfig::default(),
-            session_timeouts_ms: (6_000, 1_800_000),
-            initial_rebalance_delay_ms: 3_000,
-            group_max_size: usize::MAX,
-            pending_members_max: 100_000,
+            classic: ClassicConfig {
+                session_timeouts_ms: (6_000, 1_800_000),
+                initial_rebalance_delay_ms: 3_000,
+                group_max_size: usize::MAX,
+                pending_members_max: 100_000,
+            },
             consumer: ConsumerConfig::default(),
+            streams: None,
             retention_check_interval_ms: 600_000,
         }
     }
 }
 
 impl GroupConfig {
-    /// The seed of hash tables whose keys clients choose: draw it at random. By default 0. No answer depends on it.
+    /// The seed of hash tables whose keys clients choose: draw it at random. By default 0. No
+    /// response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.offsets.hash_seed = seed;
         self
     }
 
-    /// The most bytes of one write, the log's `max.message.bytes`: several decisions share a write up to this size. By default
-    /// 1048588.
+    /// The most bytes of one write, the log's `max.message.bytes`: several operations share a write
+    /// up to this size. By default 1048588.
     #[must_use]
     pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
         self.offsets.batch_max_bytes = bytes;
         self
     }
 
-    /// How long a request waits until its write is replicated, in milliseconds: Kafka's `offsets.commit.timeout.ms`. By default
-    /// 5000.
+    /// How long a request waits until its write is replicated, in milliseconds: Kafka's
+    /// `offsets.commit.timeout.ms`. By default 5000.
     #[must_use]
     pub const fn with_commit_timeout_ms(mut self, timeout_ms: i32) -> Self {
         self.offsets.commit_timeout_ms = timeout_ms;
         self
     }
 
-    /// The least and the most that a classic member may have as its session time-out, in milliseconds: Kafka's
-    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`. By default 6000 and 1800000.
+    /// The minimum and the maximum that a classic member may have as its session timeout, in
+    /// milliseconds: Kafka's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`. By
+    /// default 6000 and 1800000.
     #[must_use]
     pub const fn with_session_timeouts_ms(mut self, least: i32, most: i32) -> Self {
-        self.session_timeouts_ms = (least, most);
+        self.classic.session_timeouts_ms = (least, most);
         self
     }
 
     /// How long a classic group that was empty waits for more members, in milliseconds: Kafka's
-    /// `group.initial.rebalance.delay.ms`. By default 3000. It waits as long again if another one comes meanwhile.
+    /// `group.initial.rebalance.delay.ms`. By default 3000. It waits as long again if another one
+    /// comes meanwhile.
     #[must_use]
     pub const fn with_initial_rebalance_delay_ms(mut self, delay_ms: i32) -> Self {
-        self.initial_rebalance_delay_ms = if delay_ms < 0 { 0 } else { delay_ms };
+        self.classic.initial_rebalance_delay_ms = if delay_ms < 0 { 0 } else { delay_ms };
         self
     }
 
-    /// The most members of a classic group: Kafka's `group.max.size`. By default without limit; at least 1.
+    /// The most members of a classic group: Kafka's `group.max.size`. By default without limit; at
+    /// least 1.
     #[must_use]
     pub const fn with_group_max_size(mut self, members: usize) -> Self {
-        self.group_max_size = if members < 1 { 1 } else { members };
+        self.classic.group_max_size = if members < 1 { 1 } else { members };
         self
     }
 
-    /// The most ids that a classic group gives out before clients join with them. By default 100000; at least 1. Beyond it the
-    /// oldest is forgotten, and its client joins anew. Deviation: Kafka has no such limit, though an id costs a client nothing.
+    /// The most ids that a classic group gives out before clients join with them. By default
+    /// 100000; at least 1. Beyond it the oldest is dropped, and its client joins anew. Deviation:
+    /// Kafka has no such limit, though an id costs a client nothing.
     #[must_use]
     pub const fn with_pending_members_max(mut self, ids: usize) -> Self {
-        self.pending_members_max = if ids < 1 { 1 } else { ids };
+        self.classic.pending_members_max = if ids < 1 { 1 } else { ids };
         self
     }
 
-    /// How long an offset is kept that its group does not use any more, in milliseconds: Kafka's `offsets.retention.minutes`. By default
-    /// 7 days.
+    /// How long an offset is kept that its group does not use any more, in milliseconds: Kafka's
+    /// `offsets.retention.minutes`. By default 7 days.
     #[must_use]
     pub const fn with_offsets_retention_ms(mut self, retention_ms: i64) -> Self {
         self.offsets.retention_ms = retention_ms;
         self
     }
 
-    /// The longest metadata beside an offset: Kafka's `offset.metadata.max.bytes`, which counts units of UTF-16 in spite of its name.
-    /// By default 4096.
+    /// The longest metadata beside an offset: Kafka's `offset.metadata.max.bytes`, which counts
+    /// units of UTF-16 in spite of its name. By default 4096.
     #[must_use]
     pub const fn with_offset_metadata_max(mut self, units: usize) -> Self {
         self.offsets.metadata_max = units;
         self
     }
 
-    /// How long it is from one sweep to the next, which forgets offsets and groups that nobody needs, in milliseconds: Kafka's
-    /// `offsets.retention.check.interval.ms`. By default 600000; at least 1.
+    /// How long it is from one expiration of unused offsets and groups to the next, in
+    /// milliseconds: Kafka's `offsets.retention.check.interval.ms`. By default 600000; at least 1.
     #[must_use]
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
         self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
@@ -178,7 +192,7 @@ impl GroupConfig {
     }
 
     /// The memory beyond which no group, member or offset is added, as
-    /// [`GroupStats::bytes`](super::GroupStats::bytes) estimates it. By default 1 GiB.
+    /// [`GroupStats::bytes`](crate::group::GroupStats::bytes) estimates it. By default 1 GiB.
     ///
     /// Those that exist may grow by another eighth, of this or of what was loaded if that is more,
     /// so that they go on rebalancing and committing in transactions. A consumer group whose topics
@@ -197,6 +211,94 @@ impl GroupConfig {
         self
     }
 
+    /// Which groups may change their protocol while they have members: Kafka's
+    /// `group.consumer.migration.policy`. By default all, both ways.
+    #[must_use]
+    pub const fn with_consumer_migration_policy(mut self, policy: MigrationPolicy) -> Self {
+        self.consumer.migration = policy;
+        self
+    }
+
+    /// How long a member of a consumer group may be silent, in milliseconds, and the least and the
+    /// most that a group may set for itself: Kafka's `group.consumer.session.timeout.ms`. By
+    /// default 45000, and 45000 to 60000.
+    #[must_use]
+    pub const fn with_consumer_session_timeout_ms(
+        mut self,
+        value: i32,
+        bounds: (i32, i32),
+    ) -> Self {
+        self.consumer.modern.session_timeout_ms = Bounded { value, bounds };
+        self
+    }
+
+    /// How often members of a consumer group send heartbeats, in milliseconds, and the least and
+    /// the most that a group may set for itself: Kafka's `group.consumer.heartbeat.interval.ms`. By
+    /// default 5000, and 5000 to 15000.
+    #[must_use]
+    pub const fn with_consumer_heartbeat_interval_ms(
+        mut self,
+        value: i32,
+        bounds: (i32, i32),
+    ) -> Self {
+        self.consumer.modern.heartbeat_interval_ms = Bounded { value, bounds };
+        self
+    }
+
+    /// How long a consumer group keeps an assignment before it gets another one, in milliseconds,
+    /// and the minimum and the maximum that a group may set for itself: Kafka's
+    /// `group.consumer.assignment.interval.ms`. By default 1000, and 0 to 15000.
+    #[must_use]
+    pub const fn with_consumer_assignment_interval_ms(
+        mut self,
+        value: i32,
+        bounds: (i32, i32),
+    ) -> Self {
+        self.consumer.modern.assignment_interval_ms = Bounded { value, bounds };
+        self
+    }
+
+    /// The most members of a consumer group: Kafka's `group.consumer.max.size`. By default without
+    /// limit; at least 1.
+    #[must_use]
+    pub const fn with_consumer_group_max_size(mut self, members: usize) -> Self {
+        self.consumer.modern.max_size = if members < 1 { 1 } else { members };
+        self
+    }
+
+    /// How often regular expressions are resolved again: Kafka's
+    /// `group.consumer.regex.refresh.interval.ms`.
+    #[must_use]
+    pub const fn with_consumer_expression_refresh(mut self, refresh: RegexRefresh) -> Self {
+        self.consumer.regex_refresh = refresh;
+        self
+    }
+
+    /// The assignors that members of consumer groups can vote for, the default first: Kafka's
+    /// `group.consumer.assignors`. By default
+    /// [`UniformAssignor`](crate::group::assignor::UniformAssignor) and
+    /// [`RangeAssignor`](crate::group::assignor::RangeAssignor). Without any,
+    /// no group is assigned anything.
+    #[must_use]
+    pub fn with_consumer_assignors(mut self, assignors: Vec<SharedAssignor>) -> Self {
+        self.consumer.assignors = Assignors(assignors);
+        self
+    }
+
+    /// Turns [streams groups](crate::group::streams) on: `streams` in Kafka's
+    /// `group.coordinator.rebalance.protocols`. By default they are off. A host that turns them on
+    /// calls [`poll`](super::GroupCoordinator::poll), not `poll_effect`.
+    #[must_use]
+    pub fn with_streams_groups(mut self, config: StreamsConfig) -> Self {
+        self.streams = Some(config);
+        self
+    }
+
+    /// The config of streams groups, if they are on.
+    pub const fn streams_groups(&self) -> Option<&StreamsConfig> {
+        self.streams.as_ref()
+    }
+
     /// Checks what Kafka checks when it starts, and that no limit is 0. With an invalid config the
     /// coordinator does not panic, but members may be refused or removed for nothing.
     ///
@@ -204,12 +306,13 @@ impl GroupConfig {
     /// The first [`GroupConfigError`].
     pub fn validate(&self) -> Result<(), GroupConfigError> {
         self.offsets.validate()?;
-        let (min, max) = self.session_timeouts_ms;
+        let (min, max) = self.classic.session_timeouts_ms;
         GroupConfigError::at_least("group.min.session.timeout.ms", min, 0)?;
         GroupConfigError::at_most(
             ("group.min.session.timeout.ms", min),
             ("group.max.session.timeout.ms", max),
         )?;
-        self.consumer.validate()
+        self.consumer.validate()?;
+        self.streams.as_ref().map_or(Ok(()), StreamsConfig::validate)
     }
 }

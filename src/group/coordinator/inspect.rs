@@ -3,11 +3,22 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{GroupCoordinator, GroupEnv, Kind, TimerKey, timer_of};
-use crate::group::classic::{ClassicGroupState, ClassicTimer};
-use crate::group::consumer::{MemberTimer, TimeoutKind};
+use super::effect::GroupAnswer;
+use super::modern::Coordinated;
+use super::output::GroupResponse;
+use super::table::Kind;
+use super::{DeferredEvent, GroupCoordinator};
+use crate::group::classic::{ClassicGroupState, InspectedClassicGroup};
+use crate::group::consumer::{
+    Consumer, ConsumerGroup, ConsumerGroupDescription, InspectedConsumerMember,
+};
+use crate::group::modern::Removal;
 use crate::group::offsets::InspectOffsets;
+use crate::group::runtime::{GroupEnv, TimerKey};
+use crate::group::streams::{InspectedStreamsGroup, Streams};
 use crate::group_record::GroupRecordError;
+use crate::metadata::MetadataImage;
+use crate::request_id::RequestId;
 
 impl GroupCoordinator {
     /// What replays of Kafka's own steps need, and hosts do not.
@@ -17,17 +28,17 @@ impl GroupCoordinator {
     }
 }
 
-/// What is in memory only, and Kafka's sweep.
+/// What is in memory only, and Kafka's expiration.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct InspectGroups<'c>(pub(in crate::group) &'c mut GroupCoordinator);
+pub struct InspectGroups<'c>(pub(super) &'c mut GroupCoordinator);
 
 impl InspectGroups<'_> {
-    /// Sweeps at once.
+    /// Expires offsets at once.
     pub fn sweep(&mut self, env: &mut GroupEnv<'_>) {
-        self.0.sweep(env);
-        while self.0.sweep_cursor.is_some() {
-            self.0.sweep(env);
+        self.0.expire_offsets(env);
+        while self.0.expiration_cursor.is_some() {
+            self.0.expire_offsets(env);
         }
     }
 
@@ -38,9 +49,15 @@ impl InspectGroups<'_> {
         group.is_some_and(|(_, group)| group.backoff.end_for_resolution(env.now))
     }
 
+    /// The same for an assignment.
+    pub fn end_rebalance_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
+        let group = self.0.groups.find_mut(group_id);
+        group.is_some_and(|(_, group)| group.backoff.end_for_rebalance(env.now))
+    }
+
     /// All offsets that are kept.
     pub fn offsets(&self) -> InspectOffsets {
-        self.0.journal.store.inspect()
+        self.0.runtime.journal.store.inspect()
     }
 
     /// Takes a record of another coordinator, also if this one is loaded.
@@ -51,15 +68,16 @@ impl InspectGroups<'_> {
         self.0.take_record(key, value)
     }
 
-    /// Sets each timer again to its deadline, so that those with equal deadlines end in the order of Kafka's names for them.
+    /// Sets each timer again to its deadline, so that those with equal deadlines end in the order
+    /// of Kafka's names for them.
     pub fn order_timers_by_name(&mut self) {
-        let mut keys: Vec<TimerKey> = self.0.timers.keys().collect();
+        let mut keys: Vec<TimerKey> = self.0.runtime.timers.keys().collect();
         keys.sort_by_cached_key(|&key| self.name_of(key));
         for key in keys {
-            if let Some(timer) = timer_of(&mut self.0.groups, key)
+            if let Some(timer) = self.0.groups.timer(key)
                 && let Some(at) = timer.map(|timer| timer.at())
             {
-                self.0.timers.set(timer, key, at);
+                self.0.runtime.timers.set(timer, key, at);
             }
         }
     }
@@ -68,26 +86,87 @@ impl InspectGroups<'_> {
     fn name_of(&self, key: TimerKey) -> Option<(&'static str, Box<str>, Box<str>)> {
         let group = self.0.groups.get(key.group())?;
         let (kind, member) = match (key, &group.kind) {
-            (TimerKey::Classic(ClassicTimer::Session { seat, .. }), Kind::Classic(group)) => {
-                ("heartbeat", &*group.members.seat(seat)?.id)
+            (TimerKey::Member(_, member, _), Kind::Classic(group)) => {
+                ("heartbeat", &*group.members.slot(member)?.id)
             }
-            (TimerKey::Classic(ClassicTimer::Phase { .. }), Kind::Classic(group)) => {
+            (TimerKey::Group(_), Kind::Classic(group)) => {
                 let is_joining = group.state == ClassicGroupState::PreparingRebalance;
                 (if is_joining { "join" } else { "sync" }, "")
             }
-            (TimerKey::Consumer(MemberTimer { member, timeout, .. }), Kind::Consumer(group))
+            (TimerKey::Member(_, member, timeout), Kind::Consumer(group))
                 if group.is_member(member) =>
             {
-                let kind = match timeout {
-                    TimeoutKind::Join => "join",
-                    TimeoutKind::Rebalance => "rebalance",
-                    TimeoutKind::Session => "session",
-                    TimeoutKind::Sync => "sync",
-                };
-                (kind, group.member(member)?.id())
+                (Removal::Timeout(timeout).reason(), group.member(member)?.id())
             }
             _ => return None,
         };
-        Some((kind, (&*group.id).into(), member.into()))
+        Some((kind.trim_end_matches(" timeout"), (&*group.id).into(), member.into()))
+    }
+
+    /// All classic groups.
+    pub fn classic(&self) -> impl Iterator<Item = InspectedClassicGroup<'_>> {
+        self.0.groups.iter().filter_map(|(_, group)| {
+            let Kind::Classic(classic) = &group.kind else { return None };
+            Some(InspectedClassicGroup::new(&group.id, group.serial, classic))
+        })
+    }
+
+    /// Ends the present phase of a classic group before its time.
+    pub fn end_phase(&mut self, group_id: &str, env: &mut GroupEnv<'_>) {
+        if let Some(group) = self.0.groups.key(group_id) {
+            self.0.classic_timed_out(TimerKey::Group(group), env);
+        }
+        self.0.finish_operation(None, env);
+    }
+
+    /// The ids of all consumer groups.
+    pub fn consumer_groups(&self) -> Vec<Box<str>> {
+        let groups = self.0.groups.iter().filter(|(_, group)| Consumer::of(&group.kind).is_some());
+        groups.map(|(_, group)| Box::from(&*group.id)).collect()
+    }
+
+    /// A consumer group as it is now, committed or not.
+    pub fn consumer_group(
+        &self,
+        group_id: &str,
+        image: &dyn MetadataImage,
+    ) -> Option<ConsumerGroupDescription> {
+        let group = Consumer::of(&self.0.groups.find(group_id)?.1.kind)?;
+        Some(group.description(&self.0.config.consumer, image))
+    }
+
+    /// The members of a consumer group, by id.
+    pub fn consumer_members(&self, group_id: &str) -> Vec<InspectedConsumerMember> {
+        let group = self.0.groups.find(group_id).and_then(|(_, group)| Consumer::of(&group.kind));
+        let members = group.into_iter().flat_map(ConsumerGroup::members);
+        members.map(|(_, member)| InspectedConsumerMember::new(member)).collect()
+    }
+
+    /// The records that are decided and not yet handed out.
+    pub fn gathered_records(&self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        let records = self.0.runtime.journal.gathered();
+        records.map(|(key, value)| (key.into(), value.map(Into::into))).collect()
+    }
+
+    /// The streams groups as they are now, in no particular order.
+    pub fn streams_groups(&self) -> impl Iterator<Item = (&str, InspectedStreamsGroup)> {
+        self.0.groups.iter().filter_map(|(_, group)| {
+            let config = self.0.per_type.streams.config(&group.id);
+            Some((&*group.id, InspectedStreamsGroup::new(Streams::of(&group.kind)?, config)))
+        })
+    }
+
+    /// The responses that wait for replication.
+    pub fn waiting_responses(&self) -> impl Iterator<Item = (RequestId, &GroupResponse)> {
+        self.0.runtime.journal.waiting().filter_map(|event| match event {
+            DeferredEvent::Respond(request, response) => Some((*request, response)),
+            _ => None,
+        })
+    }
+
+    /// The same in the enum that cannot grow.
+    pub fn waiting_answers(&self) -> Vec<(RequestId, GroupAnswer)> {
+        let responses = self.waiting_responses();
+        responses.filter_map(|(request, it)| Some((request, it.clone().into_answer()?))).collect()
     }
 }

@@ -4,8 +4,15 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use tracing::warn;
 
-use super::{ForeignKind, GroupCoordinator, GroupEnv, Kind, Status};
-use crate::group_record::{GroupRecord, GroupRecordError};
+use super::GroupCoordinator;
+use super::table::{Group, Kind};
+use super::unsupported::UnsupportedType;
+use crate::group::classic::load_classic_group;
+use crate::group::consumer::Consumer;
+use crate::group::modern::Change;
+use crate::group::runtime::GroupEnv;
+use crate::group::streams::Streams;
+use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError};
 
 impl GroupCoordinator {
     /// Takes the next record of the partition, from its start to its end. Once the partition is
@@ -36,7 +43,7 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), GroupRecordError> {
-        if !self.is_replaying() {
+        if !self.runtime.is_replaying() {
             return Ok(());
         }
         self.loading.offset = offset;
@@ -56,7 +63,14 @@ impl GroupCoordinator {
         let record = match GroupRecord::decode(key, value) {
             Ok(record) => record,
             Err(error @ GroupRecordError::KeyType { .. }) => {
-                return self.replay_foreign_record(key, value.is_some(), error);
+                let streams =
+                    self.config.streams.is_some().then(|| self.replay_streams(key, value));
+                return match streams {
+                    None | Some(Err(GroupRecordError::KeyType { .. })) => {
+                        self.replay_unsupported_record(key, value.is_some(), error)
+                    }
+                    Some(result) => result,
+                };
             }
             Err(error) => return Err(error),
         };
@@ -67,34 +81,40 @@ impl GroupCoordinator {
         let id = record.group_id().as_str().ok_or(GroupRecordError::Text)?;
         match &record {
             GroupRecord::GroupMetadata { value, .. } => {
-                let group = value.as_ref();
-                // Deviation: the tombstone of a classic group removes a group of any type in Kafka.
-                let is_other = { self.groups.find(id).and_then(|number| self.groups.get(number)) }
-                    .is_some_and(|group| !matches!(group.kind, Kind::Classic(_)));
-                if group.is_some() || !is_other {
-                    self.replay_classic(id, group);
-                }
-                self.loading
-                    .classic_record(id, group.is_some_and(|group| !group.members.is_empty()));
+                self.replay_classic(id, value.as_ref());
+                let has_members = value.as_ref().is_some_and(|group| !group.members.is_empty());
+                self.loading.classic_record(id, has_members);
             }
             GroupRecord::ShareGroupMetadata { is_present, .. } => {
-                self.replay_foreign(id, ForeignKind::Share, *is_present);
+                self.replay_unsupported(id, UnsupportedType::Share, *is_present);
+            }
+            GroupRecord::StreamsGroupMetadata { .. } if self.config.streams.is_some() => {
+                self.replay_streams(key, value)?;
             }
             GroupRecord::StreamsGroupMetadata { is_present, .. } => {
-                self.replay_foreign(id, ForeignKind::Streams, *is_present);
+                self.replay_unsupported(id, UnsupportedType::Streams, *is_present);
             }
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
                 self.loading.consumer_record(id, value.is_none());
-                self.replay_consumer(&record)?;
             }
-            _ => self.replay_consumer(&record)?,
+            _ => {}
+        }
+        if let Some(change) = Change::<Consumer>::of(&record)? {
+            self.replay_modern(id, change, value.is_none());
         }
         Ok(())
     }
 
-    /// Whether records of the log are still taken.
-    pub(super) const fn is_replaying(&self) -> bool {
-        self.is_loading() && self.loading.end_offset.is_none()
+    /// Replays the record of a classic group, or its tombstone.
+    ///
+    /// Deviation: in Kafka that tombstone removes a group of any type.
+    fn replay_classic(&mut self, id: &str, record: Option<&GroupMetadataValue<'_>>) {
+        if let Some(record) = record {
+            let group = load_classic_group(record, self.config.offsets.hash_seed);
+            self.put_group(self.groups.key(id), id, Kind::Classic(group));
+        } else if let Some((key, Group { kind: Kind::Classic(_), .. })) = self.groups.find(id) {
+            self.remove_group(key);
+        }
     }
 
     /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`.
@@ -108,8 +128,7 @@ impl GroupCoordinator {
     ///
     /// Deviation: Kafka serves at once, and holds each response back that depends on those records.
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64, env: &mut GroupEnv<'_>) {
-        if self.is_replaying() {
-            self.loading.end_offset = Some(log_end_offset);
+        if self.runtime.end_replay(log_end_offset) {
             self.committed(high_watermark, env);
         }
     }
@@ -120,20 +139,25 @@ impl GroupCoordinator {
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead. Otherwise a
     /// response can show a record that a failover loses, and a partition can get two owners.
     pub fn loaded(&mut self, env: &mut GroupEnv<'_>) {
-        if self.status != Status::Loading {
+        if !self.runtime.end_load() {
             return;
         }
-        self.status = Status::Ready;
         self.offsets_are_loaded(env);
-        self.classic_groups_are_loaded(env);
-        self.consumer_groups_are_loaded(env);
+        self.each_classic_group(env, |mut handle| handle.start_after_load());
+        self.defer_operation(None, env);
+        self.per_type.resolutions.new_topics.on_image(env.image.offset(), 0);
+        // No group is subscribed yet, so this only sets the image.
+        _ = self.subscriptions.refresh_all(env.image);
+        self.start_after_load::<Consumer>(env);
+        self.start_after_load::<Streams>(env);
+        self.per_type.streams.note_groups(self.groups.iter().map(|(_, group)| group));
         for id in core::mem::take(&mut self.loading).downgraded {
-            let number = self.groups.find(&id);
-            if let Some(mut handle) = number.and_then(|number| self.classic(number, env)) {
+            let key = self.groups.key(&id);
+            if let Some(mut handle) = key.and_then(|key| self.classic(key, env)) {
                 handle.resume_downgrade();
             }
         }
-        self.loaded_bytes = self.quota().used.bytes;
+        self.runtime.loaded_bytes = self.quota().used.bytes;
         self.finish_operation(None, env);
         let deleted = core::mem::take(&mut self.deleted_topics);
         self.delete_topics(&deleted, env);
@@ -149,8 +173,6 @@ impl GroupCoordinator {
 pub(super) struct Loading {
     /// The offset of the record that is being read.
     offset: i64,
-    /// The end of the log, once it is read.
-    end_offset: Option<i64>,
     /// The consumer group that has ended last, and the offset after its last tombstone.
     ended: Option<(Box<str>, i64)>,
     /// Groups whose last record is that of a downgrade.
@@ -158,11 +180,6 @@ pub(super) struct Loading {
 }
 
 impl Loading {
-    /// Whether the log is read, and this high watermark covers all of it.
-    pub(super) fn is_committed_at(&self, high_watermark: i64) -> bool {
-        self.end_offset.is_some_and(|end| end <= high_watermark)
-    }
-
     fn consumer_record(&mut self, id: &str, is_tombstone: bool) {
         self.downgraded.remove(id);
         if is_tombstone {

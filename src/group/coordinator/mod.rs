@@ -1,152 +1,84 @@
 //! One partition of `__consumer_offsets`: requests in, writes and responses out.
+//!
+//! Only this module knows all group types. It looks a group up, borrows it as the handle of its
+//! type, and ends the operation.
 
 mod admin;
-mod backoff;
+mod classic;
 mod committed;
 mod config;
+mod consumer;
 mod effect;
-mod env;
-mod foreign;
 mod inspect;
 mod load;
+mod migration;
+mod modern;
 mod offsets;
 mod output;
+mod rollback;
 mod stats;
+mod streams;
 mod table;
-
-use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
-use alloc::vec::Vec;
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+mod unsupported;
 
 pub use admin::{DeleteGroupError, GroupFilter, ListedGroup};
-pub(super) use committed::CommittedGroup;
 pub use config::GroupConfig;
 pub use effect::{GroupAnswer, GroupEffect};
-pub use env::GroupEnv;
-pub(super) use foreign::{ForeignGroup, ForeignKind};
 #[doc(hidden)]
 pub use inspect::InspectGroups;
 pub use output::{GroupOutput, GroupResponse};
-pub use stats::GroupStats;
 
-pub(super) use backoff::Backoff;
-use load::Loading;
-use table::GroupTable;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem;
 
-use super::classic::{ClassicEvent, ClassicGroup, ClassicTimer};
-use super::consumer::{
-    ConsumerEvent, ConsumerGroup, ConsumerUndo, DroppedTimers, GroupSettings, MemberTimer,
-    RolledBack,
-};
-use super::heap;
-use super::inline_text::InlineText;
-use super::journal::{Journal, Operation, Refusal};
-use super::offsets::{DueCursor, OffsetStore};
-use super::regex::NewTopics;
-use super::subscriptions::Subscriptions;
-use super::timers::{Due, Timer, Timers};
-use super::write::{GroupWriteId, GroupWriteKind};
-use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
+use crate::group::classic::{ClassicEvent, ClassicGroupError};
+use crate::group::consumer::Consumer;
+use crate::group::migration::ClassicMemberResponse;
+use crate::group::modern::{Backoff, FiredTimer};
+use crate::group::offsets::{DueCursor, OffsetStore};
+use crate::group::runtime::{
+    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Runtime, TimerKey,
+    WriteFailure,
+};
+use crate::group::streams::Streams;
+use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
-use crate::slab::Named;
 use crate::time::Monotonic;
-
-/// A group, whatever its kind.
-#[derive(Clone, Debug)]
-pub(super) struct Group {
-    pub(super) id: InlineText<40>,
-    /// Distinguishes it from a later group of the same name: results of writes are for the one that
-    /// asked for them.
-    pub(super) incarnation: u64,
-    pub(super) kind: Kind,
-    pub(super) backoff: Backoff,
-}
-
-/// Names a group for as long as it is here, and no other one afterwards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct GroupKey {
-    pub(super) number: u32,
-    pub(super) incarnation: u64,
-}
-
-impl Named for Group {
-    fn name(&self) -> &str {
-        &self.id
-    }
-}
-
-/// What kind of group it is.
-#[derive(Clone, Debug)]
-pub(super) enum Kind {
-    Classic(ClassicGroup),
-    Consumer(ConsumerGroup),
-    Foreign(ForeignGroup),
-}
-
-/// The owner of a timer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TimerKey {
-    Classic(ClassicTimer),
-    Consumer(MemberTimer),
-}
-
-impl TimerKey {
-    /// The key of its group.
-    const fn group(self) -> u32 {
-        match self {
-            Self::Classic(timer) => timer.group(),
-            Self::Consumer(timer) => timer.group,
-        }
-    }
-}
-
-/// Rolls back one change.
-#[derive(Clone, Debug)]
-pub(super) enum Undo {
-    /// The group with this key is what it was: another one, or none.
-    Group {
-        number: u32,
-        before: Option<Box<Group>>,
-    },
-    Consumer(ConsumerUndo),
-}
-
-impl Undo {
-    /// The key of the group that it changes.
-    const fn group(&self) -> u32 {
-        match self {
-            Self::Group { number, .. } | Self::Consumer(ConsumerUndo { group: number, .. }) => {
-                *number
-            }
-        }
-    }
-}
+use load::Loading;
+use modern::PerType;
+use rollback::Undo;
+use table::{Group, GroupTable, Kind};
 
 /// What follows when all that was written up to an operation is committed, or when that has failed.
 #[derive(Clone, Debug)]
-pub(super) enum DeferredEvent {
+enum DeferredEvent {
     /// The request gets this response, or the failure's code in a response of its kind.
-    Answer {
-        request: RequestId,
-        answer: GroupAnswer,
-    },
+    Respond(RequestId, GroupResponse),
     Classic(ClassicEvent),
-    Consumer(ConsumerEvent),
+    /// The timer is set again if the removal of its member is rolled back.
+    TimerFired(FiredTimer),
+    /// A heartbeat has started the join timer of a classic member of a consumer group.
+    JoinRequested {
+        group: Box<str>,
+        member: Box<str>,
+    },
+    /// Such a member gets its response.
+    ClassicMember(Box<ClassicMemberResponse>),
+    /// The barrier of topology descriptions gets the result of its write with this tag.
+    DescriptionEpochsWritten(u64),
 }
 
-/// The uncommitted writes of a coordinator, with its offsets.
-pub(super) type GroupJournal = Journal<Undo, DeferredEvent, OffsetStore>;
+type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 
 /// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator
 /// epoch.
 ///
 /// It decides, and keeps all groups in memory. The host has the log, the clock and the connections:
-/// it passes requests in, and carries out the [effects](GroupEffect) that come out, in their order.
-/// A request is answered when everything that its response rests on is replicated.
+/// it passes requests in, and executes the [effects](GroupEffect) that come out, in their order.
+/// A request gets its response when everything that it depends on is committed.
 ///
 /// The [module](super) lists what a host calls, and when.
 ///
@@ -229,101 +161,79 @@ pub(super) type GroupJournal = Journal<Undo, DeferredEvent, OffsetStore>;
 /// ```
 #[derive(Clone, Debug)]
 pub struct GroupCoordinator {
-    pub(super) config: GroupConfig,
-    status: Status,
-    pub(super) groups: GroupTable,
+    config: GroupConfig,
+    runtime: GroupRuntime,
+    groups: GroupTable,
     /// How many groups there have been.
-    incarnation: u64,
-    pub(super) journal: GroupJournal,
-    pub(super) timers: Timers<TimerKey>,
-    pub(super) effects: VecDeque<GroupEffect>,
+    created_groups: u64,
     /// Groups that a refused write has rolled back, until their awaiting requests have responses.
-    pub(super) lost: Vec<Group>,
-    /// What groups set for themselves.
-    pub(super) own_settings: HashMap<Box<str>, GroupSettings, FixedState>,
+    rolled_back: Vec<Group>,
+    per_type: PerType,
     /// What groups subscribe to.
-    pub(super) subscriptions: Subscriptions,
-    pub(super) new_topics: NewTopics,
+    subscriptions: Subscriptions,
     /// The last write that was begun before the last change of the cluster.
-    pub(super) last_write_before_image: GroupWriteId,
-    /// The groups whose regular expressions the host looks up.
-    pub(super) resolving: BTreeSet<Box<str>>,
+    last_write_before_image: GroupWriteId,
     loading: Loading,
-    /// The memory in use after the load.
-    loaded_bytes: usize,
     /// Deleted topics whose offsets may still be there: their tombstones are not known to be
     /// committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
     /// The last write with such tombstones.
     last_topic_deletion: GroupWriteId,
     /// Groups that may have lost their last member, or that are new.
-    pub(super) emptied: Vec<u32>,
-    next_sweep: Option<Due>,
-    /// Where the sweep goes on that is under way.
-    sweep_cursor: Option<DueCursor>,
+    emptied: Vec<GroupKey>,
+    next_expiration: Option<Due>,
+    /// Where the expiration goes on that is under way.
+    expiration_cursor: Option<DueCursor>,
     /// What has happened; the rest is counted when it is asked for.
-    pub(super) stats: GroupStats,
+    stats: GroupStats,
 }
 
 impl GroupCoordinator {
     /// The coordinator of a partition that this broker leads.
     pub fn new(config: GroupConfig) -> Self {
-        let offsets = OffsetStore::new(&config.offsets);
+        let hash_seed = config.offsets.hash_seed;
         Self {
-            groups: GroupTable::new(config.offsets.hash_seed),
-            incarnation: 0,
-            journal: Journal::new(offsets, config.offsets.batch_max_bytes),
-            own_settings: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
-            subscriptions: Subscriptions::new(config.offsets.hash_seed),
-            new_topics: NewTopics::new(),
-            last_write_before_image: GroupWriteId(0),
-            resolving: BTreeSet::new(),
+            runtime: Runtime::with_offsets(&config.offsets),
+            per_type: PerType::new(&config),
             config,
-            status: Status::Loading,
-            timers: Timers::new(),
-            effects: VecDeque::new(),
-            lost: Vec::new(),
+            groups: GroupTable::new(hash_seed),
+            created_groups: 0,
+            rolled_back: Vec::new(),
+            subscriptions: Subscriptions::new(hash_seed),
+            last_write_before_image: GroupWriteId(0),
             loading: Loading::default(),
-            loaded_bytes: 0,
             deleted_topics: Vec::new(),
             last_topic_deletion: GroupWriteId(0),
             emptied: Vec::new(),
-            next_sweep: None,
-            sweep_cursor: None,
+            next_expiration: None,
+            expiration_cursor: None,
             stats: GroupStats::default(),
         }
     }
 
     /// Another broker leads the partition, or this one under another epoch. Requests that wait are
-    /// answered `NOT_COORDINATOR`, and so is whatever still comes. Carry the effects out and drop
+    /// refused with `NOT_COORDINATOR`, and so is whatever still comes. Execute the effects and drop
     /// the coordinator.
     pub fn close(&mut self, env: &mut GroupEnv<'_>) {
-        self.status = Status::Closed;
-        self.next_sweep = None;
-        self.timers.clear();
-        self.journal.close();
-        self.complete_failed(env);
-        self.close_classic_groups(env);
-        self.timers.clear();
-        self.journal.close();
+        self.next_expiration = None;
+        self.runtime.close();
+        self.complete_deferred(env);
+        self.each_classic_group(env, |handle| {
+            let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
+            handle.group.fail_awaiting(error, |request, it| handle.runtime.respond(request, it));
+        });
+        // The failed operations may have written, and set timers.
+        self.runtime.close();
     }
 
-    /// The code for requests that come too early or too late.
+    /// The next thing for the host to do. Call it after each other call, until it returns `None`.
+    /// O(1).
     ///
-    /// # Errors
-    /// `COORDINATOR_LOAD_IN_PROGRESS`, `NOT_COORDINATOR`.
-    pub(super) const fn serve(&self) -> Result<(), ErrorCode> {
-        self.status.serve()
-    }
-
-    /// Whether the log is being read.
-    pub(super) const fn is_loading(&self) -> bool {
-        matches!(self.status, Status::Loading)
-    }
-
-    /// The next thing to do; they must take effect in this order. O(1).
-    pub fn poll_effect(&mut self) -> Option<GroupEffect> {
-        self.effects.pop_front().or_else(|| self.journal.poll_write().map(GroupEffect::Append))
+    /// [`poll_effect`](Self::poll_effect) takes from the same queue, with enums that cannot grow.
+    pub fn poll(&mut self) -> Option<GroupOutput> {
+        let output = self.runtime.poll(GroupOutput::Append);
+        debug_assert!(output.is_some() || self.groups.is_consistent(), "indexes are out of date");
+        output
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log
@@ -332,28 +242,16 @@ impl GroupCoordinator {
     /// If neither is known, [close](Self::close) the coordinator and load the partition into a new
     /// one, once the write can no longer reach the log. Drop a result that comes later: the new
     /// coordinator gives the same ids to other writes.
-    #[inline]
     pub fn appended(
         &mut self,
         write: GroupWriteId,
         result: Result<i64, ErrorCode>,
         env: &mut GroupEnv<'_>,
     ) {
-        match self.journal.appended(write, result) {
+        match self.runtime.journal.appended(write, result) {
             Some(refusal) => self.refused(write, refusal, env),
             None => self.complete_deferred(env),
         }
-    }
-
-    fn refused(&mut self, write: GroupWriteId, refusal: Refusal<Undo>, env: &mut GroupEnv<'_>) {
-        let changed = refusal.undo.iter().map(RolledBack::from).collect();
-        let wasted = self.wasted_work(&refusal);
-        let dropped = self.roll_back_all(refusal.undo);
-        self.inherit_timers(dropped);
-        self.back_off(wasted, refusal.is_oversized, env.now);
-        self.complete_failed(env);
-        self.lost.clear();
-        self.restore_groups(changed, write <= self.last_write_before_image, env);
     }
 
     /// The partition is committed up to this offset, exclusive: its high watermark. Responses wait
@@ -364,224 +262,145 @@ impl GroupCoordinator {
     /// a follower truncates its log, and its high watermark then passes offsets that hold the new
     /// leader's records. Reporting that would acknowledge lost writes: [close](Self::close) first.
     pub fn committed(&mut self, offset: i64, env: &mut GroupEnv<'_>) {
-        self.journal.committed(offset);
-        if self.loading.is_committed_at(offset) {
+        if self.runtime.committed(offset) {
             self.loaded(env);
         }
-        heap::trim(&mut self.effects);
         self.complete_deferred(env);
-    }
-
-    /// Ends an operation: what it wrote goes to the log, and `event` follows when that is
-    /// committed.
-    pub(super) fn finish_operation(
-        &mut self,
-        event: Option<DeferredEvent>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        self.defer_operation(event, env);
-        self.complete_deferred(env);
-    }
-
-    /// The same for an operation that follows from an earlier one, or from time. What follows on it
-    /// is done after this call.
-    pub(super) fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
-        let (decision, due) = self.end_operation(GroupWriteKind::Plain, env);
-        if let Some(event) = event {
-            self.journal.defer(decision, due, event);
-        }
-    }
-
-    /// Ends an operation whose records are in a batch of this kind. Returns also until when a
-    /// request may wait for it.
-    fn end_operation(&mut self, kind: GroupWriteKind, env: &GroupEnv<'_>) -> (Operation, Due) {
-        if !self.emptied.is_empty() {
-            self.watch_emptied(env);
-        }
-        let at = env.now.saturating_add(self.config.offsets.commit_timeout_ms.into());
-        (self.journal.finish(kind, env.time), self.timers.due(at))
-    }
-
-    /// Completes the operations that are committed.
-    fn complete_deferred(&mut self, env: &mut GroupEnv<'_>) {
-        while let Some(event) = self.journal.poll_committed() {
-            match event {
-                DeferredEvent::Answer { request, answer } => self.reply(request, answer),
-                DeferredEvent::Classic(event) => self.complete_classic(event, Ok(()), env),
-                DeferredEvent::Consumer(event) => self.complete_consumer(event, Ok(()), env),
-            }
-        }
-    }
-
-    /// Completes the operations that have failed, and then with what follows from that.
-    fn complete_failed(&mut self, env: &mut GroupEnv<'_>) {
-        while let Some((event, failure)) = self.journal.poll_failed() {
-            match event {
-                DeferredEvent::Answer { request, answer } => {
-                    self.reply(request, answer.refused(failure));
-                }
-                DeferredEvent::Classic(event) => self.complete_classic(event, Err(failure), env),
-                DeferredEvent::Consumer(event) => self.complete_consumer(event, Err(failure), env),
-            }
-        }
-        self.complete_deferred(env);
-    }
-
-    /// Responds to a request when all that was written so far is committed.
-    pub(super) fn reply_when_committed(
-        &mut self,
-        request: RequestId,
-        answer: GroupAnswer,
-        env: &mut GroupEnv<'_>,
-    ) {
-        if self.journal.is_idle() {
-            self.reply(request, answer);
-        } else {
-            self.finish_operation(Some(DeferredEvent::Answer { request, answer }), env);
-        }
-    }
-
-    /// Responds to a request at once.
-    pub(super) fn reply(&mut self, request: RequestId, answer: GroupAnswer) {
-        self.effects.push_back(GroupEffect::Answer { request, answer });
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due, or earlier. O(1).
-    #[inline]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let waiting = self.journal.next_due().map(Due::at);
-        earlier(earlier(self.timers.next(), waiting), self.next_sweep.map(Due::at))
+        self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Due::at)).min()
     }
 
     /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone.
     /// Call it until [`next_deadline`](Self::next_deadline) lies ahead.
-    #[inline]
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
-        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= env.now);
-        if is_due(self.timers.next()) || is_due(self.journal.next_due().map(Due::at)) {
-            self.handle_earliest(env);
-        } else if is_due(self.next_sweep.map(Due::at)) {
-            self.sweep(env);
+        let timer = self.runtime.timers.first_due(env.now, &mut self.groups, GroupTable::timer);
+        let deadlines =
+            [timer.map(|(due, _)| due), self.runtime.journal.next_due(), self.next_expiration];
+        let Some(first) = deadlines.into_iter().flatten().min().filter(|it| it.at() <= env.now)
+        else {
+            return;
+        };
+        match timer {
+            Some((due, timer)) if due == first => self.timer_fired(timer, env),
+            _ if self.next_expiration == Some(first) => self.expire_offsets(env),
+            _ => self.runtime.journal.time_out(),
+        }
+        self.complete_deferred(env);
+    }
+
+    fn timer_fired(&mut self, timer: TimerKey, env: &mut GroupEnv<'_>) {
+        match (self.groups.get(timer.group()).map(|group| &group.kind), timer) {
+            (Some(Kind::Classic(_)), _) => self.classic_timed_out(timer, env),
+            (Some(Kind::Consumer(_)), TimerKey::Member(group, member, timeout)) => {
+                self.member_timed_out::<Consumer>(group, member, timeout, env);
+            }
+            (Some(Kind::Streams(_)), TimerKey::Member(group, member, timeout)) => {
+                self.member_timed_out::<Streams>(group, member, timeout, env);
+            }
+            (Some(Kind::Streams(_)), TimerKey::Group(group)) => {
+                self.initial_delay_ended(group, env);
+            }
+            (Some(Kind::Consumer(_) | Kind::Unsupported(_)) | None, _) => {
+                debug_assert!(false, "{timer:?} has no owner");
+            }
         }
     }
 
-    fn handle_earliest(&mut self, env: &mut GroupEnv<'_>) {
-        let first = self.timers.first_due(env.now, &mut self.groups, timer_of);
-        let waiting = self.journal.next_due().filter(|due| due.at() <= env.now);
-        let is_first = |sweep: &Due| {
-            sweep.at() <= env.now
-                && first.is_none_or(|(timer, _)| *sweep < timer)
-                && waiting.is_none_or(|waiting| *sweep < waiting)
-        };
-        if self.next_sweep.as_ref().is_some_and(is_first) {
-            return self.sweep(env);
-        }
-        match (first, waiting) {
-            (Some((timer, _)), Some(waiting)) if waiting < timer => self.journal.time_out(),
-            (None, Some(_)) => self.journal.time_out(),
-            (Some((_, TimerKey::Classic(timer))), _) => self.classic_timer_is_due(timer, env),
-            (Some((_, TimerKey::Consumer(timer))), _) => self.member_timed_out(timer, env),
-            (None, None) => {}
-        }
-        self.complete_failed(env);
+    /// Ends an operation: what it wrote goes to the log, and `event` follows when that is
+    /// committed.
+    fn finish_operation(&mut self, event: Option<DeferredEvent>, env: &mut GroupEnv<'_>) {
+        self.defer_operation(event, env);
+        self.complete_deferred(env);
     }
 
-    /// Makes a group of this kind, in place of the one that has the id. Returns its key, and the
-    /// undo entry: a live change hands it to the [journal](Journal::changed), a load drops it.
-    pub(super) fn put_group(&mut self, id: &str, kind: Kind) -> (u32, Undo) {
-        self.incarnation += 1;
-        let group = Group {
-            id: id.into(),
-            incarnation: self.incarnation,
-            kind,
-            backoff: Backoff::default(),
-        };
-        let found =
-            self.groups.find(id).and_then(|number| Some((number, self.groups.get_mut(number)?)));
-        let (number, before) = match found {
-            Some((number, place)) => (number, Some(Box::new(core::mem::replace(place, group)))),
+    /// The same for an operation that follows from an earlier one, or from time. The caller
+    /// completes what is deferred.
+    fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
+        self.watch_emptied(env);
+        self.per_type
+            .streams
+            .note_changes(self.runtime.journal.draft().map(|it| &*it), &self.groups);
+        self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
+    }
+
+    /// Completes the operations that have failed or are committed.
+    fn complete_deferred(&mut self, env: &GroupEnv<'_>) {
+        while let Some((event, result)) = self.runtime.poll_completed() {
+            // A timeout rolls nothing back: a member with the id of a removed one has joined again.
+            let is_refused =
+                !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
+            match event {
+                DeferredEvent::Respond(request, response) => {
+                    self.respond(request, response.after(result));
+                }
+                DeferredEvent::Classic(event) => self.complete_classic(event, result, env),
+                DeferredEvent::ClassicMember(event) => {
+                    self.complete_classic_member(*event, result, env);
+                }
+                DeferredEvent::DescriptionEpochsWritten(tag) => {
+                    self.per_type.streams.note_written(tag, result.map_err(WriteFailure::code));
+                }
+                DeferredEvent::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
+                DeferredEvent::JoinRequested { group, member } if is_refused => {
+                    if let Some(mut group) = self.find_modern::<Consumer>(&group, env) {
+                        group.cancel_needless_join_timer(&member);
+                    }
+                }
+                DeferredEvent::TimerFired(_) | DeferredEvent::JoinRequested { .. } => {}
+            }
+        }
+    }
+
+    /// Responds to a request when all that was written so far is committed.
+    fn respond_when_committed(
+        &mut self,
+        request: RequestId,
+        response: GroupResponse,
+        env: &mut GroupEnv<'_>,
+    ) {
+        if self.runtime.journal.is_idle() {
+            self.respond(request, response);
+        } else {
+            self.finish_operation(Some(DeferredEvent::Respond(request, response)), env);
+        }
+    }
+
+    /// Responds to a request at once.
+    fn respond(&mut self, request: RequestId, response: GroupResponse) {
+        self.runtime.effects.push_back(GroupOutput::Respond { request, response });
+    }
+
+    /// [Puts](Self::put_group) a group as a part of the current operation.
+    fn create_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> GroupKey {
+        let (key, undo) = self.put_group(found, id, kind);
+        self.runtime.journal.changed(undo);
+        key
+    }
+
+    /// Makes a group, in place of the one that was `found` by its id. Returns its key and the undo
+    /// entry.
+    fn put_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> (GroupKey, Undo) {
+        self.created_groups += 1;
+        let group =
+            Group { id: id.into(), serial: self.created_groups, kind, backoff: Backoff::default() };
+        let (key, before) = match found.and_then(|key| Some((key, self.groups.get_mut(key)?))) {
+            Some((key, former)) => {
+                group.subscribe(&mut self.subscriptions);
+                (key, Some(Box::new(mem::replace(former, group))))
+            }
             None => (self.groups.insert(id, group), None),
         };
-        if before.is_some() {
-            self.resubscribe(number);
-        }
-        self.emptied.push(number);
-        (number, Undo::Group { number, before })
+        self.emptied.push(key);
+        (key, Undo::Group { key, before })
     }
 
-    /// Forgets a group, with its timers. Returns the undo entry.
-    pub(super) fn remove_group(&mut self, number: u32) -> Option<Undo> {
-        let before = self.groups.remove(number).map(Box::new);
-        if let Some(group) = &before {
-            self.subscriptions.remove(&group.id);
-        }
-        before.map(|before| Undo::Group { number, before: Some(before) })
-    }
-
-    /// Drops what the current operation has written, and rolls back what it has changed.
-    pub(super) fn abandon(&mut self) {
-        let undone = self.journal.abandon();
-        self.roll_back_all(undone);
-        self.lost.clear();
-    }
-
-    fn roll_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
-        let mut dropped = Vec::new();
-        let groups: Vec<u32> = undone.iter().map(Undo::group).collect();
-        for undo in undone {
-            self.roll_back(undo, &mut dropped);
-        }
-        for group in groups {
-            self.roll_back_topics(group);
-        }
-        dropped
-    }
-
-    fn roll_back(&mut self, undo: Undo, dropped: &mut Vec<DroppedTimers>) {
-        match undo {
-            Undo::Group { number, before } => {
-                if let Some(group) = self.groups.remove(number) {
-                    self.subscriptions.remove(&group.id);
-                    self.lost.push(group);
-                }
-                if let Some(before) = before {
-                    self.groups.put_back(number, *before);
-                    self.resume_timers(number);
-                    self.resubscribe(number);
-                    self.emptied.push(number);
-                }
-            }
-            Undo::Consumer(undo) => self.roll_back_consumer(undo, dropped),
-        }
-    }
-
-    /// Takes up the timers of a group that is back. What was queued for them has gone in the
-    /// meantime, or goes unheeded.
-    fn resume_timers(&mut self, number: u32) {
-        let Some(group) = self.groups.get_mut(number) else { return };
-        match &mut group.kind {
-            Kind::Classic(classic) => {
-                classic.each_timer(number, |timer, key| self.timers.resume(timer, key));
-            }
-            Kind::Consumer(group) => group.resume_timers(number, &mut self.timers),
-            Kind::Foreign(_) => {}
-        }
-    }
-}
-
-#[inline]
-fn earlier(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        _ => one.or(other),
-    }
-}
-
-/// Where a group holds a timer.
-fn timer_of(groups: &mut GroupTable, key: TimerKey) -> Option<&mut Option<Timer>> {
-    match (key, &mut groups.get_mut(key.group())?.kind) {
-        (TimerKey::Classic(timer), Kind::Classic(group)) => group.timer(timer),
-        (TimerKey::Consumer(timer), Kind::Consumer(group)) => group.timer(timer),
-        _ => None,
+    /// Removes a group, with its timers. Returns the undo entry.
+    fn remove_group(&mut self, key: GroupKey) -> Option<Undo> {
+        let before = self.groups.remove(key)?;
+        self.subscriptions.remove(&before.id);
+        Some(Undo::Group { key, before: Some(Box::new(before)) })
     }
 }

@@ -1,36 +1,43 @@
-//! The committed offsets of the groups, and the sweep that forgets what nobody needs.
+//! The committed offsets of the groups, and their expiration.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use tracing::info;
 
 use super::committed::CommittedGroup;
-use super::{DeferredEvent, Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, Undo};
+use super::output::GroupResponse;
+use super::rollback::Undo;
+use super::table::{Group, Kind};
+use super::{DeferredEvent, GroupCoordinator};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
-use crate::group::consumer::{ConsumerGroup, assignment_epoch};
+use crate::group::consumer::assignment_epoch;
+use crate::group::modern::{AssignmentRecord, GroupType, MetadataRecord, ModernGroup};
 use crate::group::offsets::{
     ClassicState, ClassicView, CommitContext, CommitOffsets, ConsumerView, DueCursor, FetchOffsets,
     GroupView, MemberView, OffsetToCommit, OffsetsAnswer, OffsetsError, Producer, Topics,
     TransactionEnd,
 };
-use crate::group::write::GroupWriteKind;
-use crate::group_record::{GroupRecord, Text};
+use crate::group::runtime::{GroupEnv, GroupWriteKind};
+use crate::group_record::{GroupRecord, GroupRecordError, Text};
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicIdPartition};
 
-/// The time of the last change of a group that no record describes, until the log is read to its end.
+/// The time of the last change of a group that no record describes, until the log is read to its
+/// end.
 const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
 
-/// About how many offsets one call of a sweep looks at, and how many of them a group counts for.
-const SWEEP_OFFSETS: usize = 16_384;
-const SWEEP_OFFSETS_PER_GROUP: usize = 32;
+/// About how many offsets one call of an expiration looks at, and how many of them a group counts
+/// for.
+const EXPIRATION_OFFSETS: usize = 16_384;
+const EXPIRATION_OFFSETS_PER_GROUP: usize = 32;
 
 impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
     ///
-    /// A client that is no member may commit for a group that does not exist; the group exists from then on.
+    /// A client that is no member may commit for a group that does not exist; the group exists from
+    /// then on.
     pub fn commit_offsets(
         &mut self,
         request: RequestId,
@@ -40,8 +47,10 @@ impl GroupCoordinator {
         self.write_offsets(request, commit, None, env);
     }
 
-    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is [committed](Self::end_transaction). Before this
-    /// call, have the transaction's coordinator verify that the transaction includes this partition. O(partitions).
+    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is
+    /// [committed](Self::end_transaction). Before this call, have the transaction's coordinator
+    /// add this partition to the transaction. Up to version 4 of the request the client has added
+    /// it, and the coordinator only verifies that. O(partitions).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage_offsets(
         &mut self,
@@ -60,9 +69,10 @@ impl GroupCoordinator {
         producer: Option<Producer>,
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.serve() {
+        if let Err(code) = self.runtime.serve() {
             let error = OffsetsError::NotWritten { code };
-            return self.reply(request, GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error))));
+            return self
+                .respond(request, GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error))));
         }
         let caller = &commit.caller;
         let context = CommitContext {
@@ -71,9 +81,9 @@ impl GroupCoordinator {
             quota: self.quota(),
             new_group_bytes: Group::new_usage(commit.group_id).bytes,
         };
-        let number = self.groups.find(commit.group_id);
-        let group = number.and_then(|number| self.groups.get(number)).map(|group| &group.kind);
-        let (store, records) = self.journal.store_and_records();
+        let (key, group) =
+            self.groups.find(commit.group_id).map(|(key, it)| (key, &it.kind)).unzip();
+        let (store, records) = self.runtime.journal.store_and_records();
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
             store.commit(commit, view, &context, records)
         });
@@ -81,46 +91,47 @@ impl GroupCoordinator {
             Ok(committed) => committed,
             Err(error) => {
                 self.abandon();
-                let answer = OffsetsAnswer::Commit(Err(error));
-                return self.reply(request, GroupAnswer::Offsets(answer));
+                let response = OffsetsAnswer::Commit(Err(error));
+                return self.respond(request, GroupResponse::Offsets(response));
             }
         };
-        if number.is_none() {
+        if key.is_none() {
             let undo = self.put_simple_group(commit.group_id, env.time);
-            self.journal.changed(undo);
+            self.runtime.journal.changed(undo);
         }
         if committed.renews_session
-            && let Some(mut handle) = number.and_then(|number| self.classic(number, env))
-            && let Some(seat) = handle.group.members.find(caller.member_id)
+            && let Some(mut handle) = key.and_then(|key| self.classic(key, env))
+            && let Some(member_key) = handle.group.members.find(caller.member_id)
         {
-            handle.renew_session(seat);
+            handle.renew_session(member_key);
         }
         let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
-        let answer = OffsetsAnswer::Commit(Ok(committed.refused));
-        self.decided_offsets(kind, request, answer, env);
+        let response = OffsetsAnswer::Commit(Ok(committed.refused));
+        self.finish_offsets(kind, request, response, env);
     }
 
-    /// `WriteTxnMarkers`, for this partition: what the producer has staged counts from now on, or never. The marker comes back as a
-    /// [write](GroupWriteKind::Marker): do not write it yourself. O(s log n), with s staged offsets.
+    /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
+    /// never. The marker comes back as a [write](GroupWriteKind::Marker): do not write it yourself.
+    /// O(s log n), with s pending offsets.
     pub fn end_transaction(
         &mut self,
         request: RequestId,
         end: &TransactionEnd,
         env: &mut GroupEnv<'_>,
     ) {
-        let answer = OffsetsAnswer::EndTransaction(Ok(()));
-        if let Err(code) = self.serve() {
-            let answer = answer.failed(OffsetsError::NotWritten { code });
-            return self.reply(request, GroupAnswer::Offsets(answer));
+        let response = OffsetsAnswer::EndTransaction(Ok(()));
+        if let Err(code) = self.runtime.serve() {
+            let response = response.failed(OffsetsError::NotWritten { code });
+            return self.respond(request, GroupResponse::Offsets(response));
         }
-        self.journal.store.end_transaction(end.producer.id, end.is_committed);
-        self.decided_offsets(end.marker(), request, answer, env);
+        self.runtime.journal.store.end_transaction(end.producer.id, end.is_committed);
+        self.finish_offsets(end.marker(), request, response, env);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
     ///
-    /// Without `require_stable` it is answered at once with what is replicated, after a look at each change of members that is not.
-    /// Else the answer waits for all that was written before.
+    /// Without `require_stable` it returns at once what is replicated, after a look at each change
+    /// of members that is not. Else the response waits for all that was written before.
     pub fn fetch_offsets(
         &mut self,
         request: RequestId,
@@ -128,37 +139,50 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let group = if fetch.require_stable {
-            let number = self.groups.find(fetch.group_id);
-            number.and_then(|number| self.groups.get(number)).map(CommittedGroup::of)
+            self.groups.find(fetch.group_id).map(|(_, group)| CommittedGroup::of(group))
         } else {
             self.committed_group(fetch.group_id)
         };
-        let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
+        let served = self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code });
         let fetched = served.and_then(|()| {
             let member_id = fetch.member_id.unwrap_or_default();
-            let Some(CommittedGroup { kind: Kind::Consumer(group), later, .. }) = &group else {
-                let kind = group.as_ref().map(|group| group.kind);
-                return with_view(kind, member_id, None, |view| {
-                    self.journal.store.fetch(fetch, view, Some(env.image))
-                });
+            // A fetch depends on nothing but its member, so no more of the group is rolled back.
+            let member = match &group {
+                Some(committed @ CommittedGroup { kind: Kind::Consumer(group), .. }) => {
+                    group.member_before(member_id, committed.later())
+                }
+                Some(committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => {
+                    group.member_before(member_id, committed.later())
+                }
+                _ => {
+                    let kind = group.as_ref().map(|group| group.kind);
+                    return with_view(kind, member_id, None, |view| {
+                        self.runtime.journal.store.fetch(fetch, view, Some(env.image))
+                    });
+                }
             };
-            // A fetch depends on nothing but its member, so that no more of the group is taken back.
-            let member = group.member_before(member_id, later).map(|(epoch, is_classic)| {
-                MemberView { epoch, is_classic, assignment_epoch: &|_| None }
+            let member = member.map(|(epoch, is_classic)| MemberView {
+                epoch,
+                is_classic,
+                assignment_epoch: &|_| None,
             });
             let view = ConsumerView { empty_since: None, topics: Topics::Unknown, member };
-            self.journal.store.fetch(fetch, Some(&GroupView::Consumer(view)), Some(env.image))
+            self.runtime.journal.store.fetch(
+                fetch,
+                Some(&GroupView::Consumer(view)),
+                Some(env.image),
+            )
         });
         let waits = fetch.require_stable && fetched.is_ok();
-        let answer = GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched));
+        let response = GroupResponse::Offsets(OffsetsAnswer::Fetch(fetched));
         if waits {
-            self.reply_when_committed(request, answer, env);
+            self.respond_when_committed(request, response, env);
         } else {
-            self.reply(request, answer);
+            self.respond(request, response);
         }
     }
 
-    /// `OffsetDelete`, for partitions by topic and number. O(partitions).
+    /// `OffsetDelete`, for partitions by topic and index. O(partitions).
     pub fn delete_offsets(
         &mut self,
         request: RequestId,
@@ -166,35 +190,30 @@ impl GroupCoordinator {
         partitions: &[(&str, i32)],
         env: &mut GroupEnv<'_>,
     ) {
-        let served = self.serve().map_err(|code| OffsetsError::NotWritten { code });
-        let number = self.groups.find(group_id);
-        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
+        let served = self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code });
+        let group = self.groups.find(group_id).map(|(_, group)| &group.kind);
         let deleted = served.and_then(|()| {
             with_view(group, "", None, |view| {
-                self.journal.delete_partitions(group_id, partitions, view)
+                self.runtime.journal.delete_partitions(group_id, partitions, view)
             })
         });
         let is_refused = deleted.is_err();
-        let answer = OffsetsAnswer::Delete(deleted);
+        let response = OffsetsAnswer::Delete(deleted);
         if is_refused {
             self.abandon();
-            return self.reply(request, GroupAnswer::Offsets(answer));
+            return self.respond(request, GroupResponse::Offsets(response));
         }
-        self.decided_offsets(GroupWriteKind::Plain, request, answer, env);
+        self.finish_offsets(GroupWriteKind::Plain, request, response, env);
     }
 
-    /// Forgets the offsets of topics that were deleted.
-    pub(in crate::group) fn delete_topics(
-        &mut self,
-        topics: &[ChangedTopic],
-        env: &mut GroupEnv<'_>,
-    ) {
-        if self.is_loading() {
+    /// Removes the offsets of topics that were deleted.
+    pub(super) fn delete_topics(&mut self, topics: &[ChangedTopic], env: &mut GroupEnv<'_>) {
+        if self.runtime.is_loading() {
             self.deleted_topics.extend_from_slice(topics);
-        } else if self.serve().is_ok() && self.delete_offsets_of_topics(topics, true) {
+        } else if self.runtime.serve().is_ok() && self.delete_offsets_of_topics(topics, true) {
             self.deleted_topics.extend_from_slice(topics);
             self.finish_operation(None, env);
-            self.last_topic_deletion = self.journal.last_write();
+            self.last_topic_deletion = self.runtime.journal.last_write();
         }
     }
 
@@ -202,9 +221,9 @@ impl GroupCoordinator {
     fn delete_offsets_of_topics(&mut self, topics: &[ChangedTopic], or_unknown_id: bool) -> bool {
         let topics: Vec<(&str, TopicId)> =
             topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let tombstones = self.journal.store.of_deleted(&topics, or_unknown_id);
+        let tombstones = self.runtime.journal.store.of_deleted(&topics, or_unknown_id);
         let has_offsets = !tombstones.is_empty();
-        self.journal.delete_offsets(tombstones);
+        self.runtime.journal.delete_offsets(tombstones);
         has_offsets
     }
 
@@ -212,25 +231,25 @@ impl GroupCoordinator {
     /// An offset without a topic id stays: by now it may be of a new topic of the same name.
     fn retry_topic_deletions(&mut self, env: &mut GroupEnv<'_>) {
         let topics = core::mem::take(&mut self.deleted_topics);
-        let is_uncommitted = self.journal.is_pending(self.last_topic_deletion);
+        let is_uncommitted = self.runtime.journal.is_pending(self.last_topic_deletion);
         if self.delete_offsets_of_topics(&topics, false) || is_uncommitted {
             self.deleted_topics = topics;
             self.finish_operation(None, env);
-            self.last_topic_deletion = self.journal.last_write();
+            self.last_topic_deletion = self.runtime.journal.last_write();
         }
     }
 
     /// Takes the next record of the partition from a batch of a producer's transaction. O(bytes).
     ///
     /// # Errors
-    /// [`GroupRecordError`](crate::group_record::GroupRecordError), as of [`replay`](Self::replay).
+    /// [`GroupRecordError`], as of [`replay`](Self::replay).
     pub fn replay_staged(
         &mut self,
         producer_id: i64,
         key: &[u8],
         value: Option<&[u8]>,
-    ) -> Result<(), crate::group_record::GroupRecordError> {
-        if !self.is_replaying() {
+    ) -> Result<(), GroupRecordError> {
+        if !self.runtime.is_replaying() {
             return Ok(());
         }
         let record =
@@ -239,11 +258,12 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes the control record that ends the transaction of a producer, in its place among the others.
+    /// Takes the control record that ends the transaction of a producer, in its place among the
+    /// others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.is_replaying() {
-            self.journal.store.end_transaction(producer_id, is_committed);
-            self.journal.store.keep_all();
+        if self.runtime.is_replaying() {
+            self.runtime.journal.store.end_transaction(producer_id, is_committed);
+            self.runtime.journal.store.keep_all();
         }
     }
 
@@ -253,25 +273,26 @@ impl GroupCoordinator {
     /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
     /// if compaction has removed its tombstone and left an offset with that offset's tombstone.
     pub(super) fn replay_offset(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        self.journal.store.replay(record, producer_id);
+        self.runtime.journal.store.replay(record, producer_id);
         let Some(id) = record.group_id().as_str() else { return };
-        match (self.groups.find_mut(id), self.journal.store.has_offsets(id.into())) {
+        match (self.groups.find_mut(id), self.runtime.journal.store.has_offsets(id.into())) {
             (None, true) => _ = self.put_simple_group(id, NOT_LOADED),
-            (Some((number, Group { kind: Kind::Classic(group), .. })), false)
+            (Some((key, Group { kind: Kind::Classic(group), .. })), false)
                 if group.changed == Some(NOT_LOADED) =>
             {
-                self.journal.store.forget(id.into());
-                self.journal.store.keep_all();
-                self.remove_group(number);
+                self.runtime.journal.store.forget(id.into());
+                self.runtime.journal.store.keep_all();
+                self.remove_group(key);
             }
             _ => {}
         }
     }
 
-    /// The log was read: groups that have nothing but offsets exist from now on, and the retention of empty groups counts.
+    /// The log was read: groups that have nothing but offsets exist from now on, and the retention
+    /// of empty groups counts.
     pub(super) fn offsets_are_loaded(&mut self, env: &GroupEnv<'_>) {
-        self.journal.store.loaded();
-        let simple: Vec<Box<str>> = { self.journal.store.known() }
+        self.runtime.journal.store.loaded();
+        let simple: Vec<Box<str>> = { self.runtime.journal.store.known() }
             .filter_map(Text::as_str)
             .filter(|id| self.groups.find(id).is_none())
             .map(Box::from)
@@ -279,9 +300,9 @@ impl GroupCoordinator {
         for id in simple {
             self.put_simple_group(&id, env.time);
         }
-        self.emptied = self.groups.numbered().map(|(number, _)| number).collect();
-        for &number in &self.emptied {
-            if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(number)
+        self.emptied = self.groups.iter().map(|(key, _)| key).collect();
+        for &key in &self.emptied {
+            if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(key)
                 && group.changed == Some(NOT_LOADED)
             {
                 group.changed = Some(env.time);
@@ -289,62 +310,64 @@ impl GroupCoordinator {
         }
         self.watch_emptied(env);
         self.emptied = Vec::new();
-        self.plan_sweep(env);
+        self.schedule_expiration(env);
     }
 
     /// Makes a group that exists only because offsets were committed in its name.
     fn put_simple_group(&mut self, id: &str, time: Timestamp) -> Undo {
         let group = ClassicGroup::new(self.config.offsets.hash_seed, time);
-        self.put_group(id, Kind::Classic(group)).1
+        self.put_group(None, id, Kind::Classic(group)).1
     }
 
-    /// Lets sweeps look at groups that have become empty.
+    /// Lets expirations look at groups that have become empty.
     pub(super) fn watch_emptied(&mut self, env: &GroupEnv<'_>) {
-        while let Some(number) = self.emptied.pop() {
-            let Some(group) = self.groups.get_mut(number) else { continue };
-            if let Kind::Consumer(consumer) = &mut group.kind
-                && consumer.is_empty()
-            {
-                consumer.empty_since = Some(env.time);
+        while let Some(key) = self.emptied.pop() {
+            let Some(group) = self.groups.get_mut(key) else { continue };
+            match &mut group.kind {
+                Kind::Consumer(group) if group.is_empty() => group.empty_since = Some(env.time),
+                Kind::Streams(group) if group.is_empty() => group.empty_since = Some(env.time),
+                _ => {}
             }
-            let Some(group) = self.groups.get(number) else { continue };
+            let Some(group) = self.groups.get(key) else { continue };
             with_view(Some(&group.kind), "", None, |view| {
                 if let Some(view) = view {
-                    self.journal.store.emptied((*group.id).into(), view);
+                    self.runtime.journal.store.emptied((*group.id).into(), view);
                 }
             });
         }
     }
 
     /// Deletes offsets that have expired, and groups that are unused. O(1) if there is nothing to
-    /// do. One call takes a bounded number of groups; for the rest the sweep is due again at once.
-    pub(in crate::group) fn sweep(&mut self, env: &mut GroupEnv<'_>) {
-        let cursor = self.sweep_cursor.take();
+    /// do. One call takes a bounded number of groups; for the rest the expiration is due again at
+    /// once.
+    pub(super) fn expire_offsets(&mut self, env: &mut GroupEnv<'_>) {
+        let cursor = self.expiration_cursor.take();
         if cursor.is_none() && !self.deleted_topics.is_empty() {
             self.retry_topic_deletions(env);
         }
-        if !self.emptied.is_empty() || !self.journal.store.is_nothing_due(env.time) {
+        if !self.emptied.is_empty() || !self.runtime.journal.store.is_nothing_due(env.time) {
             self.expire_due(cursor, env);
         }
-        self.plan_sweep(env);
+        self.schedule_expiration(env);
     }
 
-    fn plan_sweep(&mut self, env: &GroupEnv<'_>) {
-        let is_done = self.sweep_cursor.is_none();
+    fn schedule_expiration(&mut self, env: &GroupEnv<'_>) {
+        let is_done = self.expiration_cursor.is_none();
         let delay_ms = if is_done { self.config.retention_check_interval_ms } else { 0 };
-        self.next_sweep = Some(self.timers.due(env.now.saturating_add(delay_ms)));
+        self.next_expiration = Some(self.runtime.timers.due(env.now.saturating_add(delay_ms)));
     }
 
     fn expire_due(&mut self, mut cursor: Option<DueCursor>, env: &mut GroupEnv<'_>) {
         self.watch_emptied(env);
         let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
-        while let Some((next, id, offsets)) = self.journal.store.next_due(cursor, env.time) {
-            if work >= SWEEP_OFFSETS {
-                self.sweep_cursor = cursor;
+        while let Some((next, id, offsets)) = self.runtime.journal.store.next_due(cursor, env.time)
+        {
+            if work >= EXPIRATION_OFFSETS {
+                self.expiration_cursor = cursor;
                 break;
             }
             due.push(id.as_bytes().into());
-            work += SWEEP_OFFSETS_PER_GROUP + offsets;
+            work += EXPIRATION_OFFSETS_PER_GROUP + offsets;
             cursor = Some(next);
         }
         due.sort_unstable();
@@ -355,54 +378,56 @@ impl GroupCoordinator {
     }
 
     fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
-        let number = id.as_str().and_then(|id| self.groups.find(id));
-        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
-        if group.is_none() && !self.journal.store.knows(id) {
+        let key = id.as_str().and_then(|id| self.groups.key(id));
+        let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
+        if group.is_none() && !self.runtime.journal.store.knows(id) {
             // It has gone since it was empty.
-            return self.journal.store.forget(id);
+            return self.runtime.journal.store.forget(id);
         }
-        // Whether a group of another kind may go is for its own coordinator to say.
-        let may_go = !matches!(group, Some(Kind::Foreign(_)));
+        let may_go = match group {
+            Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
+            // Its own coordinator decides that.
+            Some(Kind::Unsupported(_)) => false,
+            Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
+        };
         let tombstones = with_view(group, "", None, |view| {
-            self.journal.store.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
+            self.runtime.journal.store.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
         });
         let is_gone = tombstones.is_last && may_go;
-        self.journal.delete_offsets(tombstones);
+        self.runtime.journal.delete_offsets(tombstones);
         if is_gone {
             info!(group = %id, "deleted a group that is empty and has no offsets");
-            self.journal.store.forget(id);
-            if let Some(number) = number {
-                self.delete_group(number);
+            self.runtime.journal.store.forget(id);
+            if let Some(key) = key {
+                self.delete_group(key);
             }
             return;
         }
-        let group = number.and_then(|number| self.groups.get(number)).map(|it| &it.kind);
+        let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
         with_view(group, "", None, |view| {
-            self.journal.store.swept(id, view.unwrap_or(&GroupView::SIMPLE));
+            self.runtime.journal.store.after_expiration(id, view.unwrap_or(&GroupView::SIMPLE));
         });
     }
 
-    /// Forgets all offsets of a group that is to be deleted, and writes so.
+    /// Removes all offsets of a group that is to be deleted, and writes the tombstones.
     pub(super) fn delete_offsets_of(&mut self, group_id: &str) {
         info!(group = group_id, "deleted a group on request");
-        let tombstones = self.journal.store.all_of(group_id.into());
-        self.journal.delete_offsets(tombstones);
-        self.journal.store.forget(group_id.into());
+        let tombstones = self.runtime.journal.store.all_of(group_id.into());
+        self.runtime.journal.delete_offsets(tombstones);
+        self.runtime.journal.store.forget(group_id.into());
     }
 
-    fn decided_offsets(
+    /// Ends an operation whose records are in a batch of this kind.
+    fn finish_offsets(
         &mut self,
         kind: GroupWriteKind,
         request: RequestId,
-        answer: OffsetsAnswer,
-        env: &mut GroupEnv<'_>,
+        response: OffsetsAnswer,
+        env: &GroupEnv<'_>,
     ) {
-        let (decision, due) = self.end_operation(kind, env);
-        self.journal.defer(
-            decision,
-            due,
-            DeferredEvent::Answer { request, answer: GroupAnswer::Offsets(answer) },
-        );
+        self.watch_emptied(env);
+        let event = DeferredEvent::Respond(request, GroupResponse::Offsets(response));
+        self.runtime.finish(kind, Some(event), env.now, env.time);
         self.complete_deferred(env);
     }
 }
@@ -417,11 +442,24 @@ fn with_view<R>(
     match group {
         None => with(None),
         Some(Kind::Classic(group)) => with_classic(group, member_id, instance_id, with),
-        Some(Kind::Consumer(group)) => with_consumer(group, member_id, with),
-        Some(Kind::Foreign(group)) if group.is_share() => with(Some(&GroupView::Share)),
-        Some(Kind::Foreign(group)) => {
-            // Deviation: the members of a streams group and their topics are not known here. None may commit, and no offset
-            // expires or is deleted by itself.
+        Some(Kind::Consumer(group)) => {
+            let known = Topics::Known(&|topic| group.is_subscribed_to(topic));
+            let topics = if group.knows_topics() { known } else { Topics::Unknown };
+            let epoch = |member: &_, it: &OffsetToCommit<'_>| {
+                assignment_epoch(member, TopicIdPartition::new(it.topic_id, it.partition))
+            };
+            with_modern(group, member_id, topics, epoch, with)
+        }
+        Some(Kind::Streams(group)) => {
+            let epoch = |member: &_, it: &OffsetToCommit<'_>| {
+                group.task_epoch(member, it.topic, it.partition)
+            };
+            with_modern(group, member_id, Topics::Known(&|topic| group.reads(topic)), epoch, with)
+        }
+        Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
+        Some(Kind::Unsupported(group)) => {
+            // Deviation: the members of a streams group and their topics are not known here. None
+            // may commit, and no offset expires or is deleted by itself.
             let empty_since = group.is_empty().then_some(Timestamp::default());
             let view = ConsumerView { empty_since, topics: Topics::Unknown, member: None };
             with(Some(&GroupView::Consumer(view)))
@@ -436,9 +474,9 @@ fn with_classic<R>(
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     let members = &group.members;
-    let seat = members.find(member_id).and_then(|seat| members.member(seat));
+    let member_key = members.find(member_id).and_then(|member_key| members.member(member_key));
     let instance = instance_id.and_then(|id| members.find_instance(id));
-    let instance = instance.and_then(|seat| members.seat(seat));
+    let instance = instance.and_then(|member_key| members.slot(member_key));
     let is_subscribed = |topic: &str| group.is_subscribed(topic);
     with(Some(&GroupView::Classic(ClassicView {
         state: match group.state {
@@ -451,29 +489,28 @@ fn with_classic<R>(
         protocol_type: group.protocol_type.as_deref(),
         generation: group.generation,
         topics: if group.knows_topics() { Topics::Known(&is_subscribed) } else { Topics::Unknown },
-        has_member: seat.is_some(),
-        instance_member: instance.map(|seat| &*seat.id),
+        has_member: member_key.is_some(),
+        instance_member: instance.map(|slot| &*slot.id),
         has_pending_members: members.pending() > 0,
     })))
 }
 
-fn with_consumer<R>(
-    group: &ConsumerGroup,
+/// `epoch` returns the epoch at which a member got the partition of an offset.
+fn with_modern<K: GroupType, R>(
+    group: &ModernGroup<K>,
     member_id: &str,
+    topics: Topics<'_>,
+    epoch: impl Fn(&K::Assignment, &OffsetToCommit<'_>) -> Option<i32>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
-    let member = group.find(member_id).and_then(|number| group.member(number));
-    let epoch = |offset: &OffsetToCommit<'_>| {
-        let partition = TopicIdPartition::new(offset.topic_id, offset.partition);
-        member.and_then(|member| assignment_epoch(member.assignment(), partition))
-    };
-    let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
+    let member = group.find(member_id).and_then(|key| group.member(key));
+    let epoch = |offset: &OffsetToCommit<'_>| epoch(member?.assignment(), offset);
     with(Some(&GroupView::Consumer(ConsumerView {
         empty_since: group.is_empty().then(|| group.empty_since.unwrap_or_default()),
-        topics: if group.knows_topics() { Topics::Known(&is_subscribed) } else { Topics::Unknown },
+        topics,
         member: member.map(|member| MemberView {
-            epoch: member.assignment().epoch,
-            is_classic: member.metadata().classic.is_some(),
+            epoch: member.assignment().epoch(),
+            is_classic: member.metadata().is_classic(),
             assignment_epoch: &epoch,
         }),
     })))

@@ -1,17 +1,22 @@
 //! What a group coordinator asks of its host, in enums that later releases may extend.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{DeleteGroupError, GroupAnswer, GroupCoordinator, GroupEffect};
-use crate::group::classic::{ClassicGroupError, JoinAnswer, LeaveAnswer, SyncAnswer};
+use super::admin::DeleteGroupError;
+use crate::error_code::ErrorCode;
+use crate::group::classic::{
+    ClassicGroupError, ClassicResponse, JoinAnswer, LeaveAnswer, SyncAnswer,
+};
 use crate::group::consumer::{ConsumerGroupError, ConsumerHeartbeatAnswer};
-use crate::group::offsets::OffsetsAnswer;
-use crate::group::write::GroupWrite;
+use crate::group::offsets::{OffsetsAnswer, OffsetsError};
+use crate::group::runtime::{GroupWrite, WriteFailure};
+use crate::group::streams::{StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse};
 use crate::request_id::RequestId;
 
-/// What the host has to do, from [`poll`](GroupCoordinator::poll). Execute outputs in the order in
-/// which they come.
+/// What the host has to do, from [`poll`](super::GroupCoordinator::poll). Execute outputs in the
+/// order in which they come.
 ///
 /// A new variant comes only with a feature that the host has turned on, so a host may treat one
 /// that it does not know as a bug.
@@ -19,8 +24,8 @@ use crate::request_id::RequestId;
 #[non_exhaustive]
 pub enum GroupOutput {
     /// Append this batch, of the kind that [`GroupWrite::kind`] names, to the coordinator's
-    /// partition. Then call [`appended`](GroupCoordinator::appended) with the result, also if it
-    /// failed. No other write comes before that.
+    /// partition. Then call [`appended`](super::GroupCoordinator::appended) with the result, also
+    /// if it failed. No other write comes before that.
     Append(GroupWrite),
     /// Send the response to a request.
     Respond {
@@ -30,8 +35,8 @@ pub enum GroupOutput {
         response: GroupResponse,
     },
     /// Find the topics that match the regular expressions of a group, then call
-    /// [`resolved`](GroupCoordinator::resolved), with `None` if that failed. Until then the group
-    /// starts no other resolution.
+    /// [`resolved`](super::GroupCoordinator::resolved), with `None` if that failed. Until then the
+    /// group starts no other resolution.
     ResolveRegexes {
         /// The request whose principal decides which topics are visible. It does not wait for the
         /// result.
@@ -61,42 +66,67 @@ pub enum GroupResponse {
     ConsumerGroupHeartbeat(Result<ConsumerHeartbeatAnswer, ConsumerGroupError>),
     /// To `OffsetCommit`, `TxnOffsetCommit`, `OffsetFetch`, `OffsetDelete` and `WriteTxnMarkers`.
     Offsets(OffsetsAnswer),
+    /// To `StreamsGroupHeartbeat`.
+    StreamsGroupHeartbeat(Result<StreamsHeartbeatResponse, StreamsGroupError>),
+    /// To one group of `StreamsGroupDescribe`, from a [`GroupShard`](crate::broker::GroupShard).
+    StreamsGroupDescribe(Result<Box<StreamsGroupDescription>, StreamsGroupError>),
+    /// To `StreamsGroupTopologyDescriptionUpdate`, from a
+    /// [`GroupShard`](crate::broker::GroupShard).
+    StreamsGroupTopologyDescriptionUpdate {
+        /// The error code.
+        code: ErrorCode,
+        /// The error message.
+        message: Option<String>,
+    },
 }
 
-impl From<GroupAnswer> for GroupResponse {
-    fn from(answer: GroupAnswer) -> Self {
-        match answer {
-            GroupAnswer::Join(response) => Self::JoinGroup(response),
-            GroupAnswer::Sync(response) => Self::SyncGroup(response),
-            GroupAnswer::Heartbeat(response) => Self::Heartbeat(response),
-            GroupAnswer::Leave(response) => Self::LeaveGroup(response),
-            GroupAnswer::Delete(response) => Self::DeleteGroups(response),
-            GroupAnswer::ConsumerHeartbeat(response) => Self::ConsumerGroupHeartbeat(response),
-            GroupAnswer::Offsets(response) => Self::Offsets(response),
+impl From<ClassicResponse> for GroupResponse {
+    fn from(response: ClassicResponse) -> Self {
+        match response {
+            ClassicResponse::Join(response) => Self::JoinGroup(response),
+            ClassicResponse::Sync(response) => Self::SyncGroup(response),
         }
     }
 }
 
-impl From<GroupEffect> for GroupOutput {
-    fn from(effect: GroupEffect) -> Self {
-        match effect {
-            GroupEffect::Append(write) => Self::Append(write),
-            GroupEffect::Answer { request, answer } => {
-                Self::Respond { request, response: answer.into() }
+impl GroupResponse {
+    /// The response once its write is committed, or one of the same kind with the failure.
+    pub(super) fn after(self, result: Result<(), WriteFailure>) -> Self {
+        let Err(failure) = result else { return self };
+        let code = failure.code();
+        let classic = ClassicGroupError::Coordinator { code };
+        match self {
+            Self::JoinGroup(_) => Self::JoinGroup(JoinAnswer::refused(classic, None)),
+            Self::SyncGroup(_) => Self::SyncGroup(Err(classic)),
+            Self::Heartbeat(_) => Self::Heartbeat(Err(classic)),
+            Self::LeaveGroup(_) => Self::LeaveGroup(Err(classic)),
+            Self::ConsumerGroupHeartbeat(_) if failure.is_too_large() => {
+                Self::ConsumerGroupHeartbeat(Err(ConsumerGroupError::TooLarge))
             }
-            GroupEffect::Resolve { request, group, expressions } => {
-                Self::ResolveRegexes { request, group_id: group, regexes: expressions }
+            Self::ConsumerGroupHeartbeat(_) => {
+                Self::ConsumerGroupHeartbeat(Err(ConsumerGroupError::Unavailable { code }))
+            }
+            Self::StreamsGroupHeartbeat(_) if failure.is_too_large() => {
+                Self::StreamsGroupHeartbeat(Err(StreamsGroupError::TooLarge))
+            }
+            Self::StreamsGroupHeartbeat(_) => {
+                Self::StreamsGroupHeartbeat(Err(StreamsGroupError::Unavailable { code }))
+            }
+            Self::StreamsGroupDescribe(_) => {
+                Self::StreamsGroupDescribe(Err(StreamsGroupError::Unavailable { code }))
+            }
+            Self::StreamsGroupTopologyDescriptionUpdate { .. } => {
+                Self::StreamsGroupTopologyDescriptionUpdate { code, message: None }
+            }
+            Self::Offsets(response) => {
+                Self::Offsets(response.failed(OffsetsError::NotWritten { code }))
+            }
+            Self::DeleteGroups(mut groups) => {
+                for (_, result) in &mut groups {
+                    *result = Err(DeleteGroupError::Coordinator { code });
+                }
+                Self::DeleteGroups(groups)
             }
         }
-    }
-}
-
-impl GroupCoordinator {
-    /// The next thing for the host to do. Call it after each other call, until it returns `None`.
-    /// O(1).
-    ///
-    /// [`poll_effect`](Self::poll_effect) takes from the same queue, with enums that cannot grow.
-    pub fn poll(&mut self) -> Option<GroupOutput> {
-        self.poll_effect().map(GroupOutput::from)
     }
 }

@@ -1,15 +1,44 @@
 //! The groups of a coordinator, with running totals of their members and memory.
 
-use core::ops::Deref;
-
-use super::{Group, Kind};
+use super::unsupported::UnsupportedGroup;
+use crate::group::classic::ClassicGroup;
+use crate::group::consumer::ConsumerGroup;
 use crate::group::heap::{self, HeapSize};
-use crate::group::limits::Usage;
-use crate::slab::Registry;
+use crate::group::inline_string::InlineString;
+use crate::group::modern::{Backoff, GroupType};
+use crate::group::runtime::{GroupKey, Timer, TimerKey, Usage};
+use crate::group::streams::StreamsGroup;
+use crate::group::subscriptions::Subscriptions;
+use crate::slab::{Named, Registry};
+
+/// A group of any type.
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    pub(super) id: InlineString<40>,
+    /// That of its [`Incarnation`](crate::group::runtime::Incarnation).
+    pub(super) serial: u64,
+    pub(super) kind: Kind,
+    pub(super) backoff: Backoff,
+}
+
+impl Named for Group {
+    fn name(&self) -> &str {
+        &self.id
+    }
+}
+
+/// What kind of group it is.
+#[derive(Clone, Debug)]
+pub(super) enum Kind {
+    Classic(ClassicGroup),
+    Consumer(ConsumerGroup),
+    Streams(StreamsGroup),
+    Unsupported(UnsupportedGroup),
+}
 
 /// Sums over groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::group) struct Totals {
+pub(super) struct Totals {
     pub(super) usage: Usage,
     pub(super) non_empty_groups: usize,
     /// The part of `usage.members` that are pending member ids.
@@ -36,8 +65,17 @@ impl Totals {
 
 impl Group {
     /// About what a group takes before it has members or offsets.
-    pub(in crate::group) const fn new_usage(id: &str) -> Usage {
+    pub(super) const fn new_usage(id: &str) -> Usage {
         Usage { groups: 1, bytes: size_of::<Self>() + heap::allocation(id.len()), ..Usage::NONE }
+    }
+
+    /// Lets metadata changes find it by its topics, in place of a former group with its id.
+    pub(super) fn subscribe(&self, subscriptions: &mut Subscriptions) {
+        match &self.kind {
+            Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.own.topics()),
+            Kind::Streams(group) => subscriptions.subscribe(&self.id, group.own.topics()),
+            Kind::Classic(_) | Kind::Unsupported(_) => subscriptions.remove(&self.id),
+        }
     }
 
     /// Its members, and its pending member ids.
@@ -45,7 +83,8 @@ impl Group {
         match &self.kind {
             Kind::Classic(group) => (group.members.len(), group.members.pending()),
             Kind::Consumer(group) => (group.len(), 0),
-            Kind::Foreign(_) => (0, 0),
+            Kind::Streams(group) => (group.len(), 0),
+            Kind::Unsupported(_) => (0, 0),
         }
     }
 }
@@ -57,7 +96,8 @@ impl HeapSize for Group {
             Kind::Classic(group) => group.heap_size(),
             // `Subscriptions` has a copy of the id.
             Kind::Consumer(group) => group.heap_size() + heap::allocation(self.id.len()),
-            Kind::Foreign(group) => group.heap_size(),
+            Kind::Streams(group) => group.heap_size() + heap::allocation(self.id.len()),
+            Kind::Unsupported(group) => group.heap_size(),
         };
         self.id.heap_size() + own
     }
@@ -68,19 +108,11 @@ impl HeapSize for Group {
 /// A group that is borrowed mutably leaves the totals, and is counted anew when the next one is
 /// borrowed. So the totals are right whatever a caller does to a group.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct GroupTable {
+pub(super) struct GroupTable {
     groups: Registry<Group>,
     /// Of all groups but `borrowed`.
     totals: Totals,
-    borrowed: Option<u32>,
-}
-
-impl Deref for GroupTable {
-    type Target = Registry<Group>;
-
-    fn deref(&self) -> &Registry<Group> {
-        &self.groups
-    }
+    borrowed: Option<GroupKey>,
 }
 
 impl GroupTable {
@@ -97,49 +129,99 @@ impl GroupTable {
 
     fn totals_of_groups(&self) -> Totals {
         let mut totals = self.totals;
-        if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key)) {
+        if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key.0)) {
             totals.add(group);
         }
         totals
     }
 
     /// Takes a group, or a vacant key, out of the totals.
-    fn borrow(&mut self, key: Option<u32>) {
+    fn borrow(&mut self, key: Option<GroupKey>) {
         if self.borrowed != key {
+            debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
             self.totals = self.totals_of_groups();
             self.borrowed = key;
-            if let Some(group) = key.and_then(|key| self.groups.get(key)) {
+            if let Some(group) = key.and_then(|key| self.groups.get(key.0)) {
                 self.totals.subtract(group);
             }
         }
     }
 
-    pub(in crate::group) fn get_mut(&mut self, key: u32) -> Option<&mut Group> {
-        self.borrow(Some(key));
-        self.groups.get_mut(key)
+    /// Whether the indexes of the group that was last changed agree with a recount.
+    pub(super) fn is_consistent(&self) -> bool {
+        self.borrowed.and_then(|key| self.get(key)).is_none_or(|group| match &group.kind {
+            Kind::Classic(group) => group.members.is_consistent(),
+            Kind::Consumer(group) => group.is_consistent(),
+            Kind::Streams(group) => group.is_consistent(),
+            Kind::Unsupported(_) => true,
+        })
     }
 
-    pub(in crate::group) fn find_mut(&mut self, id: &str) -> Option<(u32, &mut Group)> {
-        let key = self.groups.find(id)?;
-        Some((key, self.get_mut(key)?))
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.groups.spare_bytes()
+    }
+
+    pub(super) fn key(&self, id: &str) -> Option<GroupKey> {
+        self.groups.find(id).map(GroupKey)
+    }
+
+    pub(super) fn get(&self, key: GroupKey) -> Option<&Group> {
+        self.groups.get(key.0)
+    }
+
+    pub(super) fn get_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
+        self.borrow(Some(key));
+        self.groups.get_mut(key.0)
+    }
+
+    pub(super) fn find(&self, id: &str) -> Option<(GroupKey, &Group)> {
+        self.key(id).and_then(|key| Some((key, self.get(key)?)))
+    }
+
+    pub(super) fn find_mut(&mut self, id: &str) -> Option<(GroupKey, &mut Group)> {
+        self.key(id).and_then(|key| Some((key, self.get_mut(key)?)))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (GroupKey, &Group)> {
+        self.groups.numbered().map(|(key, group)| (GroupKey(key), group))
+    }
+
+    /// The keys of all groups, and some that are vacant.
+    pub(super) fn keys(&self) -> impl Iterator<Item = GroupKey> + use<> {
+        (0..self.groups.end()).map(GroupKey)
     }
 
     /// Adds a group whose id is not taken. Returns its key.
-    pub(super) fn insert(&mut self, id: &str, group: Group) -> u32 {
+    pub(super) fn insert(&mut self, id: &str, group: Group) -> GroupKey {
         self.borrow(None);
-        let key = self.groups.find_or_insert(id, || group);
+        let key = GroupKey(self.groups.find_or_insert(id, || group));
         self.borrowed = Some(key);
         key
     }
 
-    pub(super) fn remove(&mut self, key: u32) -> Option<Group> {
+    pub(super) fn remove(&mut self, key: GroupKey) -> Option<Group> {
         self.borrow(Some(key));
-        self.groups.remove(key)
+        self.groups.remove(key.0)
     }
 
     /// Restores a removed group under the key that it had.
-    pub(super) fn put_back(&mut self, key: u32, group: Group) {
+    pub(super) fn put_back(&mut self, key: GroupKey, group: Group) {
         self.borrow(Some(key));
-        self.groups.put_back(key, group);
+        self.groups.put_back(key.0, group);
+    }
+
+    /// Where a group holds a timer. `None` if its owner is gone.
+    pub(super) fn timer(&mut self, key: TimerKey) -> Option<&mut Option<Timer>> {
+        match (&mut self.get_mut(key.group())?.kind, key) {
+            (Kind::Classic(group), _) => group.timer(key),
+            (Kind::Consumer(group), TimerKey::Member(_, member, timeout)) => {
+                group.timer(member, timeout)
+            }
+            (Kind::Streams(group), TimerKey::Member(_, member, timeout)) => {
+                group.timer(member, timeout)
+            }
+            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.own.delay),
+            (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
+        }
     }
 }

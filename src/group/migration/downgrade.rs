@@ -5,16 +5,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use tracing::info;
 
-use super::embedded::{CONSUMER, assignment_bytes};
+use super::embedded::assignment_bytes;
 use crate::group::classic::{
-    Awaiting, ClassicEvent, ClassicGroup, ClassicGroupMut, ClassicGroupState, Downgrade, JoinGroup,
-    Member, SKIP_ASSIGNMENT, rebalance_timeout,
+    ClassicGroup, ClassicGroupState, Downgrade, Member, rebalance_timeout,
 };
-use crate::group::consumer::{
-    ConsumerGroup, ConsumerGroupMut, MemberKey, MemberState, Removal, TimeoutKind,
-};
-use crate::group::coordinator::{DeferredEvent, GroupAnswer, GroupCoordinator, GroupEnv, Kind};
-use crate::request_id::RequestId;
+use crate::group::consumer::{ConsumerGroup, ConsumerGroupMut, ConsumerMember};
+use crate::group::modern::{MemberState, Removal};
+use crate::group::protocol::CONSUMER;
+use crate::group::runtime::{MemberKey, TimeoutKind};
 
 /// The cause of a downgrade.
 #[derive(Clone, Copy, Debug)]
@@ -26,15 +24,15 @@ enum Cause<'a> {
 }
 
 /// A classic group that the rejoin of a static member has made, and that is not in place yet.
-pub(super) struct JoinerDowngrade {
-    classic: ClassicGroup,
-    needs_rebalance: bool,
+pub(in crate::group) struct JoinerDowngrade {
+    pub(in crate::group) classic: ClassicGroup,
+    pub(in crate::group) needs_rebalance: bool,
 }
 
 impl ConsumerGroup {
     /// Whether each member but this one has received all of its current target.
     fn is_reconciled_without(&self, member_id: &str) -> bool {
-        let is_reconciled = |member: &crate::group::consumer::Member| {
+        let is_reconciled = |member: &ConsumerMember| {
             let assignment = member.assignment();
             let assigned = assignment.assigned.iter().map(|owned| owned.partition);
             assignment.state == MemberState::Stable
@@ -51,57 +49,13 @@ impl ConsumerGroup {
     }
 }
 
-impl GroupCoordinator {
-    /// Replaces a consumer group with the classic group that was made of it, and writes that.
-    pub(in crate::group) fn finish_downgrade(
-        &mut self,
-        number: u32,
-        classic: ClassicGroup,
-        env: &GroupEnv<'_>,
-    ) -> Option<ClassicGroupMut<'_>> {
-        let id = self.groups.get(number)?.id.clone();
-        let (number, undo) = self.put_group(&id, Kind::Classic(classic));
-        self.journal.changed(undo);
-        let mut handle = self.classic(number, env)?;
-        handle.write_group();
-        handle.each_member(ClassicGroupMut::renew_session);
-        Some(handle)
-    }
-
-    /// Finishes the downgrade that a static member has caused. Returns what its request waits for.
-    ///
-    /// Deviation: that member leads, so that a client watches for new partitions, and a rebalance
-    /// begins unless all members are reconciled. In Kafka no member leads, members do not receive
-    /// their assignments, and the response has a generation that is refused.
-    pub(super) fn downgrade_by_joiner(
-        &mut self,
-        request: RequestId,
-        number: u32,
-        JoinerDowngrade { classic, needs_rebalance }: JoinerDowngrade,
-        join: &JoinGroup<'_>,
-        env: &GroupEnv<'_>,
-    ) -> Option<DeferredEvent> {
-        let mut handle = self.finish_downgrade(number, classic, env)?;
-        let seat = handle.group.leader?;
-        if !needs_rebalance && join.version >= SKIP_ASSIGNMENT {
-            let mut answer = handle.group.joined(seat, true);
-            answer.skip_assignment = true;
-            return Some(DeferredEvent::Answer { request, answer: GroupAnswer::Join(answer) });
-        }
-        handle.group.members.set_join(seat, Some(Awaiting::new(request)));
-        handle.rebalance("the group was downgraded");
-        let group = handle.key;
-        Some(DeferredEvent::Classic(ClassicEvent::Awaiting { group, seat, request }))
-    }
-}
-
 impl ConsumerGroupMut<'_> {
     /// Whether the group is downgraded if so many members remain, all of them classic. One whose
     /// downgrade the log has just refused is not, so that its member can leave.
     pub(super) fn may_downgrade(&self, members: usize) -> bool {
-        (1..=self.config.group_max_size).contains(&members)
+        (1..=self.context.classic.group_max_size).contains(&members)
             && self.backoff.may_rebalance(self.now).is_ok()
-            && self.config.consumer.migration.downgrades()
+            && self.context.config.migration.downgrades()
     }
 
     /// Begins a downgrade if only classic members remain without these.
@@ -134,12 +88,12 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Writes the tombstones of the consumer group. Returns the stable classic group that is to
-    /// [replace](GroupCoordinator::finish_downgrade) it, in which each member has its target.
+    /// replace it, in which each member has its target.
     fn downgrade(&mut self, cause: Cause<'_>, generation: i32) -> ClassicGroup {
         let group = &*self.group;
         info!(group = self.id, generation, "downgrade to a classic group");
         group.put_tombstones(self.id, self.journal.records());
-        let mut classic = ClassicGroup::new(self.config.offsets.hash_seed, self.time);
+        let mut classic = ClassicGroup::new(self.context.hash_seed, self.time);
         classic.state = ClassicGroupState::Stable;
         classic.protocol_type = Some(CONSUMER.into());
         classic.generation = generation;
@@ -147,31 +101,31 @@ impl ConsumerGroupMut<'_> {
         classic.downgrade = Some(Downgrade { is_loaded: false, has_new_static_id });
         let is_last = |id: &str| matches!(cause, Cause::Joiner(joiner) if joiner == id);
         let has_left =
-            |number| matches!(cause, Cause::Leavers(them) if them.binary_search(&number).is_ok());
+            |key| matches!(cause, Cause::Leavers(them) if them.binary_search(&key).is_ok());
         let others = group.members().filter(|(_, member)| !is_last(member.id()));
         let last = group.members().filter(|(_, member)| is_last(member.id()));
-        for (_, member) in others.chain(last).filter(|(number, _)| !has_left(*number)) {
+        for (_, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
             let Some(about) = &metadata.classic else { continue };
             let subscription = about.protocols.first().map(|protocol| &*protocol.metadata);
             let owned = member.assignment().owned().map(|owned| owned.partition);
             let synced_assignment =
                 assignment_bytes(subscription.unwrap_or_default(), owned, self.image);
-            let mut seat = Member::idle(
+            let mut member_key = Member::idle(
                 metadata.instance_id.as_deref().map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
                 rebalance_timeout(metadata.rebalance_timeout_ms, about.session_timeout_ms),
                 about.protocols.clone(),
                 Bytes::new(),
             );
-            seat.synced_assignment = Some(synced_assignment);
-            classic.members.insert(&member.id().into(), about.session_timeout_ms, seat);
+            member_key.synced_assignment = Some(synced_assignment);
+            classic.members.insert(&member.id().into(), about.session_timeout_ms, member_key);
         }
         classic.protocol = classic.elect_protocol();
         let protocol = classic.protocol.clone().unwrap_or_default();
         for (_, member) in group.members() {
-            let Some(seat) = classic.members.find(member.id()) else { continue };
-            if let Some(entry) = classic.members.member_mut(seat) {
+            let Some(member_key) = classic.members.find(member.id()) else { continue };
+            if let Some(entry) = classic.members.member_mut(member_key) {
                 let subscription = entry.metadata(&protocol).cloned().unwrap_or_default();
                 let target = member.target().iter().copied();
                 entry.assignment = assignment_bytes(&subscription, target, self.image);

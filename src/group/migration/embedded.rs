@@ -3,13 +3,12 @@
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+use crate::group::consumer::{MemberMetadata, sorted_topics};
+use crate::group::modern::MetadataRecord;
 use crate::group::protocol::{Assignment, HIGHEST_VERSION, Subscription, TopicPartitions};
 use crate::group_record::{List, Text};
 use crate::metadata::{MetadataImage, TopicView};
-use crate::topic::TopicIdPartition;
-
-/// The protocol type of consumers.
-pub(super) const CONSUMER: &str = "consumer";
+use crate::topic::{TopicIdPartition, TopicName};
 
 /// Partitions of topics that exist, in order and each once.
 pub(super) fn known_partitions<'a>(
@@ -60,4 +59,15 @@ pub(super) fn assignment_bytes(
     // Names of topics that exist are short enough.
     _ = assignment.encode(&mut bytes);
     bytes.into()
+}
+
+/// The metadata of a classic member, as far as its subscription has it.
+pub(super) fn subscribed(subscription: &Subscription<'_>) -> MemberMetadata {
+    let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
+    let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
+    MemberMetadata {
+        rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),
+        topics: sorted_topics(topics.collect()),
+        ..MemberMetadata::blank()
+    }
 }

@@ -5,81 +5,52 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::downgrade::JoinerDowngrade;
-use super::embedded::{CONSUMER, known_partitions};
+use super::embedded::{known_partitions, subscribed};
 use super::sync::ClassicMemberResponse;
-use crate::codec::SHORT_TEXT_MAX;
+use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::classic::{ClassicGroupError, JoinAnswer, JoinGroup, Protocol};
-use crate::group::consumer::{
-    ClassicMetadata, ConsumerGroupError, ConsumerGroupMut, MemberKey, MemberMetadata,
-    MigrationPolicy, Sender, draw_member_id, sorted_topics,
+use crate::group::classic::{
+    ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, MEMBER_ID_REQUIRED, Protocol,
 };
-use crate::group::coordinator::{DeferredEvent, GroupAnswer, GroupCoordinator, GroupEnv};
-use crate::group::protocol::Subscription;
+use crate::group::consumer::{
+    ClassicMetadata, ConsumerGroupError, ConsumerGroupMut, MemberMetadata, MigrationPolicy,
+};
+use crate::group::member_id::draw_member_id;
+use crate::group::modern::Sender;
+use crate::group::protocol::{CONSUMER, Subscription};
+use crate::group::runtime::MemberKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
-use crate::topic::{TopicId, TopicName};
-
-/// The first version in which a client is given its id before it joins.
-const MEMBER_ID_REQUIRED: i16 = 4;
+use crate::topic::TopicId;
 
 /// What is left to do for a `JoinGroup` that a consumer group has accepted.
-enum Joined {
-    Respond(DeferredEvent),
+pub(in crate::group) enum Joined {
+    Respond(Box<ClassicMemberResponse>),
     Downgrade(Box<JoinerDowngrade>),
 }
 
 /// Why a `JoinGroup` is refused, and the member id for the response.
-type Refusal = (ClassicGroupError, Option<Arc<str>>);
-
-impl GroupCoordinator {
-    /// `JoinGroup` to a consumer group with members. There is no leader: the coordinator computes
-    /// the assignment, and the member receives it in the response to its `SyncGroup`.
-    pub(in crate::group) fn join_consumer_group(
-        &mut self,
-        request: RequestId,
-        number: u32,
-        join: &JoinGroup<'_>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        let unknown = || (ClassicGroupError::UnknownMember, None);
-        let group = self.consumer(number, env).ok_or_else(unknown);
-        let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
-            Ok(Joined::Respond(event)) => Ok(event),
-            Ok(Joined::Downgrade(it)) => {
-                self.downgrade_by_joiner(request, number, *it, join, env).ok_or_else(unknown)
-            }
-            Err(refusal) => Err(refusal),
-        };
-        match event {
-            Ok(event) => self.finish_operation(Some(event), env),
-            Err((error, member_id)) => {
-                self.abandon();
-                self.reply(request, GroupAnswer::Join(JoinAnswer::refused(error, member_id)));
-            }
-        }
-    }
-}
+type JoinRefusal = (ClassicGroupError, Option<Arc<str>>);
 
 impl ConsumerGroupMut<'_> {
-    fn join(
+    pub(in crate::group) fn join(
         &mut self,
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
-    ) -> Result<Joined, Refusal> {
+    ) -> Result<Joined, JoinRefusal> {
         let refused = |error| (error, None);
         let group = &*self.group;
         let bytes = join.member_id.len();
-        if bytes > SHORT_TEXT_MAX {
+        if bytes > SHORT_STRING_MAX {
             return Err(refused(ClassicGroupError::TextTooLong { bytes }));
         }
-        if self.config.consumer.migration == MigrationPolicy::Disabled {
+        if self.context.config.migration == MigrationPolicy::Disabled {
             return Err(refused(ClassicGroupError::Protocols));
         }
         let by_id = group.find(join.member_id);
         let by_instance = join.instance_id.and_then(|id| group.find_instance(id));
-        let max = self.config.consumer.max_size;
+        let max = self.context.config.modern.max_size;
         group
             .check_size(by_id, by_instance, max)
             .map_err(|_| refused(ClassicGroupError::Full { max }))?;
@@ -153,11 +124,11 @@ impl ConsumerGroupMut<'_> {
         };
         let event = ClassicMemberResponse {
             request,
-            group: self.key,
+            group: self.incarnation,
             member_id,
             session_ms: join.session_timeout_ms,
             sync_ms: Some(join.rebalance_timeout()),
-            answer: GroupAnswer::Join(response),
+            response: ClassicResponse::Join(response),
         };
         Ok(Joined::Respond(event.into()))
     }
@@ -176,26 +147,23 @@ fn classic_metadata(
     join: &JoinGroup<'_>,
     subscription: &Subscription<'_>,
 ) -> MemberMetadata {
-    let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
-    let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
-    let rack_id = rack_id.map(|rack| Box::from(&*rack.to_str_lossy()));
     let protocols = join
         .protocols
         .iter()
         .map(|protocol| Protocol::new(protocol.name.into(), protocol.metadata));
     let instance_id = join.instance_id.map(Box::from);
+    let subscribed = subscribed(subscription);
     MemberMetadata {
         instance_id: instance_id.or_else(|| before.and_then(|it| it.instance_id.clone())),
-        rack_id: rack_id.or_else(|| before.and_then(|it| it.rack_id.clone())),
+        rack_id: subscribed.rack_id.or_else(|| before.and_then(|it| it.rack_id.clone())),
         client_id: join.client_id.into(),
         client_host: join.client_host.into(),
-        topics: sorted_topics(topics.collect()),
-        expression: Some(Box::default()),
         rebalance_timeout_ms: join.rebalance_timeout(),
         assignor: before.and_then(|it| it.assignor.clone()),
         classic: Some(Arc::new(ClassicMetadata {
             session_timeout_ms: join.session_timeout_ms,
             protocols: protocols.collect(),
         })),
+        ..subscribed
     }
 }

@@ -16,4 +16,7 @@ mod join;
 mod sync;
 mod upgrade;
 
+pub(super) use downgrade::JoinerDowngrade;
+pub(super) use join::Joined;
 pub(super) use sync::ClassicMemberResponse;
+pub(super) use upgrade::Upgrade;

@@ -6,26 +6,21 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::info;
 
-use super::embedded::{CONSUMER, known_partitions};
+use super::embedded::{known_partitions, subscribed};
 use crate::error_code::ErrorCode;
-use crate::group::classic::{
-    ClassicGroup, ClassicGroupError, ClassicGroupState, ClassicTimer, JoinAnswer, Member,
-};
+use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
 use crate::group::consumer::{
-    Change, ClassicMetadata, ConsumerGroup, ConsumerGroupError, CurrentAssignment, MemberMetadata,
-    MemberState, OwnedPartition, PARTITION_BYTES, sorted_topics,
-};
-use crate::group::coordinator::{
-    Group, GroupAnswer, GroupCoordinator, GroupEnv, Kind, TimerKey, Undo,
+    ClassicMetadata, ConsumerConfig, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut,
+    ConsumerRecord, CurrentAssignment, MemberMetadata, OwnedPartition, PARTITION_BYTES,
 };
 use crate::group::heap::HeapSize;
-use crate::group::limits::Usage;
-use crate::group::protocol::{Assignment, Subscription};
+use crate::group::modern::{Backoff, Change, GroupType, MemberState};
+use crate::group::protocol::{Assignment, CONSUMER, Subscription};
+use crate::group::runtime::{GroupEnv, Usage};
 use crate::group::shared_list::SharedList;
-use crate::group_record::GroupRecord;
 use crate::metadata::MetadataImage;
-use crate::time::{Monotonic, Timestamp};
-use crate::topic::{TopicIdPartition, TopicName};
+use crate::time::Timestamp;
+use crate::topic::TopicIdPartition;
 
 /// A member of the classic group, as it is in the consumer group.
 struct Converted {
@@ -54,12 +49,15 @@ impl Claim {
     }
 }
 
-impl GroupCoordinator {
-    /// Makes a consumer group of a classic group, with all its members, for a member of the
-    /// consumer protocol that joins. If that is refused later, the classic group is back as it was.
-    /// Returns whether the group needs a new target: a rebalance was under way, or a partition had
-    /// no consumer.
-    ///
+/// What a classic group becomes.
+pub(in crate::group) struct Upgrade {
+    members: Vec<Converted>,
+    epoch: i32,
+    /// No rebalance was under way.
+    was_reconciled: bool,
+}
+
+impl Upgrade {
     /// Deviation: Kafka fails, and ends the new consumer for good, during the first rebalance of a
     /// group, if a member does not support the protocol of the last generation, and if the leader
     /// has given a partition to two members.
@@ -68,22 +66,20 @@ impl GroupCoordinator {
     /// `NoGroup`, if the policy, the size or the members of the group do not permit it.
     /// `Unavailable`, until the members of a group that was loaded right after a downgrade have
     /// joined again.
-    pub(in crate::group) fn upgrade(
-        &mut self,
-        number: u32,
+    pub(in crate::group) fn new(
+        classic: &ClassicGroup,
+        backoff: &Backoff,
+        config: &ConsumerConfig,
         env: &GroupEnv<'_>,
-    ) -> Result<bool, ConsumerGroupError> {
+    ) -> Result<Self, ConsumerGroupError> {
         let refused = ConsumerGroupError::NoGroup;
-        let group = self.groups.get(number).ok_or(refused)?;
-        let Kind::Classic(classic) = &group.kind else { return Err(refused) };
-        let config = &self.config.consumer;
         if !config.migration.upgrades()
             || !classic.has_protocol_type(CONSUMER)
-            || classic.members.len() > config.max_size
+            || classic.members.len() > config.modern.max_size
         {
             return Err(refused);
         }
-        group.backoff.may_rebalance(env.now)?;
+        backoff.may_rebalance(env.now)?;
         // Deviation: Kafka takes the target for what members read, and gives a partition to a
         // second reader.
         if !classic.knows_owners() {
@@ -97,21 +93,29 @@ impl GroupCoordinator {
             && !is_moving
             && classic.members.have_all_synced()
             && classic.members.iter().all(|(_, _, member)| member.synced_assignment.is_some());
+        Ok(Self { members, epoch, was_reconciled })
+    }
 
-        let partitions = members.iter().map(|member| member.owned.len()).sum::<usize>();
-        let bytes = members.iter().map(|member| member.metadata.heap_size()).sum::<usize>();
-        self.quota().check(Usage::bytes(bytes + partitions * PARTITION_BYTES))?;
+    /// What it adds to the memory in use.
+    pub(in crate::group) fn growth(&self) -> Usage {
+        let bytes = self
+            .members
+            .iter()
+            .map(|it| it.metadata.heap_size() + it.owned.len() * PARTITION_BYTES);
+        Usage::bytes(bytes.sum())
+    }
 
-        let id = group.id.clone();
-        let number = self.replace_classic_group(&id);
-        let mut handle = self.consumer(number, env).ok_or(refused)?;
+    /// Writes the members into the new consumer group. Returns whether it needs a new target: a
+    /// rebalance was under way, or a partition had no consumer.
+    pub(in crate::group) fn write(self, handle: &mut ConsumerGroupMut<'_>) -> bool {
+        let Self { members, epoch, was_reconciled } = self;
         info!(group = handle.id, epoch, members = members.len(), "upgrade to a consumer group");
         for member in &members {
             let metadata = Some(Box::new(member.metadata.clone()));
             handle.write(Change::Metadata(&member.id, metadata));
         }
         let hash = handle.metadata_hash();
-        handle.write(Change::Epoch(Some((epoch, hash))));
+        handle.write(Change::Group(ConsumerRecord::Epoch(Some((epoch, hash)))));
         for member in &members {
             let target = member.owned.iter().copied().collect();
             handle.write(Change::Target(&member.id, Some(target)));
@@ -131,54 +135,7 @@ impl GroupCoordinator {
                 handle.sync_timers(member);
             }
         }
-        Ok(!was_reconciled || !is_covered(handle.group, env.image))
-    }
-
-    /// Replaces a classic group with an empty consumer group, and writes that the classic one is
-    /// gone.
-    pub(in crate::group) fn replace_classic_group(&mut self, id: &str) -> u32 {
-        let record = GroupRecord::GroupMetadata { group_id: id.into(), value: None };
-        self.journal.records().put_record(&record).unwrap_or_default();
-        let group = Kind::Consumer(self.new_consumer_group());
-        let (number, undo) = self.put_group(id, group);
-        self.journal.changed(undo);
-        number
-    }
-
-    /// Asks the members that wait in a classic group to join again: it has become a consumer group.
-    ///
-    /// Deviation: only now that the upgrade is decided. In Kafka a consumer that is refused again
-    /// and again keeps a classic group from ever ending its rebalance.
-    pub(in crate::group) fn release_awaiting_members(&mut self) {
-        let former = self.journal.draft().filter_map(|undo| match undo {
-            Undo::Group { before: Some(group), .. } => Some(&mut group.kind),
-            _ => None,
-        });
-        let mut answers = Vec::new();
-        for kind in former {
-            if let Kind::Classic(classic) = kind {
-                take_awaiting(classic, &mut answers);
-            }
-        }
-        for (request, answer) in answers {
-            self.reply(request, answer);
-        }
-    }
-
-    /// Gives sessions to the members of a classic group that is back because the log has refused
-    /// its upgrade. A member whose session ended while it waited has none, and was
-    /// [dismissed](Self::release_awaiting_members).
-    pub(in crate::group) fn restore_classic_sessions(&mut self, group: u32, now: Monotonic) {
-        let Some(Group { kind: Kind::Classic(classic), .. }) = self.groups.get_mut(group) else {
-            return;
-        };
-        classic.members.each_seat(|seat, held| {
-            if held.session.is_none() {
-                let key = TimerKey::Classic(ClassicTimer::Session { group, seat });
-                let at = now.saturating_add(held.session_timeout_ms.into());
-                self.timers.set(&mut held.session, key, at);
-            }
-        });
+        !was_reconciled || !is_covered(handle.group, handle.image)
     }
 }
 
@@ -188,7 +145,7 @@ impl GroupCoordinator {
 /// Deviation: Kafka does not ask. If a static member causes the upgrade, an unfinished assignment
 /// stays the target.
 fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
-    let topics = group.topics().filter_map(|name| image.topic_by_name(name));
+    let topics = group.own.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
     let read = group.members().flat_map(|(_, member)| {
         member.target().iter().filter(|it| {
@@ -201,55 +158,31 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     read.count() == partitions.sum::<usize>()
 }
 
-/// Takes the requests that wait in a group, with their responses.
-fn take_awaiting(
-    group: &mut ClassicGroup,
-    answers: &mut Vec<(crate::request_id::RequestId, GroupAnswer)>,
-) {
-    let error = ClassicGroupError::Rebalancing;
-    let seats: Vec<u32> = group.members.iter().map(|(seat, _, _)| seat).collect();
-    for seat in seats {
-        let id = group.members.seat(seat).map(|seat| seat.id.clone());
-        if let Some(join) = group.members.set_join(seat, None).filter(|it| !it.is_answered) {
-            let answer = JoinAnswer::refused(error, id);
-            answers.push((join.request, GroupAnswer::Join(answer)));
-        }
-        if let Some(sync) = group.members.set_sync(seat, None).filter(|it| !it.is_answered) {
-            answers.push((sync.request, GroupAnswer::Sync(Err(error))));
-        }
-    }
-}
-
 /// The members by id, and whether one of them keeps a partition that it has to revoke. `None` if
 /// the subscription of one of them cannot be read, or if its assignor has added user data.
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
-    let mut seats: Vec<_> = group.members.iter().collect();
-    seats.sort_unstable_by_key(|&(_, seat, _)| &seat.id);
+    let mut slots: Vec<_> = group.members.iter().collect();
+    slots.sort_unstable_by_key(|&(_, slot, _)| &slot.id);
     let mut claimed = Vec::new();
-    let members = seats.into_iter().enumerate().map(|(place, (_, seat, member))| {
+    let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
         let first = member.protocols.first().map(|protocol| &protocol.metadata);
         let subscription = Subscription::decode(member.metadata(protocol).or(first)?).ok()?;
-        let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
-        let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
         let classic = ClassicMetadata {
-            session_timeout_ms: seat.session_timeout_ms,
+            session_timeout_ms: slot.session_timeout_ms,
             protocols: member.protocols.clone(),
         };
         let metadata = MemberMetadata {
             instance_id: member.instance_id.as_deref().map(Box::from),
-            rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            topics: sorted_topics(topics.collect()),
-            expression: Some(Box::default()),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
-            assignor: None,
             classic: Some(Arc::new(classic)),
+            ..subscribed(&subscription)
         };
         let claims = claims(member, &subscription, image)?;
-        claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, place, claim)));
-        Some(Converted { id: (&*seat.id).into(), metadata, owned: Vec::new() })
+        claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, index, claim)));
+        Some(Converted { id: (&*slot.id).into(), metadata, owned: Vec::new() })
     });
     let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
     claimed.sort_unstable();
@@ -258,10 +191,10 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
         // Of members that were all assigned the partition, the first owns it. Otherwise the one
         // that most certainly reads it does.
         let is_held = rivals.iter().any(|&(.., claim)| claim.is_leaving());
-        let &(partition, place, claim) =
+        let &(partition, index, claim) =
             rivals.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
         is_moving |= claim.is_leaving();
-        members.get_mut(place)?.owned.push(partition);
+        members.get_mut(index)?.owned.push(partition);
     }
     Some((members, is_moving))
 }

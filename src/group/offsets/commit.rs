@@ -1,17 +1,16 @@
-//! Committing offsets, at once or in a transaction.
+//! Committing offsets, at once or in a transaction, and which member may.
 
 use tracing::debug;
 
 use super::error::OffsetsError;
-use super::request::{CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
+use super::request::{Caller, CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
 use super::store::OffsetStore;
-use super::validation::may_commit;
-use super::view::{ClassicState, ExpiryBase, GroupView};
-use crate::codec::{Text, check_short_text};
+use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
+use crate::codec::{Text, check_short_string};
 use crate::error_code::ErrorCode;
-use crate::group::journal::WriteFailure;
-use crate::group::limits::{Quota, Usage};
-use crate::group::write::Records;
+use crate::group::runtime::Records;
+use crate::group::runtime::WriteFailure;
+use crate::group::runtime::{Quota, Usage};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
@@ -59,7 +58,7 @@ impl OffsetStore {
         let CommitContext { producer_id, time, .. } = *context;
         let group_id = Text::from(commit.group_id);
         let found = self.find(group_id);
-        let is_simple = group.is_none() && found.is_some_and(|number| self.exists(number));
+        let is_simple = group.is_none() && found.is_some_and(|index| self.exists(index));
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let log = |error: &OffsetsError| {
             let (group, member) = (commit.group_id, commit.caller.member_id);
@@ -81,22 +80,22 @@ impl OffsetStore {
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
         let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
-        let number = if let Some(number) = found {
-            number
+        let index = if let Some(index) = found {
+            index
         } else {
             // A commit without records makes a group too, and no list of groups could name this
             // one.
-            check_short_text(group_id.as_bytes(), "group id")?;
+            check_short_string(group_id.as_bytes(), "group id")?;
             self.entry(group_id)
         };
-        self.set_known(number, true);
+        self.set_known(index, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
-        let (mut place, mut room) = (0, self.names_max_bytes);
+        let (mut position, mut room) = (0, self.names_max_bytes);
         for run in commit.offsets.chunk_by(shares_value) {
             let [first, others @ ..] = run else { continue };
-            place += run.len();
+            position += run.len();
             if is_longer(first.metadata, self.metadata_max) {
-                refused.places.extend(place - run.len()..place);
+                refused.places.extend(position - run.len()..position);
                 continue;
             }
             let key =
@@ -108,11 +107,11 @@ impl OffsetStore {
             room = room.checked_sub(names).ok_or(TOO_LARGE)?;
             records.put_offsets(&key, &value, others.iter().map(numbers))?;
             others.iter().try_for_each(|offset| permit.partition(offset)).inspect_err(log)?;
-            self.write(number, key.topic, &value, run.iter().map(numbers), producer_id);
+            self.write(index, key.topic, &value, run.iter().map(numbers), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();
         if is_written && producer_id.is_none() {
-            self.expires(number, time, expire_time);
+            self.expires(index, time, expire_time);
         }
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
             self.watch(commit.group_id.into(), Some(since));
@@ -160,4 +159,126 @@ fn value_of<'a>(
 /// Whether a string has more units of UTF-16, which Kafka counts.
 fn is_longer(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
+}
+
+/// The first version of `OffsetCommit` that has member epochs.
+const WITH_EPOCHS: i16 = 9;
+
+/// The first version of `TxnOffsetCommit` whose clients know the errors of consumer groups.
+const TRANSACTIONAL_WITH_EPOCHS: i16 = 6;
+
+/// A client may commit: everything, or what its member was assigned when it made its request.
+#[derive(Clone, Copy, Debug)]
+pub struct Permit<'a> {
+    /// The member whose epoch has risen since then, and the error for what it had not got yet.
+    member: Option<(MemberView<'a>, i32, OffsetsError)>,
+}
+
+impl Permit<'_> {
+    const EVERYTHING: Self = Self { member: None };
+
+    /// Whether the offset of this partition may be committed. If not, nothing of the request is.
+    ///
+    /// # Errors
+    /// `STALE_MEMBER_EPOCH`, and `ILLEGAL_GENERATION` to members of the classic protocol.
+    #[inline]
+    pub fn partition(&self, offset: &OffsetToCommit<'_>) -> Result<(), OffsetsError> {
+        let Some((member, epoch, error)) = &self.member else { return Ok(()) };
+        let assigned = (member.assignment_epoch)(offset);
+        if assigned.is_some_and(|assigned| *epoch >= assigned) { Ok(()) } else { Err(*error) }
+    }
+}
+
+/// Whether a client may commit offsets of a group, at once (`OffsetCommit`) or in a transaction
+/// (`TxnOffsetCommit`). O(1).
+///
+/// A group that does not exist takes them from clients that are no members, and exists from then
+/// on.
+///
+/// # Errors
+/// [`OffsetsError`], for the whole request.
+#[inline]
+#[doc(alias = "validateOffsetCommit")]
+pub fn may_commit<'a>(
+    group: Option<&GroupView<'a>>,
+    caller: &Caller<'_>,
+    is_transactional: bool,
+) -> Result<Permit<'a>, OffsetsError> {
+    let has_epochs =
+        caller.version >= if is_transactional { TRANSACTIONAL_WITH_EPOCHS } else { WITH_EPOCHS };
+    match group {
+        None if caller.epoch < 0 => Ok(Permit::EVERYTHING),
+        None if has_epochs => Err(OffsetsError::UnknownGroup),
+        None => Err(OffsetsError::Generation { received: caller.epoch, current: -1 }),
+        Some(GroupView::Classic(group)) => check_classic(group, caller, is_transactional),
+        Some(GroupView::Consumer(group)) => {
+            check_consumer(group, caller, is_transactional, has_epochs)
+        }
+        Some(GroupView::Share) => Err(OffsetsError::UnknownGroup),
+    }
+}
+
+fn check_classic<'a>(
+    group: &ClassicView<'_>,
+    caller: &Caller<'_>,
+    is_transactional: bool,
+) -> Result<Permit<'a>, OffsetsError> {
+    if group.state == ClassicState::Dead {
+        return Err(OffsetsError::Dead);
+    }
+    if caller.epoch < 0 && group.state == ClassicState::Empty {
+        return Ok(Permit::EVERYTHING);
+    }
+    if caller.epoch >= 0 || !caller.member_id.is_empty() || caller.instance_id.is_some() {
+        if caller.instance_id.is_some() {
+            match group.instance_member {
+                None => return Err(OffsetsError::UnknownMember),
+                Some(member) if member != caller.member_id => {
+                    return Err(OffsetsError::FencedInstance);
+                }
+                Some(_) => {}
+            }
+        }
+        if !group.has_member {
+            return Err(OffsetsError::UnknownMember);
+        }
+        if caller.epoch != group.generation {
+            let (received, current) = (caller.epoch, group.generation);
+            return Err(OffsetsError::Generation { received, current });
+        }
+    } else if !is_transactional {
+        return Err(OffsetsError::UnknownMember);
+    }
+    if !is_transactional && group.state == ClassicState::CompletingRebalance {
+        return Err(OffsetsError::Rebalance);
+    }
+    Ok(Permit::EVERYTHING)
+}
+
+fn check_consumer<'a>(
+    group: &ConsumerView<'a>,
+    caller: &Caller<'_>,
+    is_transactional: bool,
+    has_epochs: bool,
+) -> Result<Permit<'a>, OffsetsError> {
+    let is_nobody =
+        caller.epoch == -1 && caller.member_id.is_empty() && caller.instance_id.is_none();
+    if (caller.epoch < 0 && group.empty_since.is_some()) || (is_transactional && is_nobody) {
+        return Ok(Permit::EVERYTHING);
+    }
+    let member = group.member.ok_or(OffsetsError::UnknownMember)?;
+    if !is_transactional && !member.is_classic && !has_epochs {
+        return Err(OffsetsError::Version { version: caller.version });
+    }
+    let (received, current) = (caller.epoch, member.epoch);
+    let error = if member.is_classic || (is_transactional && !has_epochs) {
+        OffsetsError::Generation { received, current }
+    } else {
+        OffsetsError::StaleEpoch { received, current }
+    };
+    match received.cmp(&current) {
+        core::cmp::Ordering::Equal => Ok(Permit::EVERYTHING),
+        core::cmp::Ordering::Greater => Err(error),
+        core::cmp::Ordering::Less => Ok(Permit { member: Some((member, received, error)) }),
+    }
 }

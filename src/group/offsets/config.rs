@@ -1,7 +1,7 @@
 //! How committed offsets are kept.
 
 use crate::group::config_error::GroupConfigError;
-use crate::group::limits::Limits;
+use crate::group::runtime::Limits;
 
 /// How [`Offsets`](super::Offsets) are kept. The defaults are Kafka's, apart from the
 /// [limits](crate::group::GroupConfig#limits), which Kafka does not have.
@@ -53,7 +53,7 @@ impl OffsetsConfig {
         self
     }
 
-    /// The most bytes of one write, the log's `max.message.bytes`: several decisions share a write
+    /// The most bytes of one write, the log's `max.message.bytes`: several operations share a write
     /// up to this size. By default 1048588.
     ///
     /// The records of one request stay together, and the log may refuse them. A commit whose names

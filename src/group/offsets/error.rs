@@ -5,8 +5,8 @@ use thiserror::Error;
 use super::view::ClassicState;
 use crate::codec::TextTooLong;
 use crate::error_code::ErrorCode;
-use crate::group::journal::WriteFailure;
-use crate::group::limits::GroupLimit;
+use crate::group::runtime::GroupLimit;
+use crate::group::runtime::WriteFailure;
 
 /// Why a request is refused as a whole. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -7,8 +7,7 @@ use super::error::OffsetsError;
 use super::pages::Slot;
 use super::request::{FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, is_same};
 use super::store::{Key, OffsetStore};
-use super::validation::may_fetch;
-use super::view::GroupView;
+use super::view::{ClassicState, GroupView};
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
 
@@ -68,7 +67,7 @@ impl OffsetStore {
 
     /// All partitions that have an offset.
     ///
-    /// Deviation: Kafka leaves out those for which an open transaction has staged the first one,
+    /// Deviation: Kafka leaves out those for which an open transaction has written the first one,
     /// and the client takes them for new. It also lists offsets of a deleted topic under a new
     /// topic of the same name.
     fn fetch_all(
@@ -128,6 +127,30 @@ impl OffsetStore {
                 None | Some([]) => Box::default(),
                 Some(metadata) => alloc::string::String::from_utf8_lossy(metadata).into(),
             },
+        }
+    }
+}
+
+/// Whether a client may read the offsets of a group; `false` if the group has none, whatever is
+/// kept.
+fn may_fetch(
+    group: Option<&GroupView<'_>>,
+    member_id: Option<&str>,
+    epoch: i32,
+) -> Result<bool, OffsetsError> {
+    match group {
+        None => Ok(true),
+        Some(GroupView::Share) => Ok(false),
+        Some(GroupView::Classic(group)) => Ok(group.state != ClassicState::Dead),
+        Some(GroupView::Consumer(_)) if member_id.is_none() && epoch < 0 => Ok(true),
+        Some(GroupView::Consumer(group)) => {
+            let member = group.member.ok_or(OffsetsError::UnknownMember)?;
+            let (received, current) = (epoch, member.epoch);
+            match member.is_classic {
+                _ if received == current => Ok(true),
+                true => Err(OffsetsError::Generation { received, current }),
+                false => Err(OffsetsError::StaleEpoch { received, current }),
+            }
         }
     }
 }

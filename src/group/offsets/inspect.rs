@@ -16,11 +16,11 @@ pub struct InspectOffsets {
     pub groups: Vec<Box<str>>,
     /// The committed offsets, by group, topic and partition.
     pub committed: Vec<InspectedOffset>,
-    /// The staged ones with their producers.
+    /// The pending ones with their producers.
     pub staged: Vec<(i64, InspectedOffset)>,
 }
 
-/// A committed or staged offset.
+/// A committed or pending offset.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct InspectedOffset {
@@ -28,7 +28,7 @@ pub struct InspectedOffset {
     pub group_id: Box<str>,
     /// The topic's name.
     pub topic: Box<str>,
-    /// The partition's number.
+    /// The partition's index.
     pub partition: i32,
     /// Grows from record to record.
     pub sequence: u64,

@@ -1,7 +1,6 @@
 //! Committed offsets alone, for hosts that have groups of their own.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::commit::CommitContext;
@@ -15,13 +14,9 @@ use super::request::{
 use super::store::OffsetStore;
 use super::usage::OffsetsStats;
 use super::view::GroupView;
-use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
-use crate::group::journal::Journal;
-use crate::group::limits::Quota;
-use crate::group::timers::Due;
-use crate::group::write::{GroupWrite, GroupWriteId, GroupWriteKind};
+use crate::group::runtime::{GroupWrite, GroupWriteId, GroupWriteKind, Journal, Runtime};
 use crate::group_record::{GroupRecord, Text};
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
@@ -72,59 +67,56 @@ impl HeapSize for DeletedGroup {
     }
 }
 
+impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
+    /// The runtime of a partition without offsets.
+    pub(in crate::group) fn with_offsets(config: &OffsetsConfig) -> Self {
+        let journal = Journal::new(OffsetStore::new(config), config.batch_max_bytes);
+        Self::new(journal, config.commit_timeout_ms, config.limits)
+    }
+
+    /// Writes the tombstone of a classic group.
+    pub(in crate::group) fn put_classic_tombstone(&mut self, group_id: &str) {
+        let record = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
+        // An id that no record can hold is not in the log.
+        self.journal.records().put_record(&record).unwrap_or_default();
+    }
+}
+
 /// The offsets of one partition of `__consumer_offsets`, under one coordinator epoch.
 ///
 /// See the [module's docs](super) for how it is driven.
 #[derive(Clone, Debug)]
 #[doc(alias = "OffsetMetadataManager")]
 pub struct Offsets {
-    config: OffsetsConfig,
-    status: Status,
-    /// While the replayed log is not all committed: its end offset.
-    replayed_end: Option<i64>,
-    /// The memory in use after the load.
-    loaded_bytes: usize,
     /// Topics that were deleted during the load, each with the time of that.
     deleted_topics: Vec<(Box<str>, TopicId, Timestamp)>,
-    journal: Journal<DeletedGroup, DeferredResponse, OffsetStore>,
-    effects: VecDeque<OffsetsEffect>,
+    runtime: Runtime<DeletedGroup, DeferredResponse, OffsetsEffect, OffsetStore>,
 }
 
 impl Offsets {
     /// The offsets of a partition that this broker leads. Requests get
     /// `COORDINATOR_LOAD_IN_PROGRESS` until it is [loaded](Self::loaded).
+    #[allow(clippy::needless_pass_by_value, reason = "released with this signature")]
     pub fn new(config: OffsetsConfig) -> Self {
-        Self {
-            journal: Journal::new(OffsetStore::new(&config), config.batch_max_bytes),
-            replayed_end: None,
-            loaded_bytes: 0,
-            deleted_topics: Vec::new(),
-            config,
-            status: Status::Loading,
-            effects: VecDeque::new(),
-        }
+        Self { runtime: Runtime::with_offsets(&config), deleted_topics: Vec::new() }
     }
 
     /// Takes the next record of the partition, from its start to its end, with the producer id of
     /// its batch if that is transactional. Of other records only the end of a group matters.
     /// O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        if self.is_replaying() {
-            self.journal.store.replay(record, producer_id);
+        if self.runtime.is_replaying() {
+            self.runtime.journal.store.replay(record, producer_id);
         }
     }
 
     /// Takes the control record that ends the transaction of a producer, in its place among the
     /// others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.is_replaying() {
-            self.journal.store.end_transaction(producer_id, is_committed);
-            self.journal.store.keep_all();
+        if self.runtime.is_replaying() {
+            self.runtime.journal.store.end_transaction(producer_id, is_committed);
+            self.runtime.journal.store.keep_all();
         }
-    }
-
-    fn is_replaying(&self) -> bool {
-        self.status == Status::Loading && self.replayed_end.is_none()
     }
 
     /// The partition was read to its end, and all of it is committed: requests are served from now
@@ -132,11 +124,10 @@ impl Offsets {
     ///
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead.
     pub fn loaded(&mut self) {
-        if self.status == Status::Loading {
-            self.journal.store.loaded();
-            self.journal.finish(GroupWriteKind::Plain, Timestamp::default());
-            self.loaded_bytes = self.journal.store.usage().bytes;
-            (self.status, self.replayed_end) = (Status::Ready, None);
+        if self.runtime.end_load() {
+            self.runtime.journal.store.loaded();
+            self.runtime.journal.finish(GroupWriteKind::Plain, Timestamp::default());
+            self.runtime.loaded_bytes = self.runtime.journal.store.usage().bytes;
             for (name, id, time) in core::mem::take(&mut self.deleted_topics) {
                 self.delete_offsets_of_topics(&[(&name, id)], time);
             }
@@ -148,29 +139,27 @@ impl Offsets {
     /// [high watermark](Self::committed) has reached that end, because a failover could still lose
     /// the records in between.
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64) {
-        if self.is_replaying() {
-            self.replayed_end = Some(log_end_offset);
+        if self.runtime.end_replay(log_end_offset) {
             self.committed(high_watermark);
         }
     }
 
     /// How many offsets there are, and how much memory they take. O(1).
     pub fn stats(&self) -> OffsetsStats {
-        let stats = self.journal.stats();
-        OffsetsStats { bytes: stats.bytes + heap::spare(&self.effects) as u64, ..stats }
+        let stats = self.runtime.journal.stats();
+        OffsetsStats { bytes: stats.bytes + heap::spare(&self.runtime.effects) as u64, ..stats }
     }
 
     /// Another broker leads the partition, or this one under another epoch. Requests that wait get
-    /// `NOT_COORDINATOR`, and so is whatever still comes. Carry the effects out and drop the
+    /// `NOT_COORDINATOR`, and so is whatever still comes. Execute the effects and drop the
     /// machine.
     pub fn close(&mut self) {
-        self.status = Status::Closed;
-        self.journal.close();
+        self.runtime.close();
         self.complete_deferred();
     }
 
     fn serve(&self) -> Result<(), OffsetsError> {
-        self.status.serve().map_err(|code| OffsetsError::NotWritten { code })
+        self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code })
     }
 
     /// `OffsetCommit`. `group` is the host's group of this id, if there is one. O(partitions).
@@ -190,7 +179,8 @@ impl Offsets {
 
     /// `TxnOffsetCommit`: the offsets count when the producer's transaction is
     /// [committed](Self::end_transaction). Before this call, have the transaction's coordinator
-    /// verify that the transaction includes this partition. O(partitions).
+    /// add this partition to the transaction. Up to version 4 of the request the client has added
+    /// it, and the coordinator only verifies that. O(partitions).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage(
         &mut self,
@@ -213,33 +203,28 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let quota = Quota {
-            limits: self.config.limits,
-            used: self.journal.store.usage(),
-            pending_bytes: self.journal.pending_bytes(),
-            loaded_bytes: self.loaded_bytes,
-        };
+        let quota = self.runtime.quota(self.runtime.journal.store.usage());
         let producer_id = producer.map(|producer| producer.id);
         let context = CommitContext { producer_id, time, quota, new_group_bytes: 0 };
         let committed = self.serve().and_then(|()| {
-            let (store, records) = self.journal.store_and_records();
+            let (store, records) = self.runtime.journal.store_and_records();
             store.commit(commit, group, &context, records)
         });
         match committed {
             Ok(committed) => {
                 if committed.renews_session {
-                    self.effects.push_back(OffsetsEffect::RenewSession { request });
+                    self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
                 }
                 let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
                 let answer = OffsetsAnswer::Commit(Ok(committed.refused));
-                self.finish_operation(kind, DeferredResponse { request, answer }, now, time);
+                self.finish_operation(kind, request, answer, now, time);
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Commit(Err(error))),
         }
     }
 
-    /// `WriteTxnMarkers`, for this partition: what the producer has staged counts from now on, or
-    /// never. O(s log n), with s staged offsets.
+    /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
+    /// never. O(s log n), with s pending offsets.
     pub fn end_transaction(
         &mut self,
         request: RequestId,
@@ -251,8 +236,8 @@ impl Offsets {
         if let Err(error) = self.serve() {
             return self.refuse(request, answer.failed(error));
         }
-        self.journal.store.end_transaction(end.producer.id, end.is_committed);
-        self.finish_operation(end.marker(), DeferredResponse { request, answer }, now, time);
+        self.runtime.journal.store.end_transaction(end.producer.id, end.is_committed);
+        self.finish_operation(end.marker(), request, answer, now, time);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
@@ -267,7 +252,8 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched = self.serve().and_then(|()| self.journal.store.fetch(fetch, group, None));
+        let fetched =
+            self.serve().and_then(|()| self.runtime.journal.store.fetch(fetch, group, None));
         self.respond_to_fetch(request, fetch, fetched, now, time);
     }
 
@@ -283,7 +269,7 @@ impl Offsets {
         time: Timestamp,
     ) {
         let fetched =
-            self.serve().and_then(|()| self.journal.store.fetch(fetch, group, Some(image)));
+            self.serve().and_then(|()| self.runtime.journal.store.fetch(fetch, group, Some(image)));
         self.respond_to_fetch(request, fetch, fetched, now, time);
     }
 
@@ -297,18 +283,13 @@ impl Offsets {
     ) {
         let answer = OffsetsAnswer::Fetch(fetched);
         if fetch.require_stable && matches!(answer, OffsetsAnswer::Fetch(Ok(_))) {
-            self.finish_operation(
-                GroupWriteKind::Plain,
-                DeferredResponse { request, answer },
-                now,
-                time,
-            );
+            self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
         } else {
-            self.effects.push_back(OffsetsEffect::Answer { request, answer });
+            self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }
 
-    /// `OffsetDelete`, for partitions by topic and number. O(partitions).
+    /// `OffsetDelete`, for partitions by topic and index. O(partitions).
     pub fn delete(
         &mut self,
         request: RequestId,
@@ -319,17 +300,12 @@ impl Offsets {
         time: Timestamp,
     ) {
         let served = self.serve();
-        let deleted =
-            served.and_then(|()| self.journal.delete_partitions(group_id, partitions, group));
+        let deleted = served
+            .and_then(|()| self.runtime.journal.delete_partitions(group_id, partitions, group));
         match deleted {
             Ok(refused) => {
                 let answer = OffsetsAnswer::Delete(Ok(refused));
-                self.finish_operation(
-                    GroupWriteKind::Plain,
-                    DeferredResponse { request, answer },
-                    now,
-                    time,
-                );
+                self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
             }
             Err(error) => self.refuse(request, OffsetsAnswer::Delete(Err(error))),
         }
@@ -349,12 +325,11 @@ impl Offsets {
         time: Timestamp,
     ) -> bool {
         let view = group.map(|(view, _)| view);
-        match self.serve().and_then(|()| self.journal.store.delete_group(group_id, view)) {
+        match self.serve().and_then(|()| self.runtime.journal.store.delete_group(group_id, view)) {
             Ok(tombstones) => {
                 let answer = OffsetsAnswer::DeleteGroup(Ok(()));
-                let deferred = DeferredResponse { request, answer };
                 self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
-                self.finish_operation(GroupWriteKind::Plain, deferred, now, time);
+                self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
                 true
             }
             Err(error) => {
@@ -364,26 +339,26 @@ impl Offsets {
         }
     }
 
-    /// The groups for which offsets were committed or staged, replicated or not, in no particular
+    /// The groups with committed or pending offsets, replicated or not, in no particular
     /// order. `ListGroups` names those that the host does not have as empty classic groups without
     /// a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
-        self.journal.store.known()
+        self.runtime.journal.store.known()
     }
 
     /// Reports that a group of the host has become empty, or was empty when the host has loaded it.
-    /// If it has no offsets, the next sweep removes it. O(log groups).
+    /// If it has no offsets, the next expiration removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
-        self.journal.store.emptied(group_id.into(), group);
+        self.runtime.journal.store.emptied(group_id.into(), group);
     }
 
-    /// The groups that a sweep has to look at: call [`expire`](Self::expire) for each. Kafka sweeps
-    /// every 10 minutes, and first that long after a load. O(1) if there is none.
+    /// The groups that an expiration has to look at: call [`expire`](Self::expire) for each. Kafka
+    /// expires offsets every 10 minutes, and first that long after a load. O(1) if there is none.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
-        self.journal.store.due_groups(time)
+        self.runtime.journal.store.due_groups(time)
     }
 
-    /// Forgets the offsets of a group that are due, and then the group, if it is not used any more.
+    /// Removes the offsets of a group that are due, and then the group, if it is not used any more.
     /// Returns whether it is gone. O(offsets).
     ///
     /// `own_keys` are the keys of the records of a host's own group, as for
@@ -399,42 +374,39 @@ impl Offsets {
         if self.serve().is_err() {
             return false;
         }
-        if group.is_none() && !self.journal.store.knows(group_id.into()) {
+        if group.is_none() && !self.runtime.journal.store.knows(group_id.into()) {
             // It has gone since it was looked for, or it never came to be.
-            self.journal.store.forget(group_id.into());
-            self.journal.finish(GroupWriteKind::Plain, time);
+            self.runtime.journal.store.forget(group_id.into());
+            self.runtime.journal.finish(GroupWriteKind::Plain, time);
             return false;
         }
         let view = group.map_or(&GroupView::SIMPLE, |(view, _)| view);
-        let tombstones = self.journal.store.expired(group_id.into(), view, time);
+        let tombstones = self.runtime.journal.store.expired(group_id.into(), view, time);
         let is_gone = tombstones.is_last;
         if is_gone {
             self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
         } else {
-            self.journal.delete_offsets(tombstones);
-            self.journal.store.swept(group_id.into(), view);
+            self.runtime.journal.delete_offsets(tombstones);
+            self.runtime.journal.store.after_expiration(group_id.into(), view);
         }
-        self.journal.finish(GroupWriteKind::Plain, time);
+        self.runtime.journal.finish(GroupWriteKind::Plain, time);
         is_gone
     }
 
-    /// Forgets the offsets of topics that were deleted, by name and id. During the load that
+    /// Removes the offsets of topics that were deleted, by name and id. During the load that
     /// happens at its end. O(their offsets).
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
-        match self.status {
-            Status::Loading => {
-                self.deleted_topics
-                    .extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
-            }
-            Status::Ready => self.delete_offsets_of_topics(topics, time),
-            Status::Closed => {}
+        if self.runtime.is_loading() {
+            self.deleted_topics.extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
+        } else if self.serve().is_ok() {
+            self.delete_offsets_of_topics(topics, time);
         }
     }
 
     fn delete_offsets_of_topics(&mut self, topics: &[(&str, TopicId)], time: Timestamp) {
-        let tombstones = self.journal.store.of_deleted(topics, true);
-        self.journal.delete_offsets(tombstones);
-        self.journal.finish(GroupWriteKind::Plain, time);
+        let tombstones = self.runtime.journal.store.of_deleted(topics, true);
+        self.runtime.journal.delete_offsets(tombstones);
+        self.runtime.journal.finish(GroupWriteKind::Plain, time);
     }
 
     fn remove_group(
@@ -443,34 +415,33 @@ impl Offsets {
         own_keys: Option<&[&[u8]]>,
         tombstones: PendingTombstones,
     ) {
-        self.journal.delete_offsets(tombstones);
-        self.journal.store.forget(group_id.into());
-        let records = self.journal.records();
+        self.runtime.journal.delete_offsets(tombstones);
+        self.runtime.journal.store.forget(group_id.into());
         if let Some(own_keys) = own_keys {
             for key in own_keys {
-                records.put_tombstone(|out| out.extend_from_slice(key));
+                self.runtime.journal.records().put_tombstone(|out| out.extend_from_slice(key));
             }
-            self.journal.changed(DeletedGroup(group_id.into()));
+            self.runtime.journal.changed(DeletedGroup(group_id.into()));
         } else {
             // Kafka writes it for groups that were in no record, too.
-            let group = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
-            // An id that no record can hold has no offsets.
-            records.put_record(&group).unwrap_or_default();
+            self.runtime.put_classic_tombstone(group_id);
         }
     }
 
     /// The next effect. Execute them in order. O(1).
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
-        self.effects.pop_front().or_else(|| self.journal.poll_write().map(OffsetsEffect::Append))
+        self.runtime.poll(OffsetsEffect::Append)
     }
 
     /// What became of a write: the offset of its first record, or the code with which the log
     /// refused it, so that nothing of it is or will be in the log. If neither is known,
     /// [close](Self::close) the machine and load the partition again.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
-        if let Some(refusal) = self.journal.appended(write, result) {
+        if let Some(refusal) = self.runtime.journal.appended(write, result) {
             let restored = refusal.undo.into_iter();
-            self.effects.extend(restored.map(|it| OffsetsEffect::RestoreGroup { group_id: it.0 }));
+            self.runtime
+                .effects
+                .extend(restored.map(|it| OffsetsEffect::RestoreGroup { group_id: it.0 }));
         }
         self.complete_deferred();
     }
@@ -482,24 +453,22 @@ impl Offsets {
     /// follower's high watermark passes offsets that hold other records: [close](Self::close)
     /// first.
     pub fn committed(&mut self, offset: i64) {
-        self.journal.committed(offset);
-        if self.replayed_end.is_some_and(|end| end <= offset) {
+        if self.runtime.committed(offset) {
             self.loaded();
         }
-        heap::trim(&mut self.effects);
         self.complete_deferred();
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due. O(1).
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.journal.next_due().map(Due::at)
+        self.runtime.next_deadline()
     }
 
     /// Fails the request that has waited too long for its records to be replicated. They may still
     /// be. Call it until [`next_deadline`](Self::next_deadline) lies ahead.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
-            self.journal.time_out();
+            self.runtime.journal.time_out();
             self.complete_deferred();
         }
     }
@@ -508,37 +477,34 @@ impl Offsets {
     fn finish_operation(
         &mut self,
         kind: GroupWriteKind,
-        deferred: DeferredResponse,
+        request: RequestId,
+        answer: OffsetsAnswer,
         now: Monotonic,
         time: Timestamp,
     ) {
-        // There are no other deadlines to be ordered with.
-        let due = Due::new(now.saturating_add(self.config.commit_timeout_ms.into()), 0);
-        let operation = self.journal.finish(kind, time);
-        self.journal.defer(operation, due, deferred);
+        self.runtime.finish(kind, Some(DeferredResponse { request, answer }), now, time);
         self.complete_deferred();
     }
 
     fn refuse(&mut self, request: RequestId, answer: OffsetsAnswer) {
-        self.journal.abandon();
-        self.effects.push_back(OffsetsEffect::Answer { request, answer });
+        self.runtime.journal.abandon();
+        self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
     }
 
     /// Responds to the requests whose writes have failed or are committed.
     fn complete_deferred(&mut self) {
-        while let Some((DeferredResponse { request, answer }, failure)) = self.journal.poll_failed()
+        while let Some((DeferredResponse { request, answer }, result)) =
+            self.runtime.poll_completed()
         {
-            let answer = answer.failed(failure.into());
-            self.effects.push_back(OffsetsEffect::Answer { request, answer });
-        }
-        while let Some(DeferredResponse { request, answer }) = self.journal.poll_committed() {
-            self.effects.push_back(OffsetsEffect::Answer { request, answer });
+            let answer =
+                if let Err(failure) = result { answer.failed(failure.into()) } else { answer };
+            self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }
 
     /// All that is kept, for tests.
     #[doc(hidden)]
     pub fn inspect(&self) -> InspectOffsets {
-        self.journal.store.inspect()
+        self.runtime.journal.store.inspect()
     }
 }

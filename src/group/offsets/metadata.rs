@@ -30,7 +30,7 @@ impl OffsetMetadata {
     }
 }
 
-/// All details, by number. Those with a topic id alone are shared by all offsets of the topic.
+/// All details, by key. Those with a topic id alone are shared by all offsets of the topic.
 #[derive(Clone, Debug)]
 pub(super) struct MetadataTable {
     slots: Vec<OffsetMetadata>,
@@ -86,7 +86,7 @@ impl MetadataTable {
         self.slots.get(number as usize)
     }
 
-    /// The number of these details, which the caller has to [share](Self::share).
+    /// The key of these details, which the caller has to [share](Self::share).
     #[inline]
     pub(super) fn number(
         &mut self,

@@ -3,7 +3,7 @@
 //! A consumer commits the offset of the next record that it will read, and the next member that
 //! reads the partition goes on from there. The coordinator keeps these offsets in memory and in its
 //! partition of `__consumer_offsets`. It validates commits, and decides what a fetch returns, how
-//! offsets that belong to a transaction become visible, and when an offset is forgotten.
+//! offsets that belong to a transaction become visible, and when an offset is deleted.
 //!
 //! [`GroupCoordinator`](crate::group::GroupCoordinator) has all of it. [`Offsets`] is the same for
 //! a host that has groups of its own: the host passes a [`GroupView`] of the group with each
@@ -15,11 +15,11 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | committed | the group goes on here |
-//! | staged | Kafka's *pending transactional offset*: committed in a transaction that is still open; the partition is *open* until its marker comes |
+//! | pending | a *pending transactional offset*, which [`stage`](Offsets::stage) writes: committed in a transaction that is still open; the partition is *open* until its marker comes |
 //! | marker | the control record that ends a producer's transaction in this partition |
 //! | simple group | a group that exists only because offsets were committed in its name. The host does not keep it |
 //! | retention | how long an offset is kept that its group does not use any more |
-//! | sweep | Kafka's *offset expiration*: the periodic deletion of expired offsets |
+//! | expiration | the periodic deletion of expired offsets |
 //! | replicated | below the high watermark: what a fetch returns, unless it requires stable offsets |
 //!
 //! # Commit and fetch
@@ -114,21 +114,21 @@
 //!
 //! # Invariants
 //!
-//! *Offsets* are those that are committed, staged or open.
+//! *Offsets* are those that are committed, pending or open.
 //!
 //! - GO-1: offsets equal those that a replay of the log gives, at every moment.
 //! - GO-2: so they do if any records are left out that Kafka's cleaner may drop.
 //! - GO-3: a refused request writes nothing and changes nothing.
 //! - GO-4: a refused write leaves no trace.
-//! - GO-5: a partition is open for a producer exactly if the producer has staged an offset there.
-//! - GO-6: after its marker a producer has nothing staged.
+//! - GO-5: a partition is open for a producer exactly if the producer has a pending offset there.
+//! - GO-6: after its marker a producer has nothing pending.
 //! - GO-7: an aborted transaction changes no committed offset.
 //! - GO-8: a committed transaction never replaces an offset whose record is a later one.
 //! - GO-9: committed offsets are ordered as their records are, and no two are of one record.
-//! - GO-10: a tombstone leaves neither a committed nor a staged offset.
-//! - GO-11: a sweep forgets offsets only that are due, not consumed and not open; a second one at
-//!   the same time forgets none.
-//! - GO-12: no sweep removes a group that has an offset, an open partition or a member.
+//! - GO-10: a tombstone leaves neither a committed nor a pending offset.
+//! - GO-11: an expiration deletes offsets only that are due, not consumed and not open; a second one at
+//!   the same time deletes none.
+//! - GO-12: no expiration removes a group that has an offset, an open partition or a member.
 //! - GO-13: a plain fetch returns what was once replicated as a whole; what a stable fetch returns
 //!   is never rolled back.
 //! - GO-14: a stable fetch returns no offset of an open partition.
@@ -152,10 +152,10 @@ mod removal;
 mod request;
 mod store;
 mod usage;
-mod validation;
 mod view;
 
 pub(super) use commit::CommitContext;
+pub use commit::{Permit, may_commit};
 pub use config::OffsetsConfig;
 pub use error::OffsetsError;
 #[doc(hidden)]
@@ -169,7 +169,6 @@ pub use request::{
 pub use store::wins;
 pub(super) use store::{DueCursor, OffsetStore};
 pub use usage::OffsetsStats;
-pub use validation::{Permit, may_commit};
 pub use view::{
     ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView, Topics,
 };

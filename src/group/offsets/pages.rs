@@ -18,7 +18,7 @@ const PAGE_BITS: u32 = 10;
 pub(super) const PAGE_BYTES: usize =
     heap::tree_entry::<(PageKey, Vec<Slot>)>() + heap::allocation(1) + heap::tree_entry::<u32>();
 
-/// A committed or staged offset, or the place of one that is gone.
+/// A committed or pending offset, or the slot of one that is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) offset: i64,
@@ -29,7 +29,7 @@ pub(super) struct Slot {
     /// -1 for none.
     pub(super) leader_epoch: i32,
     pub(super) partition: i32,
-    /// The number of its details.
+    /// The key of its details.
     pub(super) detail: u32,
     /// The last change of this partition.
     pub(super) change: u32,
@@ -59,7 +59,7 @@ impl Slot {
     }
 }
 
-/// A topic by its number, and some of its partitions.
+/// A topic by its key, and some of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PageKey {
     topic: u32,
@@ -87,7 +87,7 @@ const MANY_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 #[derive(Clone, Debug)]
 pub(super) struct Pages(Kind);
 
-/// The place of an offset.
+/// The slot of an offset.
 #[derive(Debug)]
 pub(super) struct Place<'a> {
     /// What is there. One that was not there before is gone.
@@ -211,7 +211,7 @@ impl Pages {
         one.into_iter().chain(many.into_iter().flatten().map(|(_, slots)| slots)).flatten()
     }
 
-    /// All with the numbers of their topics, in order.
+    /// All with the keys of their topics, in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Slot)> {
         let (one, many) = match &self.0 {
             Kind::One(key, slots) => (Some((key, slots)), None),
@@ -252,7 +252,7 @@ pub(super) fn live_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
     page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_gone())
 }
 
-/// The place of a partition in its page, or where it belongs. Without gaps that is its number.
+/// The slot of a partition in its page, or where it belongs. Without gaps that is its index.
 #[inline]
 fn find(slots: &[Slot], partition: i32) -> Result<usize, usize> {
     let guess = (partition & ((1 << PAGE_BITS) - 1)).cast_unsigned() as usize;

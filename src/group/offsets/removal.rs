@@ -11,8 +11,9 @@ use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
 use crate::group::heap::HeapSize;
-use crate::group::journal::Journal;
-use crate::group::write::Records;
+use crate::group::protocol::CONSUMER;
+use crate::group::runtime::Journal;
+use crate::group::runtime::Records;
 use crate::group_record::{GroupRecord, Text, TextTooLong};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
@@ -46,7 +47,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         }
     }
 
-    /// `OffsetDelete`: forgets the offsets of topics that the group does not consume.
+    /// `OffsetDelete`: deletes the offsets of topics that the group does not consume.
     /// O(partitions).
     ///
     /// # Errors
@@ -64,18 +65,18 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             Some(GroupView::Classic(group)) => match group.state {
                 ClassicState::Dead => return Err(OffsetsError::UnknownGroup),
                 ClassicState::Empty => {}
-                _ if group.protocol_type == Some("consumer") => {}
+                _ if group.protocol_type == Some(CONSUMER) => {}
                 state => return Err(OffsetsError::NotEmpty { state: Some(state) }),
             },
             _ => {}
         }
         let mut refused = RefusedPartitions::none(ErrorCode::GroupSubscribedToTopic);
-        let number = self.store.find(group_id.into());
+        let index = self.store.find(group_id.into());
         let mut keys = Vec::new();
-        for (place, &(topic, partition)) in partitions.iter().enumerate() {
+        for (position, &(topic, partition)) in partitions.iter().enumerate() {
             if group.is_some_and(|group| group.subscribes_to(topic)) {
-                refused.places.push(place);
-            } else if let Some(group) = number
+                refused.places.push(position);
+            } else if let Some(group) = index
                 && let Some(topic) = self.store.find_topic(topic.into())
             {
                 keys.push(Key { group, topic, partition });
@@ -88,7 +89,8 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
 }
 
 impl OffsetStore {
-    /// Writes the tombstone of a partition that has an offset, be it staged, and forgets it.
+    /// Writes the tombstone of a partition that has an offset, committed or pending, and deletes
+    /// it.
     fn write_tombstone(&mut self, key: Key, records: &mut Records) -> Result<(), TextTooLong> {
         if self.live(key).is_some() || self.is_open(key) {
             records.put_record(&GroupRecord::OffsetCommit { key: self.named(key), value: None })?;
@@ -124,7 +126,7 @@ impl OffsetStore {
 
     /// All offsets of a group. O(offsets).
     pub(in crate::group) fn all_of(&self, group_id: Text<'_>) -> PendingTombstones {
-        let keys = self.find(group_id).map(|number| self.keys_of(number));
+        let keys = self.find(group_id).map(|index| self.keys_of(index));
         PendingTombstones { keys: keys.unwrap_or_default(), is_last: true }
     }
 
@@ -140,9 +142,9 @@ impl OffsetStore {
         keys
     }
 
-    /// The groups that a sweep of this time has to look at. O(1) if there is none.
+    /// The groups that an expiration of this time has to look at. O(1) if there is none.
     pub(in crate::group) fn due_groups(&self, now: Timestamp) -> impl Iterator<Item = Text<'_>> {
-        self.due(now).map(|number| self.named(Key { group: number, ..Key::FIRST }).group_id)
+        self.due(now).map(|index| self.named(Key { group: index, ..Key::FIRST }).group_id)
     }
 
     /// The offsets of a group that are due: too old, not of a topic that the group consumes, and in
@@ -153,11 +155,11 @@ impl OffsetStore {
         view: &GroupView<'_>,
         now: Timestamp,
     ) -> PendingTombstones {
-        let Some(number) = self.find(group_id) else {
+        let Some(index) = self.find(group_id) else {
             return PendingTombstones { keys: Vec::new(), is_last: view.is_unused() };
         };
-        let is_open = self.open_of(number).next().is_some();
-        let Some(group) = self.groups.get(number).filter(|group| group.offsets > 0) else {
+        let is_open = self.open_of(index).next().is_some();
+        let Some(group) = self.groups.get(index).filter(|group| group.offsets > 0) else {
             return PendingTombstones { keys: Vec::new(), is_last: !is_open && view.is_unused() };
         };
         let base = view.expiry_base();
@@ -168,7 +170,7 @@ impl OffsetStore {
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
         for (topic, slot) in group.pages.iter().filter(|(_, slot)| !slot.is_gone()) {
-            let key = Key { group: number, topic, partition: slot.partition };
+            let key = Key { group: index, topic, partition: slot.partition };
             let expires = self.offset_metadata.get(slot.detail).and_then(|detail| detail.expires);
             let committed = Timestamp::from_millis(slot.commit_time);
             let is_expired = is_due(committed, expires, base, now, self.retention_ms)
@@ -193,15 +195,15 @@ impl OffsetStore {
         PendingTombstones { keys, is_last: is_last && view.is_unused() }
     }
 
-    /// A sweep is through with a group, which stays.
-    pub(in crate::group) fn swept(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
-        if let Some(number) = self.find(group_id) {
-            self.reschedule_expiration(number);
+    /// An expiration is through with a group, which stays.
+    pub(in crate::group) fn after_expiration(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
+        if let Some(index) = self.find(group_id) {
+            self.reschedule_expiration(index);
         }
         self.emptied(group_id, view);
     }
 
-    /// Has sweeps look at a group that may have become empty. O(log groups).
+    /// Has expirations look at a group that may have become empty. O(log groups).
     pub(in crate::group) fn emptied(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
         let is_empty = match view {
             GroupView::Classic(group) => group.state == ClassicState::Empty,
@@ -219,18 +221,18 @@ impl OffsetStore {
 
     /// The group is gone, with all its offsets.
     pub(in crate::group) fn forget(&mut self, group_id: Text<'_>) {
-        if let Some(number) = self.find(group_id) {
-            self.set_known(number, false);
-            self.reschedule_expiration(number);
+        if let Some(index) = self.find(group_id) {
+            self.set_known(index, false);
+            self.reschedule_expiration(index);
         }
     }
 
     /// The offsets of topics that were deleted, in all groups. O(those offsets × log).
     /// `or_unknown_id` includes offsets without a topic id, by the name alone.
     ///
-    /// Deviation: Kafka also forgets what was committed for a new topic of the name, if a
-    /// transaction has staged an offset of the old one. It writes a tombstone for the committed
-    /// offset and one for each staged one, where one is enough.
+    /// Deviation: Kafka also deletes what was committed for a new topic of the name, if a
+    /// transaction has a pending offset of the old one. It writes a tombstone for the committed
+    /// offset and one for each pending one, where one is enough.
     pub(in crate::group) fn of_deleted(
         &self,
         topics: &[(&str, TopicId)],
@@ -248,9 +250,9 @@ impl OffsetStore {
         keys.sort_unstable_by_key(|&key| (key.group, Reverse(key)));
         keys.dedup();
         keys.retain(|key| {
-            let staged = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
+            let pending = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
                 .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
-            let mut ids = self.live(*key).into_iter().chain(staged).map(|slot| {
+            let mut ids = self.live(*key).into_iter().chain(pending).map(|slot| {
                 self.offset_metadata
                     .get(slot.detail)
                     .map(|detail| detail.topic_id)

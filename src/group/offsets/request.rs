@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::error::OffsetsError;
 use crate::error_code::ErrorCode;
-use crate::group::write::GroupWriteKind;
+use crate::group::runtime::GroupWriteKind;
 use crate::topic::TopicId;
 
 /// The member that commits, as the request identifies it.
@@ -38,7 +38,7 @@ pub struct CommitOffsets<'a> {
     pub offsets: &'a [OffsetToCommit<'a>],
 }
 
-/// Whose transaction an offset is staged in.
+/// Whose transaction an offset is pending in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "what names a producer")]
 pub struct Producer {
@@ -88,7 +88,7 @@ pub struct OffsetToCommit<'a> {
     pub topic: &'a str,
     /// The topic's id; zero if it is not known.
     pub topic_id: TopicId,
-    /// The partition's number.
+    /// The partition's index.
     pub partition: i32,
     /// The offset of the next record to read.
     pub offset: i64,
@@ -123,9 +123,9 @@ pub struct OffsetToFetch<'a> {
     /// The topic's name.
     pub topic: &'a str,
     /// The id that the topic has now, whether the request names it or not: an offset of a deleted
-    /// topic of the same name is not answered. Zero if it is not known.
+    /// topic of the same name is not returned. Zero if it is not known.
     pub topic_id: TopicId,
-    /// The partition's number.
+    /// The partition's index.
     pub partition: i32,
 }
 
@@ -135,7 +135,7 @@ pub struct OffsetToFetch<'a> {
 pub enum FetchedOffset {
     /// None is committed: offset -1, without an error.
     None,
-    /// A transaction has staged one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client asks
+    /// A transaction has a pending one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client asks
     /// again.
     Unstable,
     /// The group goes on here.
@@ -230,7 +230,7 @@ impl OffsetsAnswer {
     }
 }
 
-/// Whether two strings of a request are equal. Names of topics mostly are the same text.
+/// Whether two strings of a request are equal. Names of topics mostly are the same string.
 #[inline]
 pub(super) fn is_same(text: &str, other: &str) -> bool {
     core::ptr::eq(text, other) || text == other

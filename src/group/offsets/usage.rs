@@ -5,8 +5,8 @@ use super::pages::{PAGE_BYTES, Slot};
 use super::request::{CommitOffsets, OffsetToCommit, is_same};
 use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
 use crate::group::heap::HeapSize;
-use crate::group::journal::Journal;
-use crate::group::limits::{GroupLimit, Quota, Usage};
+use crate::group::runtime::Journal;
+use crate::group::runtime::{GroupLimit, Quota, Usage};
 
 /// How many offsets a partition has, committed to the log or not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,8 @@
 use core::fmt;
 
 use super::request::OffsetToCommit;
+use crate::group::protocol::CONSUMER;
 use crate::time::Timestamp;
-
-/// The protocol type of groups of consumers.
-const CONSUMER: &str = "consumer";
 
 /// A group at this moment, with the member that a request names. Nothing of it is kept.
 #[derive(Clone, Copy, Debug)]
@@ -162,7 +160,7 @@ impl GroupView<'_> {
     /// Whether the group consumes a topic, as far as is known.
     ///
     /// Deviation: Kafka takes a consumer group for one that does not consume what a regular
-    /// expression is still to match, and forgets offsets that the group goes on from.
+    /// regex is still to match, and deletes offsets that the group goes on from.
     pub(super) fn subscribes_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(ClassicView { topics: Topics::Unknown, protocol_type, .. }) => {

@@ -9,6 +9,7 @@ use thiserror::Error;
 /// A voter's response to a `Vote` request. Kafka: `EpochElection.VoterState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
+#[doc(alias = "VoterState")]
 pub enum VoterAnswer {
     /// No response yet.
     Unrecorded,

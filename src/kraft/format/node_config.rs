@@ -60,6 +60,7 @@ impl NodeConfig {
     ///
     /// # Errors
     /// [`NodeConfigError`], the first that applies in the order of its variants.
+    #[doc(alias = "validate")]
     pub fn check(&self) -> Result<(), NodeConfigError> {
         let roles = self.roles.ok_or(NodeConfigError::NoRoles)?;
         if self.voters.is_empty() && self.bootstrap_servers.is_empty() {

@@ -1,10 +1,9 @@
 //! The voters and `kraft.version` according to a log's control records, committed or not.
 
-#[cfg(feature = "std")]
 use super::batch::MetadataBatch;
-#[cfg(feature = "std")]
-use super::control_record::{ControlMessage, InvalidControlRecord};
-use super::control_record::{ControlRecord, LeaderChange, SnapshotHeader};
+use super::control_record::{
+    ControlMessage, ControlRecord, InvalidControlRecord, LeaderChange, SnapshotHeader,
+};
 use super::history::{HistoryError, LogHistory, VoterHistory};
 use crate::kraft::voters::{KRaftVersion, ReplicaKey, VoterNode, VoterSet};
 use crate::leader_epoch::OffsetAndEpoch;
@@ -176,7 +175,6 @@ impl ControlLog {
     ///
     /// # Errors
     /// [`ControlLogError`]; nothing changes then.
-    #[cfg(feature = "std")]
     pub fn on_batch(&mut self, batch: &MetadataBatch<'_>) -> Result<(), ControlLogError> {
         let Some(messages) = &batch.control_records else {
             return self.on_data(batch.base_offset, batch.last_offset);
@@ -412,7 +410,6 @@ pub enum ControlLogError {
     #[error(transparent)]
     History(#[from] HistoryError),
     /// A record is invalid.
-    #[cfg(feature = "std")]
     #[error(transparent)]
     Record(#[from] InvalidControlRecord),
 }

@@ -5,11 +5,10 @@
 //! | [`LogIndex`] | where the log starts and ends, its epochs, its snapshots, what is committed |
 //! | [`ControlLog`] | the voters and the level of `kraft.version` along the log |
 //! | [`ControlRecord`] | one control record |
-//! | `encode_log_batch`, `MetadataBatches` | the bytes of batches, equal to Kafka's (feature `std`) |
-//! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | the bytes of snapshots (feature `std`) |
+//! | `encode_log_batch`, `MetadataBatches` | the bytes of batches, equal to Kafka's |
+//! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | the bytes of snapshots |
 //! | [`ControlMessage`], [`VotersRecord`] and others | control records as decoded, valid or not |
 
-#[cfg(feature = "std")]
 mod batch;
 mod control_log;
 mod control_message;
@@ -17,12 +16,10 @@ mod control_record;
 mod history;
 mod log_index;
 mod record_error;
-#[cfg(feature = "std")]
 mod snapshot;
 mod voters_record;
 
 pub use crate::leader_epoch::OffsetAndEpoch;
-#[cfg(feature = "std")]
 pub use batch::{
     BatchError, ControlBatch, MetadataBatch, MetadataBatches, encode_control_batch,
     encode_data_batch, encode_log_batch,
@@ -40,7 +37,6 @@ pub use control_record::{
 pub use history::{HistoryError, LogHistory, VoterHistory};
 pub use log_index::{BelowHighWatermark, LogIndex, LogPosition};
 pub use record_error::{EncodeError, RecordError};
-#[cfg(feature = "std")]
 pub use snapshot::{
     MetadataSnapshotError, SnapshotReader, encode_snapshot_footer, encode_snapshot_header,
 };

@@ -101,6 +101,7 @@ impl Replica {
         }
         let state = self.quorum.state();
         tracing::debug!(state = ?state.kind(), epoch = state.epoch(), leader = ?state.leader_id(), "transition");
+        self.report_transition(&entered.left);
         if let EpochState::Leader(leader) = &entered.left {
             self.end_leadership(leader, context.now);
         }

@@ -56,6 +56,10 @@ impl DelayedFetches {
     /// The maximum number of delayed fetches. Every replica has one.
     const MAX: usize = 10_000;
 
+    pub(super) fn len(&self) -> usize {
+        self.fetches.len()
+    }
+
     /// Delays a fetch. If there are too many, returns the one with the latest deadline, so that
     /// peers which would wait for days cannot displace the fetches of replicas, which wait for half
     /// a second.

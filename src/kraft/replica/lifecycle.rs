@@ -3,6 +3,7 @@
 use super::leader::DelayedFetches;
 use super::listener::ListenerContext;
 use super::peers::Connections;
+use super::stats::Counters;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::config::ReplicaConfig;
@@ -136,6 +137,7 @@ impl Replica {
             wake: Some(now),
             effects: VecDeque::from([ReplicaEffect::Persist(started.persist)]),
             fatal: None,
+            counters: Counters::default(),
         };
         replica.run(now, random, |replica, context: &mut Context<'_>| {
             let is_idle = matches!(

@@ -20,7 +20,10 @@ mod listener;
 
 mod voter_changes;
 
+mod stats;
+
 pub use lifecycle::{ResignError, StartReplicaError, Storage};
+pub use stats::ReplicaStats;
 pub use writes::ReplicaAppendError;
 
 use crate::kraft::config::ReplicaConfig;
@@ -36,6 +39,7 @@ use lifecycle::Shutdown;
 use listener::ListenerContext;
 use peers::Connections;
 use snapshots::Download;
+use stats::Counters;
 use thiserror::Error;
 use voter_changes::Leading;
 
@@ -102,8 +106,7 @@ struct Context<'a> {
 /// is a host with sockets and files. With the feature `wire`, `wire::kraft` converts the messages
 /// from and to bytes.
 ///
-#[cfg_attr(feature = "std", doc = "```")]
-#[cfg_attr(not(feature = "std"), doc = "```text")]
+/// ```
 /// use kafka_coordination::kraft::format::DynamicVoters;
 /// use kafka_coordination::kraft::log::{
 ///     ControlLog, ControlRecord, LogIndex, OffsetAndEpoch, SnapshotReader,
@@ -266,6 +269,7 @@ pub struct Replica {
     wake: Option<Monotonic>,
     effects: VecDeque<ReplicaEffect>,
     fatal: Option<Fatal>,
+    counters: Counters,
 }
 
 impl Replica {

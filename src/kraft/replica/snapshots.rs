@@ -165,9 +165,12 @@ impl Replica {
             }
             let end_offset = replica.log.end_offset();
             replica.flushed = end_offset;
+            let voters = replica.control.voters().clone();
             if replica.control.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
+            tracing::info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
+            replica.report_voters(&voters);
             replica.log_replaced(context);
             replica.commit_as_follower(end_offset)
         });

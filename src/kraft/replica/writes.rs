@@ -293,8 +293,11 @@ impl Replica {
             BatchContent::Control(records)
             | BatchContent::Encoded { control: Some(records), .. } => {
                 let count = batch.last_offset.saturating_sub(batch.base_offset).saturating_add(1);
-                i64::try_from(records.len()) == Ok(count)
-                    && self.control.on_control_batch(batch.base_offset, records).is_ok()
+                let voters = self.control.voters().clone();
+                let recorded = i64::try_from(records.len()) == Ok(count)
+                    && self.control.on_control_batch(batch.base_offset, records).is_ok();
+                self.report_voters(&voters);
+                recorded
             }
             BatchContent::Records(_) | BatchContent::Encoded { control: None, .. } => {
                 self.control.on_data(batch.base_offset, batch.last_offset).is_ok()
@@ -343,12 +346,15 @@ impl Replica {
     /// less.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
+            let (from, voters) = (replica.log.end_offset(), replica.control.voters().clone());
             if let Err(below) = replica.log.truncate_to(end_offset) {
                 let (offset, high_watermark) = (below.offset, below.high_watermark);
                 return Err(Fatal::Diverged { offset, high_watermark });
             }
             // Voters of the truncated part do not vote any more: the role may have changed.
             replica.control.truncate_to(end_offset);
+            replica.report_truncation(from);
+            replica.report_voters(&voters);
             replica.flushed = replica.flushed.min(end_offset);
             replica.log_replaced(context);
             Ok(())

@@ -7,6 +7,7 @@ use super::decision::{
 use super::error::{ChangeError, UpgradeError};
 use super::pending::{Changes, EffectSink, View};
 use crate::error_code::ErrorCode;
+use crate::kraft::config::{ReplicaConfigError, at_least};
 use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
 use crate::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
@@ -52,6 +53,14 @@ impl ChangeConfig {
     pub fn with_lag_max(mut self, records: u64) -> Self {
         self.lag_max = records;
         self
+    }
+
+    /// Checks that a change has time to complete. Call it at startup.
+    ///
+    /// # Errors
+    /// [`ReplicaConfigError::OutOfRange`] for a request timeout of 0.
+    pub fn validate(&self) -> Result<(), ReplicaConfigError> {
+        at_least("request_timeout_ms", self.request_timeout_ms.into(), 1)
     }
 }
 

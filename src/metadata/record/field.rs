@@ -1,8 +1,8 @@
 //! The types of fields, in Kafka's flexible encoding.
 
 use crate::codec::{
-    Element, Encoding, List, Malformed, Reader, SHORT_TEXT_MAX, Text, TextTooLong,
-    check_short_text, put_compact_bytes, put_compact_count,
+    Element, Encoding, List, Malformed, Reader, SHORT_STRING_MAX, Text, TextTooLong,
+    check_short_string, put_compact_bytes, put_compact_count,
 };
 use crate::log_directory::LogDirectoryId;
 use crate::topic::TopicId;
@@ -87,7 +87,7 @@ impl<'a> Field<'a> for &'a [u8] {
 impl<'a> Field<'a> for Option<Text<'a>> {
     fn decode(reader: &mut Reader<'a>, field: &'static str) -> Result<Self, Malformed> {
         match reader.compact_bytes(field)? {
-            Some(bytes) if bytes.len() > SHORT_TEXT_MAX => {
+            Some(bytes) if bytes.len() > SHORT_STRING_MAX => {
                 Err(Malformed::Length { field, length: bytes.len().try_into().unwrap_or(i64::MAX) })
             }
             bytes => Ok(bytes.map(Text::from)),
@@ -97,7 +97,7 @@ impl<'a> Field<'a> for Option<Text<'a>> {
     fn encode(&self, name: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let string = self.map(Text::to_str_lossy);
         let bytes = string.as_deref().map(str::as_bytes);
-        check_short_text(bytes.unwrap_or_default(), name)?;
+        check_short_string(bytes.unwrap_or_default(), name)?;
         put_compact_bytes(bytes, out);
         Ok(())
     }

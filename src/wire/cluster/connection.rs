@@ -4,7 +4,7 @@ use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
 use crate::wire::encode::malformed;
 use crate::wire::transaction::{allocate_producer_ids, allocated_producer_ids};
-use crate::wire::{Preamble, WireError, guard, text};
+use crate::wire::{Preamble, WireError, encode_request, guard, text};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt;
@@ -12,7 +12,7 @@ use core::ops::RangeInclusive;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
     AllocateProducerIdsRequest, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest,
-    CreateTopicsResponse, RequestHeader, ResponseHeader,
+    CreateTopicsResponse, RequestHeader, RequestKind, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request, StrBytes};
 
@@ -116,8 +116,21 @@ impl ControllerConnection {
         })
     }
 
-    /// The latest of `ours` that the controller supports.
-    pub(super) fn version<R: Request>(&self, ours: RangeInclusive<i16>) -> Result<i16, WireError> {
+    /// A request of any other API whose response [`decode_response`](crate::wire::decode_response)
+    /// takes, at a [`version`](Self::version) that the peer supports. The peer may be another
+    /// broker, as for `Fetch`, `AddPartitionsToTxn` and `WriteTxnMarkers`.
+    pub fn request<R: Request + Into<RequestKind>>(
+        &mut self,
+        version: i16,
+        body: R,
+    ) -> Result<Call<R::Response>, WireError> {
+        let mut bytes = BytesMut::new();
+        encode_request(&self.next_header::<R>(version), &body.into(), &mut bytes)?;
+        Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode: decode::<R> })
+    }
+
+    /// The latest of `ours` that the peer supports for this request.
+    pub fn version<R: Request>(&self, ours: RangeInclusive<i16>) -> Result<i16, WireError> {
         let (api_key, version) = (R::KEY, *ours.end());
         self.common_versions(api_key, ours).map(|common| *common.end()).ok_or_else(|| {
             let api = self.apis.iter().find(|api| api.api_key == api_key);
@@ -126,18 +139,22 @@ impl ControllerConnection {
         })
     }
 
+    fn next_header<R: Request>(&mut self, version: i16) -> RequestHeader {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation_id)
+            .with_client_id(Some(self.client_id.clone()))
+    }
+
     pub(super) fn call<R: Request, T>(
         &mut self,
         version: i16,
         body: &R,
         decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
     ) -> Result<Call<T>, WireError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(self.client_id.clone()));
+        let header = self.next_header::<R>(version);
         let mut bytes = BytesMut::new();
         header
             .encode(&mut bytes, R::header_version(version))

@@ -2,7 +2,7 @@
 
 use super::connection::{Call, ControllerConnection, decode};
 use super::result;
-use crate::codec::put_compact_text;
+use crate::codec::put_compact_string;
 use crate::error_code::ErrorCode;
 use crate::metadata::CoordinatorType;
 use crate::wire::{WireError, text};
@@ -59,8 +59,8 @@ impl Principal<'_> {
     /// The bytes that Kafka's default principal builder reads.
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::from(0_i16.to_be_bytes());
-        put_compact_text(Some(self.principal_type), &mut bytes);
-        put_compact_text(Some(self.name), &mut bytes);
+        put_compact_string(Some(self.principal_type), &mut bytes);
+        put_compact_string(Some(self.name), &mut bytes);
         bytes.extend([u8::from(self.is_token_authenticated), 0]);
         bytes.into()
     }

@@ -7,7 +7,8 @@ use crate::metadata::{
     PartitionRegistration, SupportedFeature, TopicView,
 };
 use crate::sort::sort;
-use crate::topic::{TopicId, TopicName};
+use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
+use crate::wire::dispatch::coordinators_response;
 use crate::wire::text;
 use alloc::vec::Vec;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -15,7 +16,6 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -288,30 +288,10 @@ impl<'a> ClusterView<'a> {
             2 if version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
             _ => Err(ErrorCode::InvalidRequest),
         };
-        let find = |key: &str| {
-            let node = kind.and_then(|kind| {
-                let node = self.view.coordinator(kind, key, &self.coordinator_partitions);
-                node.ok_or(ErrorCode::CoordinatorNotAvailable)
-            });
-            let (error, id, host, port) = match node {
-                Ok(node) => (ErrorCode::None, node.id, node.host, node.port.into()),
-                Err(error) => (error, -1, "", -1),
-            };
-            let coordinator = Coordinator::default().with_error_code(error.code());
-            coordinator.with_node_id(id.into()).with_host(text(host)).with_port(port)
-        };
-        let response = FindCoordinatorResponse::default();
-        let response = if version < 4 {
-            let Coordinator { error_code, node_id, host, port, .. } = find(&request.key);
-            response
-                .with_error_code(error_code)
-                .with_node_id(node_id)
-                .with_host(host)
-                .with_port(port)
-        } else {
-            let keys = request.coordinator_keys.iter();
-            response.with_coordinators(keys.map(|key| find(key).with_key(key.clone())).collect())
-        };
+        let response = coordinators_response(request, version, |key| {
+            let node = self.view.coordinator(kind?, key, &self.coordinator_partitions);
+            node.map(|it| (it.id, it.host, it.port)).ok_or(ErrorCode::CoordinatorNotAvailable)
+        });
         let has_keys = version < 4 || !request.coordinator_keys.is_empty();
         let is_missing =
             |&kind: &_| self.coordinator_partitions.get(self.view.image(), kind).is_none();
@@ -358,15 +338,6 @@ fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 
 fn broker_ids(ids: impl Iterator<Item = i32>) -> Vec<BrokerId> {
     ids.map(BrokerId).collect()
-}
-
-fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
-}
-
-fn is_valid_name(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=249).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_legal)
 }
 
 fn missing_topic_error(name: &str) -> ErrorCode {

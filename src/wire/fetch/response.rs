@@ -146,6 +146,7 @@ pub fn response_head(response: &FetchResponse, version: i16) -> ResponseHead {
 
 /// The topics of a response, for
 /// [`FetcherSession::handle_response`](crate::fetch::FetcherSession::handle_response).
+#[doc(alias = "response_topics")]
 pub fn answered_topics(
     response: &FetchResponse,
 ) -> impl Iterator<Item = AnsweredTopic<'_, impl Iterator<Item = i32>>> {

@@ -91,7 +91,7 @@ pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupRespon
 }
 
 /// The response to a `JoinGroup` request that does not reach the coordinator.
-pub(super) fn refused_join(error: ErrorCode, version: i16) -> JoinGroupResponse {
+pub(in crate::wire) fn refused_join(error: ErrorCode, version: i16) -> JoinGroupResponse {
     let response = JoinGroupResponse::default().with_error_code(error.code());
     response.with_protocol_name(no_protocol(version))
 }

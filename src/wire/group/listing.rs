@@ -16,6 +16,8 @@ use crate::error_code::ErrorCode;
 use crate::group::{
     ClassicGroupError, ClassicGroupView, DeleteGroupError, GroupFilter, ListedGroup,
 };
+use crate::topology::DELETE_FAILED;
+use crate::wire::fields::ErrorMessageField as _;
 
 /// The first version of `DescribeGroups` in which it is an error that there is no such group.
 const NOT_FOUND: i16 = 6;
@@ -126,14 +128,17 @@ pub fn listed_group(group: ListedGroup<'_>) -> Listed {
 }
 
 /// The part of a `DeleteGroups` response about the groups of one coordinator, from its
-/// [response](crate::group::GroupAnswer::Delete).
+/// [response](crate::group::GroupAnswer::Delete). Clients below version 3 do not know
+/// `GROUP_DELETION_FAILED`, which only a host with a plugin for topology descriptions returns.
 pub fn deleted_groups(
     results: Vec<(Box<str>, Result<(), DeleteGroupError>)>,
 ) -> impl Iterator<Item = DeletableGroupResult> {
     results.into_iter().map(|(group_id, result)| {
         let error = result.err().map_or(ErrorCode::None, |error| error.code());
+        let message = (error == ErrorCode::GroupDeletionFailed).then(|| text(DELETE_FAILED));
         DeletableGroupResult::default()
             .with_group_id(text(&group_id).into())
             .with_error_code(error.code())
+            .with_error_message(message)
     })
 }

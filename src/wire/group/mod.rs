@@ -1,5 +1,7 @@
 //! The messages of groups, for [`crate::group::GroupCoordinator`].
 //!
+//! On the [`broker`](crate::broker) layer, [`dispatch`](super::dispatch) makes these calls.
+//!
 //! | API | versions | request | response |
 //! | --- | --- | --- | --- |
 //! | `JoinGroup` | 0 to 9 | [`with_join_group`] | [`join_group_response`] |
@@ -135,6 +137,7 @@ mod listing;
 mod refused;
 mod requested_topics;
 
+pub(super) use classic::refused_join;
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,
     sync_group_response, with_join_group, with_leave_group, with_sync_group,

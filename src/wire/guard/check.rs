@@ -89,7 +89,7 @@ impl Check<'_, '_> {
         self.kind(field.name, &field.kind, field.is_nullable(self.layout.version))
     }
 
-    /// Recursion ends with the schema, which is a constant of four levels at most.
+    /// Recursion ends with the schema, which is a constant of a few levels.
     fn kind(
         &mut self,
         name: &'static str,

@@ -98,6 +98,19 @@ pub(super) fn check_request(
     check_parts(bytes, message.request_header(version), message.body(version))
 }
 
+/// As [`check_request`], for streams groups. The body is always written again before it is decoded,
+/// which replaces what is not UTF-8 as Java does.
+pub(super) fn check_streams_request(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<Checked, WireError> {
+    let message = at_version(messages::streams::REQUESTS, api_key, version)?;
+    let mut checked = check_parts(bytes, message.request_header(version), message.body(version))?;
+    checked.body.is_plain = false;
+    Ok(checked)
+}
+
 /// As [`check_request`], of a response.
 pub(super) fn check_response(
     bytes: &[u8],

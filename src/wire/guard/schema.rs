@@ -1,6 +1,7 @@
 //! What a message looks like at each of its versions.
 
 use crate::wire::fields::Kept;
+use crate::wire::streams::StreamsApi;
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Message as _, Request, VersionRange};
@@ -31,6 +32,12 @@ pub(super) const fn request<R: Request>() -> Message {
 /// As [`request`], for the response to it.
 pub(super) const fn response<R: Request>() -> Message {
     Message::empty(R::KEY, R::Response::VERSIONS)
+}
+
+/// As [`request`], of a message that the crate reads itself.
+pub(super) const fn untyped(api: StreamsApi) -> Message {
+    let versions = api.versions();
+    Message::empty(api as i16, VersionRange { min: *versions.start(), max: *versions.end() })
 }
 
 impl Message {

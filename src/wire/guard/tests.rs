@@ -242,7 +242,7 @@ fn the_smallest_elements_decode_within_the_bound() {
 }
 
 #[test]
-fn counts_that_lie_are_refused_without_allocating() {
+fn false_counts_are_refused_without_allocating() {
     for_each_message(|side, message, version| {
         for number in 0..arrays(message.fields) {
             let honest = Sparse::message(side, message, version, Some((number, Fill::Elements(1))));

@@ -11,7 +11,7 @@
 //! | `EndTxn` | 0 to 5 | [`end_transaction`] | [`end_transaction_response`] |
 //! | `DescribeTransactions` | 0 | its list of ids | [`transaction_state`], for each id |
 //! | `ListTransactions` | 0 to 2 | [`ListFilters`] | [`ListFilters::response`] |
-//! | `AddPartitionsToTxn`, from a partition's leader | 4 and 5 | [`add_partitions_request`] | [`add_partitions_results`] |
+//! | `AddPartitionsToTxn`, from a partition's leader | 4 and 5 | [`AdmissionBatch`], or [`add_partitions_request`] | [`AdmissionBatch::results`], or [`add_partitions_results`] |
 //! | `WriteTxnMarkers`, from a coordinator | 1 and 2 | [`MarkerBatch`] | [`MarkerBatch::outcomes`] |
 //! | `WriteTxnMarkers`, at a partition's leader | 1 and 2 | [`markers()`] | [`markers_response`] |
 //! | `AllocateProducerIds` | 0 | [`allocate_producer_ids`] | [`allocated_producer_ids`] |
@@ -79,11 +79,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod admissions;
 mod client;
 mod listing;
 mod markers;
 mod partitions;
 
+pub use admissions::AdmissionBatch;
 pub use client::{
     add_offsets_response, allocate_producer_ids, allocate_producer_ids_response,
     allocated_producer_ids, end_transaction, end_transaction_response, init_producer_id,
@@ -91,6 +93,7 @@ pub use client::{
 };
 pub use listing::{ListFilters, transaction_state};
 pub use markers::{MarkerBatch, markers, markers_response};
+pub(super) use partitions::BATCHED;
 pub use partitions::{
     AddPartitionsReply, AddedPartitions, add_partitions_request, add_partitions_results,
     added_partitions,

@@ -19,7 +19,7 @@ use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
 /// The first version that brokers send, with many transactions.
-const BATCHED: i16 = 4;
+pub(in crate::wire) const BATCHED: i16 = 4;
 
 /// The topics that clients may not add to a transaction.
 const INTERNAL_TOPICS: [&str; 3] =

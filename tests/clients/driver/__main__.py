@@ -1,4 +1,4 @@
-"""Installs the clients, takes them through the scenarios, and says what held."""
+"""Installs the clients, runs the scenarios, and reports the results."""
 
 import argparse
 import os
@@ -16,7 +16,9 @@ import pattern
 import rolling
 import scenarios
 import streams
+import streams_groups
 import tools
+import transform
 from broker import Broker, Elsewhere
 from client import Failed
 from kafka import KafkaNode
@@ -28,8 +30,8 @@ from stage import Stage
 
 # The whole run, installation included, is over by then.
 RUN_SECONDS = 1800
-LOGS = WORK / "logs"
-# What a scenario has the example broker do: lose answers to produce requests, have groups assign at once.
+LOGS, DATA = WORK / "logs", WORK / "data"
+# Flags of the example broker: drop Produce responses, and assign groups without delay.
 LOSSES = "--drop-responses=0.05"
 PROMPT = "--heartbeat=500", "--rebalance-delay=0"
 
@@ -54,7 +56,7 @@ def main():
         return Broker(program, log, *switches)
 
     def play(name, steps, *cast, switches=(), start=example):
-        """Takes the steps with a broker of their own; what breaks them off is one failure of the scenario."""
+        """Runs the steps with a broker of their own. An exception is one failure of the scenario."""
         if not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
@@ -91,13 +93,16 @@ def main():
         if JAVA in kinds:
             play("killed", killed.killed, kinds, switches=(*stored(), *PROMPT))
             play("streams", streams.streams, switches=(*stored(), *PROMPT))
+            play("streams-group", streams_groups.group, switches=(*stored(), *streams_groups.PROMPT))
+    if JAVA in kinds and is_example:
+        play("streams-barrier", streams_groups.barrier, DATA, switches=(*stored(), *streams_groups.PROMPT))
     if is_example:
         play("command-line", command_line.command_line, program, switches=(*stored(), "--topic=demo:3"))
     if kinds and is_example:
         for code in (71, 70):
             play(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])
         play("idempotent", exactly_once.idempotent, kinds, options.records, switches=(*stored(), LOSSES))
-    # They create topics when somebody asks for them, which franz-go leaves to the application.
+    # They auto-create topics, which franz-go leaves to the application.
     guests = [kind for kind in kinds if kind != FRANZ_GO]
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
         if guests and is_example:
@@ -106,6 +111,14 @@ def main():
                 return hosts.Host(build(name), log, *directory)
 
             play(f"host-{name}", hosts.exactly_once, guests, bool(directory), start=host)
+    if transformers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]:
+        play("transform", transform.transform, transformers, switches=PROMPT)
+        if is_example:
+
+            def one_file(log):
+                return hosts.Host(build("exactly_once"), log)
+
+            play("host-exactly-once", transform.transform, transformers, start=one_file)
     report.close(options.outcomes)
     return 1 if report.failed else 0
 
@@ -133,9 +146,8 @@ def arguments():
 
 def stored():
     """Has a broker keep its data, in small files and an empty directory."""
-    directory = WORK / "data"
-    shutil.rmtree(directory, ignore_errors=True)
-    return f"--data-dir={directory}", "--segment-bytes=262144"
+    shutil.rmtree(DATA, ignore_errors=True)
+    return f"--data-dir={DATA}", "--segment-bytes=262144"
 
 
 def installed(report, names):

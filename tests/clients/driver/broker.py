@@ -17,14 +17,22 @@ class Broker:
         self.address = "127.0.0.1:0"
         self.start()
 
-    def start(self):
-        """Starts the broker, again where it was before."""
-        self.process = Process("the broker", [*self._command, "--listen", self.address], self._log)
+    def start(self, *switches):
+        """Starts the broker, on the same port as before. These switches count for this run only."""
+        self.process = Process("the broker", [*self._command, *switches, "--listen", self.address], self._log)
         self.address = self._await(r"127\.0\.0\.1:\d+")[0]
 
     def crash(self):
         """Kills the broker (SIGKILL)."""
         self.process.kill()
+
+    def await_log(self, text, count, seconds):
+        """Waits until the log of all its runs has the text so many times."""
+        deadline = time.monotonic() + seconds
+        while self._log.read_text(errors="replace").count(text) < count:
+            if time.monotonic() > deadline:
+                raise Died(f"the broker did not log {text!r}; {self.process.last_words()}")
+            time.sleep(0.05)
 
     def stats(self):
         """The counters as they are now."""
@@ -57,7 +65,7 @@ def flat(counters):
 
 
 class Elsewhere:
-    """A broker that somebody else started, Apache Kafka itself for example. It has no counters to look at."""
+    """An external broker, Apache Kafka itself for example. It has no counters."""
 
     def __init__(self, address):
         self.address = address

@@ -13,7 +13,7 @@ COMMAND_SECONDS = 120
 
 
 class Failed(Exception):
-    """A client could not do what it was told."""
+    """A client command failed."""
 
 
 class Client:
@@ -23,7 +23,7 @@ class Client:
         self._begun = None
 
     def do(self, *words):
-        """Has the client obey a command; the records, or whatever else it was to name, that it printed on the way."""
+        """Runs a command. Returns the records or other lines that the client printed."""
         self.begin(*words)
         return self.finish()
 

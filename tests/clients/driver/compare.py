@@ -10,7 +10,7 @@ import sys
 from kinds import HERE, WORK
 
 KAFKA, EXAMPLE = "Apache Kafka", "the example broker"
-# Has those differences that are there for a reason.
+# Lists the intended differences.
 KNOWN = HERE.parents[1] / "docs" / "broker.md"
 
 
@@ -18,7 +18,7 @@ def main():
     arguments = sys.argv[1:]
     WORK.mkdir(exist_ok=True)
     kafka = outcomes(KAFKA, "--kafka", *arguments)
-    # What only the example broker can be taken through is left out.
+    # Scenarios that need the example broker are left out.
     scenarios = ["--only", ",".join(kafka)] if kafka else []
     example = outcomes(EXAMPLE, *arguments, *scenarios)
     known = KNOWN.read_text() if KNOWN.exists() else ""
@@ -32,7 +32,7 @@ def main():
 
 
 def outcomes(name, *arguments):
-    """How each check of each scenario came out: empty where it held."""
+    """The result of each check of each scenario: empty if it passed."""
     path = WORK / f"{name.split()[-1].lower()}.json"
     path.unlink(missing_ok=True)
     log = path.with_suffix(".txt")

@@ -15,7 +15,7 @@ TRANSACTIONS = 20
 
 
 def idempotent(report, broker, connect, kinds, count):
-    """All clients at once write `count` records to each partition, while answers get lost and the broker is killed."""
+    """All clients write `count` records to each partition, while responses are lost and the broker is killed."""
     clients = [connect(kind) for kind in kinds]
     batches = [Batch(f"idempotent-{kind.name}", PARTITIONS, 0, PARTITIONS * count, kind.name) for kind in kinds]
     halves = [halved(batch) for batch in batches]
@@ -59,7 +59,7 @@ def halved(batch):
 
 
 def together(clients, commands):
-    """Each client obeys its command at the same time as the others."""
+    """Runs the commands of all clients concurrently."""
     for client, command in zip(clients, commands, strict=True):
         client.begin(*command)
     for client in clients:
@@ -78,7 +78,7 @@ def await_appended(broker, counts):
 
 
 def transactions(report, broker, connect, kinds):
-    """Each client commits and aborts, is killed off by another of its transactional id, and all read what it wrote."""
+    """Each client commits, aborts and is fenced by another of its transactional id; all read what it wrote."""
     clients = {kind: connect(kind) for kind in kinds}
     topics = {kind: f"transactions-{kind.name}" for kind in kinds}
     committed, written = defaultdict(list), defaultdict(int)

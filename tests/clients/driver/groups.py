@@ -2,11 +2,11 @@
 
 from client import Batch
 
-# The clients whose users may choose the next generation of groups: franz-go hides it, kafka-python has none.
+# The clients that offer the consumer protocol (KIP-848): franz-go hides it, kafka-python lacks it.
 NEXT_GENERATION = {"kafka-clients", "confluent-kafka"}
-# Those that can go over to a pattern, and get along with polls of 5 ms then, which kafka-python does not.
+# The clients that can switch to a pattern while they poll every 5 ms, which kafka-python cannot.
 MATCHING = {"kafka-clients", "confluent-kafka"}
-# Rounds of polls that take longer than a heartbeat does, of half a second as the broker asks for.
+# Rounds of polls that outlast the broker's heartbeat interval of half a second.
 REFRESH_ROUNDS = 15
 
 
@@ -109,7 +109,7 @@ def settled(broker, group):
 
 
 def bumped(report, broker, name, why, before, times):
-    """The epoch of the one group rose so many times since."""
+    """Checks how often the group epoch has risen since."""
     if stats := broker.stats():
         risen = stats["groups"]["epoch_bumps"] - before["epoch_bumps"]
         report.check(f"{name}: {why}: {times} new epochs of the group", risen == times, stats["groups"])
@@ -125,7 +125,7 @@ def consume(report, name, what, group, *batches):
 
 
 def empty(report, broker, name, offsets):
-    """Nobody is left in any group."""
+    """Checks that all groups are empty."""
     if stats := broker.stats():
         groups = stats["groups"]
         report.check(f"{name}: the group is empty when all have left", groups["members"] == 0, groups)

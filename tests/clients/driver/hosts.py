@@ -1,4 +1,4 @@
-"""The example hosts, which were written without the crate: each record once and in order through lost answers."""
+"""The small example hosts: each record arrives once and in order although responses are lost."""
 
 import re
 import shutil
@@ -13,7 +13,7 @@ from scenarios import consume
 
 PARTITIONS = 3
 RECORDS = 3000
-# One answer of so many to Produce requests is lost.
+# One in this many Produce responses is lost.
 LOST = 7
 PRODUCE, FETCH = 0, 1
 
@@ -61,7 +61,7 @@ class Lossy:
             with client, socket.create_connection(("127.0.0.1", self._port)) as host:
                 while request := frame(client):
                     host.sendall(request)
-                    # The host answers one request after the other.
+                    # The host handles one request at a time.
                     answer = frame(host)
                     if not answer or self._loses(request):
                         return
@@ -70,7 +70,7 @@ class Lossy:
             pass
 
     def _loses(self, request):
-        """Counts the request, and says whether its answer gets lost."""
+        """Counts the request. Returns whether its response is dropped."""
         api, version = unpack_from(">hh", request, 4)
         with self._lock:
             if api == FETCH:
@@ -90,7 +90,7 @@ class Lossy:
 
 
 def frame(peer):
-    """The next request or answer with its length; empty if there is none any more."""
+    """The next request or response with its length; empty at the end of the connection."""
     data = b""
     wanted = 4
     while len(data) < wanted:

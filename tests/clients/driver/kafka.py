@@ -1,4 +1,4 @@
-"""One node of Apache Kafka from its published jars, in the place of the example broker."""
+"""One node of Apache Kafka from its published jars, instead of the example broker."""
 
 import shutil
 import signal
@@ -10,6 +10,7 @@ from process import Died, Process
 from programs import run
 
 START_SECONDS = 60
+PLUGIN = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
 # The switches of the example broker that Kafka has a property for. It has no counterpart of the others.
 PROPERTIES = {
     "--heartbeat": "group.consumer.heartbeat.interval.ms",
@@ -18,7 +19,7 @@ PROPERTIES = {
 
 
 class KafkaNode:
-    """Broker and controller in one process. Like a broker that somebody else started it has no counters to look at."""
+    """Broker and controller in one process. Like an external broker it has no counters."""
 
     def __init__(self, directory, log, *switches, options=SHORT_LIVED):
         """Starts on an empty directory, with these options of the JVM."""
@@ -36,8 +37,8 @@ class KafkaNode:
         self.start()
 
     def start(self):
-        """Starts the node, again where it was before."""
-        # What it logs goes to standard error, a file that it shares with its former lives.
+        """Starts the node, on the same port as before."""
+        # Its log goes to standard error, a file that it shares with its earlier runs.
         before = self._starts()
         self.process = Process("Kafka", self._command, self._log)
         deadline = time.monotonic() + START_SECONDS
@@ -57,7 +58,7 @@ class KafkaNode:
         return None
 
     def stop(self):
-        """Ends the node. How it does that is not looked at."""
+        """Stops the node, without checking its exit code."""
         self.process.signal(signal.SIGKILL)
 
 
@@ -74,6 +75,9 @@ def settings(address, controller, directory, switches):
         "log.dirs": directory / "data",
         "auto.create.topics.enable": "false",
         "group.consumer.min.heartbeat.interval.ms": 1,
+        "group.streams.min.heartbeat.interval.ms": 1,
+        "group.streams.min.session.timeout.ms": 1000,
+        "group.streams.topology.description.plugin.class": PLUGIN,
         "log.cleaner.dedupe.buffer.size": 16 << 20,
         "log.retention.ms": -1,
         "log.segment.bytes": 1 << 20,
@@ -85,4 +89,7 @@ def settings(address, controller, directory, switches):
     for name, _, value in (switch.partition("=") for switch in switches):
         if name in PROPERTIES:
             properties[PROPERTIES[name]] = value
+        elif name == "--config":
+            key, _, value = value.partition("=")
+            properties[key] = value
     return properties

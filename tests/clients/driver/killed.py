@@ -11,10 +11,10 @@ PATIENCE_SECONDS = 60
 
 
 class Console:
-    """Kafka's console consumer, in the next generation of groups, of all topics that match a pattern."""
+    """Kafka's console consumer, with the consumer protocol, of all topics that match a pattern."""
 
     def __init__(self, stage, pattern):
-        # It matches the pattern itself, and looks for new topics as often as it is told to.
+        # It matches the pattern itself, at the configured metadata refresh interval.
         properties = {"group.protocol": "consumer", "metadata.max.age.ms": 500}
         words = [f"--command-property={name}={value}" for name, value in properties.items()]
         words += [f"--bootstrap-server={stage.address}", f"--include={pattern}", "--from-beginning"]
@@ -40,7 +40,7 @@ def killed(report, broker, stage, kinds):
     first.produced_by(client)
     console.prints(first)
     report.check("the console consumer gets a topic that comes after it", True)
-    # The console consumer stands for the Java client in the next generation of groups.
+    # The console consumer stands for the Java client with the consumer protocol.
     protocols = [(kind, "classic") for kind in kinds]
     protocols += [(kind, "consumer") for kind in kinds if kind.name in NEXT_GENERATION and kind != JAVA]
     groups = {
@@ -67,7 +67,7 @@ def killed(report, broker, stage, kinds):
 
 
 def await_member(broker):
-    """Waits until somebody has joined a group."""
+    """Waits until a member has joined a group."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while (stats := broker.stats()) and stats["groups"]["members"] == 0:
         if time.monotonic() > deadline:

@@ -22,13 +22,13 @@ _run = partial(run, directory=HERE)
 @dataclass(frozen=True)
 class Kind:
     name: str
-    # What the client calls itself in ApiVersions.
+    # The client's software name in ApiVersions.
     software: str
     # How the broker keys the client's sessions: "id", "name", or "" for a client that has none.
     sessions: str
     # Whether the client closes its session when its consumer is closed.
     closes: bool
-    # Whether sessions stay behind when an application has the client let go of a topic while a fetch is in flight.
+    # Whether sessions leak when the application unassigns a topic while a fetch is in flight.
     abandons: bool
     # Installs the client and returns the command that starts its program.
     install: Callable[[], list]
@@ -36,7 +36,7 @@ class Kind:
 
 def java(program, *arguments, options=SHORT_LIVED, jars=JARS):
     """The command that runs a Java program, Kafka's or one of ours, by the name of its class."""
-    # Kafka says that it serves where it says what else it does.
+    # Kafka logs its readiness with its other output.
     levels = {"defaultLogLevel": "warn", "log.kafka.server.KafkaRaftServer": "info"}
     logging = (f"-Dorg.slf4j.simpleLogger.{name}={level}" for name, level in levels.items())
     return ["java", *options, *logging, "-cp", f"{jars}/*:{CLASSES}", program, *map(str, arguments)]

@@ -18,7 +18,7 @@ class Member(Client):
         super().__init__(kind, [*_program(command), group, protocol], address, log, *settings)
 
     def assignment(self):
-        """The partitions that the member has, as it says itself."""
+        """The partitions that the member reports as assigned."""
         lines = self.do("assignment")
         return {(topic, int(partition)) for topic, partition in lines}
 
@@ -78,7 +78,7 @@ class Group:
         return holds()
 
     def shares(self, *topics):
-        """Whether every partition of the topics is one member's, and every member has some, alike many."""
+        """Whether every partition has one owner, and all members own equally many."""
         wanted = {(topic, p) for topic, partitions in topics for p in range(partitions)}
         assigned = [member.assignment() for member in self.members]
         counts = [len(partitions) for partitions in assigned]

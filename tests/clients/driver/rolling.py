@@ -1,4 +1,4 @@
-"""A group goes over to the next generation and back, member by member, while records are written to its topic."""
+"""A group migrates to the consumer protocol and back, member by member, while records are written."""
 
 from collections import Counter, defaultdict
 
@@ -10,7 +10,7 @@ MEMBERS = 3
 # Records that are written in each round of polls, and the rounds in which a member is missing.
 ROUND = 30
 ROUNDS_WITHOUT = 5
-# Classic members learn with a heartbeat that others come and go; in the next generation the broker says how often.
+# The heartbeat interval: a client config for classic members, set by the broker for the consumer protocol.
 PROMPT = {"classic": ["heartbeat.interval.ms=500"]}
 
 
@@ -57,9 +57,7 @@ def handed_over(report, name, group, written):
     for record, reader in zip(group.records, group.readers, strict=True):
         readers[record.partition, record.offset, record.value].append(reader)
     wanted = {
-        (partition, offset, value)
-        for (_, partition), records in written.logs().items()
-        for offset, value in records
+        (partition, offset, value) for (_, partition), records in written.logs().items() for offset, value in records
     }
     lost = sorted(wanted - readers.keys())
     report.check(f"{name}: no record was lost", not lost, f"{len(lost)} of {written.count}, the first ones {lost[:5]}")

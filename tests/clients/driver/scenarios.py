@@ -2,7 +2,7 @@
 
 from client import Batch, Failed, difference
 
-# The broker answers a fetch that finds nothing after the 20 ms that the clients ask for, and a poll lasts 5 ms.
+# A fetch that finds nothing completes after the clients' maximum wait of 20 ms, and a poll lasts 5 ms.
 IDLE_POLLS = 1000
 # Polls that a client gets for records that are there: many times what it needs, at the most.
 PATIENCE = 4000
@@ -148,7 +148,7 @@ def faults(report, broker, connect, kinds, code):
 
 
 def fault(report, broker, connect, kind, code):
-    """The broker answers one fetch of the client with an error of its session."""
+    """The broker fails one fetch of the client with a session error."""
     client = connect(kind)
     first = Batch(f"fault-{kind.name}", 12, 0, 1200, "first")
     client.do("create", first.topic, first.partitions)

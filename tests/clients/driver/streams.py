@@ -4,6 +4,7 @@ import shutil
 import time
 from collections import defaultdict
 
+from client import Failed
 from kinds import JAVA, WORK
 
 # Each line is two words: one of these and a number.
@@ -11,48 +12,80 @@ FRUITS = "apple", "cherry", "plum"
 LINES = 200
 PARTITIONS = 4
 SECONDS = 90
-GUARANTEES = "exactly_once_v2", "at_least_once"
+GUARANTEES = EXACTLY_ONCE, AT_LEAST_ONCE = "exactly_once_v2", "at_least_once"
+STATE = WORK / "streams"
+
+
+class Instance:
+    """A process that runs one application for each guarantee. Started with the same number, it finds the same state."""
+
+    def __init__(self, stage, number, protocol, guarantees):
+        self.process = stage.java("Words", stage.address, STATE / str(number), protocol, *guarantees)
+        self._starting = set(guarantees)
+        self.topology = []
+
+    def await_running(self):
+        deadline = time.monotonic() + SECONDS
+        while self._starting:
+            word, _, rest = self.process.until(deadline).partition(" ")
+            if word == "topology":
+                self.topology.append(rest)
+            else:
+                self._starting.discard(rest)
+
+    def close(self):
+        """Leaves the groups, and ends."""
+        self.process.say("close")
+        if (code := self.process.ended(SECONDS)) != 0:
+            raise Failed(f"close: exit code {code}; {self.process.last_words()}")
+
+
+def start(stage, client, count, protocol, guarantees):
+    """Creates the topics, and starts so many instances without any state."""
+    client.do("create", "lines", PARTITIONS)
+    for guarantee in guarantees:
+        client.do("create", f"counts-{guarantee}", PARTITIONS)
+    shutil.rmtree(STATE, ignore_errors=True)
+    return [Instance(stage, number, protocol, guarantees) for number in range(count)]
 
 
 def streams(report, broker, stage):
     client = stage(JAVA)
-    client.do("create", "lines", PARTITIONS)
-    for guarantee in GUARANTEES:
-        client.do("create", f"counts-{guarantee}", PARTITIONS)
-    state = WORK / "streams"
-    shutil.rmtree(state, ignore_errors=True)
-    instances = [stage.java("Words", stage.address, state / str(n)) for n in (1, 2)]
+    instances = start(stage, client, 2, "classic", GUARANTEES)
     for instance in instances:
-        running = set()
-        while len(running) < len(GUARANTEES):
-            running.add(instance.until(time.monotonic() + SECONDS))
+        instance.await_running()
+    count_across_kills(report, broker, client, instances[0], GUARANTEES)
+    client.quit()
 
-    counts = {guarantee: defaultdict(list) for guarantee in GUARANTEES}
+
+def count_across_kills(report, broker, client, victim, guarantees):
+    """Writes five parts of the input. Meanwhile one of two instances is killed, and then the broker."""
+    counts = {guarantee: defaultdict(list) for guarantee in guarantees}
+    exactly = counts[EXACTLY_ONCE]
     client.do("committed")
-    client.do("assign", *(f"counts-{guarantee}:{PARTITIONS}" for guarantee in GUARANTEES))
+    client.do("assign", *(f"counts-{guarantee}:{PARTITIONS}" for guarantee in guarantees))
     write(client, 0)
     read(client, counts, lambda: all(counts.values()))
     write(client, 1)
-    instances[0].kill()
+    victim.process.kill()
     write(client, 2)
     # The other instance takes over, and is in the midst of it when the broker is killed.
-    before = sum(map(len, counts["exactly_once_v2"].values()))
-    read(client, counts, lambda: sum(map(len, counts["exactly_once_v2"].values())) > before)
+    before = sum(map(len, exactly.values()))
+    read(client, counts, lambda: sum(map(len, exactly.values())) > before)
     write(client, 3)
     broker.crash()
     broker.start()
     write(client, 4)
     expected = words(5)
-    read(client, counts, lambda: all(reaches(counts[guarantee], expected) for guarantee in GUARANTEES))
+    read(client, counts, lambda: all(reaches(counts[guarantee], expected) for guarantee in guarantees))
 
-    exactly, at_least = (counts[guarantee] for guarantee in GUARANTEES)
     wrong = {word: seen for word, seen in exactly.items() if seen != list(range(1, expected.get(word, 0) + 1))}
     what = f"exactly once: {len(expected)} words, each counted up one by one to what it occurs"
     detail = f"{len(exactly)} words, {len(wrong)} wrong, the first ones {list(wrong.items())[:3]}"
     report.check(what, not wrong and len(exactly) == len(expected), detail)
-    less = {word: at_least[word][-1:] for word, count in expected.items() if max(at_least[word], default=0) < count}
-    report.check("at least once: no word is counted less often than it occurs", not less, list(less.items())[:5])
-    client.quit()
+    if (at_least := counts.get(AT_LEAST_ONCE)) is not None:
+        less = {word: at_least[word][-1:] for word, count in expected.items() if max(at_least[word], default=0) < count}
+        report.check("at least once: no word is counted less often than it occurs", not less, list(less.items())[:5])
 
 
 def write(client, part):

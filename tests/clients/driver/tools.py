@@ -19,6 +19,7 @@ CLASSES = {
     "kafka-delete-records": "DeleteRecordsCommand",
     "kafka-get-offsets": "GetOffsetShell",
     "kafka-groups": "GroupsCommand",
+    "kafka-streams-groups": "streams.StreamsGroupCommand",
     "kafka-topics": "TopicCommand",
     "kafka-transactions": "TransactionsCommand",
 }
@@ -31,8 +32,12 @@ class Tools:
         self._address, self._file = stage.address, stage.log("input")
         self._process = stage.java("Tools")
 
-    def run(self, command, input):
+    def run(self, command, input=()):
         """What the tool prints, and how it ends unless well."""
+        self.begin(command, input)
+        return self.finish()
+
+    def begin(self, command, input=()):
         name, *arguments = command.split()
         if "FILE" in arguments:
             self._file.write_text("\n".join(input))
@@ -40,6 +45,8 @@ class Tools:
         tool = f"org.apache.kafka.tools.{CLASSES[name]}"
         self._process.say("\t".join([tool, "--bootstrap-server", self._address, *arguments]))
         self._process.say("\t".join(input))
+
+    def finish(self):
         printed = []
         deadline = time.monotonic() + TOOL_SECONDS
         while (line := self._process.until(deadline)).startswith("| "):
@@ -49,7 +56,7 @@ class Tools:
 
 
 def tools(report, broker, stage, records):
-    """Takes the steps of each transcript; with `records` it writes them down anew."""
+    """Runs the steps of each transcript; with `records` it rewrites the transcript."""
     run = Tools(stage).run
     client = stage(JAVA)
     for path in sorted(TRANSCRIPTS.glob("*.txt")):
@@ -57,7 +64,7 @@ def tools(report, broker, stage, records):
         steps = transcript.read(path)
         for number, step in enumerate(steps):
             if step.mark == "%":
-                obey(step.command.split(), client, group)
+                execute(step.command.split(), client, group)
                 continue
             printed = run(step.command, step.input)
             if records:
@@ -73,7 +80,7 @@ def tools(report, broker, stage, records):
     client.quit()
 
 
-def obey(words, client, group):
+def execute(words, client, group):
     """Lets the client or the member do something."""
     match words:
         case ["client", *command]:

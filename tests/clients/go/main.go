@@ -1,4 +1,4 @@
-// Obeys the driver's commands with franz-go. The commands are described in ../README.md.
+// Executes the driver's commands with franz-go. The commands are described in ../README.md.
 package main
 
 import (
@@ -52,7 +52,7 @@ func (c *client) consume(isolation kgo.IsolationLevel) error {
 	return err
 }
 
-func (c *client) obey(words []string) error {
+func (c *client) execute(words []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	switch words[0] {
@@ -295,7 +295,7 @@ func main() {
 	}
 	commands := bufio.NewScanner(os.Stdin)
 	for commands.Scan() && commands.Text() != "quit" {
-		if err := c.obey(strings.Fields(commands.Text())); err != nil {
+		if err := c.execute(strings.Fields(commands.Text())); err != nil {
 			fmt.Println("failed", err)
 		} else {
 			fmt.Println("done")

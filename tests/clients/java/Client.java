@@ -1,4 +1,4 @@
-// Obeys the driver's commands with Apache Kafka's Java client. The commands are described in ../README.md.
+// Executes the driver's commands with Apache Kafka's Java client. The commands are described in ../README.md.
 
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -17,6 +17,7 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -50,7 +51,7 @@ public final class Client {
             new StringDeserializer(), new StringDeserializer());
     }
 
-    private void obey(String[] words) throws Exception {
+    private void execute(String[] words) throws Exception {
         switch (words[0]) {
             case "create" -> create(words[1], Integer.parseInt(words[2]));
             case "delete" -> delete(words[1]);
@@ -59,6 +60,7 @@ public final class Client {
                 Integer.parseInt(words[4]), words[5]);
             case "compress" -> codec = words[1];
             case "consume" -> consume(words[1], Integer.parseInt(words[2]), Arrays.asList(words).subList(3, words.length));
+            case "copy" -> copy(words[1], words[2], words[3], words[4], Integer.parseInt(words[5]));
             case "assign" -> assign(Arrays.copyOfRange(words, 1, words.length));
             case "recreated" -> { } // The consumer learns the new id with its metadata and resets its offsets itself.
             case "poll" -> poll(Integer.parseInt(words[1]), Integer.parseInt(words[2]));
@@ -198,6 +200,30 @@ public final class Client {
         }
     }
 
+    private void copy(String group, String protocol, String input, String output, int count) throws Exception {
+        Map<String, Object> configs = Map.of(
+            "bootstrap.servers", broker,
+            "group.id", group,
+            "group.protocol", protocol,
+            "enable.auto.commit", false,
+            "auto.offset.reset", "earliest",
+            "fetch.max.wait.ms", 20);
+        try (var member = new KafkaConsumer<>(configs, new StringDeserializer(), new StringDeserializer())) {
+            member.subscribe(List.of(input));
+            Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
+            for (int records = 0; records < count; ) {
+                for (ConsumerRecord<String, String> record : member.poll(Duration.ofMillis(100))) {
+                    records++;
+                    producer.send(new ProducerRecord<>(output, record.partition(), null, record.value()),
+                        (sent, error) -> failure.compareAndSet(null, error));
+                    offsets.put(new TopicPartition(input, record.partition()), new OffsetAndMetadata(record.offset() + 1));
+                }
+            }
+            flush();
+            producer.sendOffsetsToTransaction(offsets, member.groupMetadata());
+        }
+    }
+
     private static void print(ConsumerRecord<String, String> record) {
         System.out.printf("record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), record.value());
     }
@@ -207,7 +233,7 @@ public final class Client {
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line = commands.readLine(); line != null && !line.equals("quit"); line = commands.readLine()) {
             try {
-                client.obey(line.split(" "));
+                client.execute(line.split(" "));
                 System.out.println("done");
             } catch (Exception error) {
                 System.out.println("failed " + error);

@@ -39,7 +39,7 @@ public final class Member {
         this.consumer = new KafkaConsumer<>(all, new StringDeserializer(), new StringDeserializer());
     }
 
-    private void obey(String[] words) throws Exception {
+    private void execute(String[] words) throws Exception {
         switch (words[0]) {
             case "subscribe" -> consumer.subscribe(Arrays.asList(words).subList(1, words.length));
             case "match" -> match(words[1]);
@@ -54,7 +54,7 @@ public final class Member {
         }
     }
 
-    /** Only the next generation of groups has the broker match. */
+    /** Only the consumer protocol (KIP-848) matches patterns on the broker. */
     private void match(String pattern) {
         if (isClassic) {
             consumer.subscribe(Pattern.compile(pattern));
@@ -86,7 +86,7 @@ public final class Member {
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line = commands.readLine(); line != null && !line.equals("quit"); line = commands.readLine()) {
             try {
-                member.obey(line.split(" "));
+                member.execute(line.split(" "));
                 System.out.println("done");
             } catch (Exception error) {
                 System.out.println("failed " + error);

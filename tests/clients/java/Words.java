@@ -1,16 +1,20 @@
-// Counts words with Kafka Streams, twice side by side: at least once and exactly once. Each update of a count is a record
-// WORD=COUNT of its own. Says `running GUARANTEE` whenever all is assigned.
+// Words BROKER DIRECTORY PROTOCOL GUARANTEE...: counts words with Kafka Streams, in one application for each processing
+// guarantee. Each update of a count is a record WORD=COUNT of its own. Prints `topology LINE` for each line of the
+// topology's description, and `running GUARANTEE` after each rebalance. A line on standard input closes the applications.
 
+import java.io.IOException;
 import java.nio.file.Path;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 
 public final class Words {
-    private static KafkaStreams count(String broker, Path directory, String guarantee) {
+    private static KafkaStreams count(String broker, Path directory, String protocol, String guarantee) {
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream("lines")
             .flatMapValues(line -> List.of(line.split("-")))
@@ -28,10 +32,18 @@ public final class Words {
         settings.put("default.value.serde", Serdes.String().getClass());
         settings.put("statestore.cache.max.bytes", 0);
         settings.put("commit.interval.ms", 200);
-        // An instance that was killed is missed this soon.
-        settings.put("session.timeout.ms", 6000);
-        settings.put("heartbeat.interval.ms", 500);
-        KafkaStreams streams = new KafkaStreams(builder.build(), settings);
+        settings.put("group.protocol", protocol);
+        if (protocol.equals("classic")) {
+            // An instance that was killed is removed this soon. In a streams group the broker decides that.
+            settings.put("session.timeout.ms", 6000);
+            settings.put("heartbeat.interval.ms", 500);
+        } else {
+            // The broker passes it to the other members; nothing connects to it.
+            settings.put("application.server", "127.0.0.1:" + (1 + ProcessHandle.current().pid() % 65535));
+        }
+        Topology topology = builder.build();
+        KafkaStreams streams = new KafkaStreams(topology, settings);
+        topology.describe().toString().lines().forEach(line -> System.out.println("topology " + line));
         streams.setStateListener((now, before) -> {
             if (now == KafkaStreams.State.RUNNING) {
                 System.out.println("running " + guarantee);
@@ -44,9 +56,12 @@ public final class Words {
         return streams;
     }
 
-    public static void main(String[] arguments) {
-        for (String guarantee : List.of("at_least_once", "exactly_once_v2")) {
-            count(arguments[0], Path.of(arguments[1]), guarantee).start();
-        }
+    public static void main(String[] arguments) throws IOException {
+        List<KafkaStreams> applications = Arrays.stream(arguments).skip(3)
+            .map(guarantee -> count(arguments[0], Path.of(arguments[1]), arguments[2], guarantee))
+            .toList();
+        applications.forEach(KafkaStreams::start);
+        System.in.read();
+        applications.forEach(KafkaStreams::close);
     }
 }

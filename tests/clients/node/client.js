@@ -1,5 +1,5 @@
 // @ts-check
-// Obeys the commands of the scenario `compatibility` with kafkajs. They are described in ../README.md.
+// Executes the commands of the scenario `compatibility` with kafkajs. They are described in ../README.md.
 'use strict'
 
 const readline = require('node:readline')

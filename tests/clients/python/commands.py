@@ -1,15 +1,15 @@
-"""Reads the driver's commands, described in ../README.md, and lets a client obey them."""
+"""Reads the driver's commands, described in ../README.md, and lets a client execute them."""
 
 import sys
 
 
-def obey(client):
+def execute(client):
     for line in sys.stdin:
         words = line.split()
         if words == ["quit"]:
             break
         try:
-            _obey(client, words)
+            _execute(client, words)
             print("done", flush=True)
         except Exception as error:  # Whatever a client raises is the driver's to judge.
             print("failed", repr(error).replace("\n", " "), flush=True)
@@ -17,7 +17,7 @@ def obey(client):
     client.close()
 
 
-def _obey(client, words):
+def _execute(client, words):
     match words:
         case ["create", topic, partitions]:
             client.create(topic, int(partitions))
@@ -34,6 +34,8 @@ def _obey(client, words):
             client.compress(codec)
         case ["consume", group, count, *topics]:
             client.consume(group, int(count), topics)
+        case ["copy", group, protocol, source, output, count]:
+            client.copy(group, protocol, source, output, int(count))
         case ["assign", *topics]:
             pairs = (topic.rsplit(":", 1) for topic in topics)
             client.assign({(topic, p) for topic, partitions in pairs for p in range(int(partitions))})

@@ -1,4 +1,4 @@
-"""Obeys the driver's commands with confluent-kafka, whose wheel carries librdkafka."""
+"""Executes the driver's commands with confluent-kafka, whose wheel carries librdkafka."""
 
 import sys
 
@@ -17,16 +17,18 @@ class Client:
         self._consume("read_uncommitted")
 
     def _consume(self, isolation):
-        self._consumer = Consumer({
-            **self._broker,
-            "group.id": "unused",  # The client insists on a name, though nothing joins a group.
-            "enable.auto.commit": False,
-            "auto.offset.reset": "earliest",
-            "fetch.wait.max.ms": 20,
-            "topic.metadata.refresh.interval.ms": 1000,
-            "topic.metadata.propagation.max.ms": 1000,
-            "isolation.level": isolation,
-        })
+        self._consumer = Consumer(
+            {
+                **self._broker,
+                "group.id": "unused",  # The client insists on a name, though nothing joins a group.
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "fetch.wait.max.ms": 20,
+                "topic.metadata.refresh.interval.ms": 1000,
+                "topic.metadata.propagation.max.ms": 1000,
+                "isolation.level": isolation,
+            }
+        )
         self._assigned = set()
 
     def create(self, topic, partitions):
@@ -59,6 +61,29 @@ class Client:
                 count -= 1
         member.close()
 
+    def copy(self, group: str, protocol: str, source: str, output: str, count: int) -> None:
+        member = Consumer(
+            {
+                **self._broker,
+                "group.id": group,
+                "group.protocol": protocol,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "fetch.wait.max.ms": 20,
+            }
+        )
+        member.subscribe([source])
+        while count > 0:
+            messages = member.consume(num_messages=500, timeout=0.1)
+            if errors := [message.error() for message in messages if message.error()]:
+                raise KafkaException(errors[0])
+            self.send(output, ((message.partition(), message.value()) for message in messages))
+            count -= len(messages)
+        self.flush()
+        offsets = member.position(member.assignment())
+        self._producer.send_offsets_to_transaction(offsets, member.consumer_group_metadata(), 30)
+        member.close()
+
     def produce(self, topic, values):
         failures = []
         producer = Producer({**self._broker, "enable.idempotence": True, "compression.type": self._codec})
@@ -80,6 +105,8 @@ class Client:
         }
         if transactional_id is not None:
             settings["transactional.id"] = transactional_id
+            # After it has bootstrapped again, librdkafka 2.16 sends no TxnOffsetCommit to a coordinator that it knew.
+            settings["metadata.recovery.strategy"] = "none"
         self._producer = Producer(settings)
         self._failures = []
         if transactional_id is not None:
@@ -143,4 +170,4 @@ class Client:
 
 
 if __name__ == "__main__":
-    commands.obey(Client(sys.argv[1]))
+    commands.execute(Client(sys.argv[1]))

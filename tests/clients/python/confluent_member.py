@@ -11,13 +11,15 @@ import member
 class Member:
     def __init__(self, group, protocol, broker, *settings):
         self._broker = {"bootstrap.servers": broker}
-        self._consumer = Consumer({
-            **self._broker,
-            "group.id": group,
-            "group.protocol": protocol,
-            "auto.offset.reset": "earliest",
-            **dict(setting.split("=", 1) for setting in settings),
-        })
+        self._consumer = Consumer(
+            {
+                **self._broker,
+                "group.id": group,
+                "group.protocol": protocol,
+                "auto.offset.reset": "earliest",
+                **dict(setting.split("=", 1) for setting in settings),
+            }
+        )
 
     def subscribe(self, topics):
         self._consumer.subscribe(topics)
@@ -46,4 +48,4 @@ class Member:
 
 
 if __name__ == "__main__":
-    member.obey(Member(*sys.argv[1:]))
+    member.execute(Member(*sys.argv[1:]))

@@ -1,4 +1,4 @@
-"""Obeys the driver's commands with kafka-python."""
+"""Executes the driver's commands with kafka-python."""
 
 import logging
 import sys
@@ -110,4 +110,4 @@ class Client:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.WARNING)
-    commands.obey(Client(sys.argv[1]))
+    commands.execute(Client(sys.argv[1]))

@@ -28,4 +28,4 @@ class Member:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.WARNING)
-    member.obey(Member(*sys.argv[1:]))
+    member.execute(Member(*sys.argv[1:]))

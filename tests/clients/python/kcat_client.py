@@ -1,10 +1,10 @@
-"""Obeys the commands of the scenario `compatibility` with kcat: one run of it for each."""
+"""Executes the commands of the scenario `compatibility` with kcat: one run of it for each."""
 
 import subprocess
 import sys
 from collections.abc import Iterable
 
-from commands import obey
+from commands import execute
 
 SECONDS = 100
 Values = Iterable[tuple[int, bytes]]
@@ -72,4 +72,4 @@ def lines(values: Values) -> bytes:
     return b"".join(value + b"\n" for _, value in values)
 
 
-obey(Client(*sys.argv[1:]))
+execute(Client(*sys.argv[1:]))

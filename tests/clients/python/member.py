@@ -3,20 +3,20 @@
 import sys
 
 
-def obey(consumer):
+def execute(consumer):
     for line in sys.stdin:
         words = line.split()
         if words == ["quit"]:
             break
         try:
-            _obey(consumer, words)
+            _execute(consumer, words)
             print("done", flush=True)
         except Exception as error:  # Whatever a client raises is the driver's to judge.
             print("failed", repr(error).replace("\n", " "), flush=True)
     consumer.close()
 
 
-def _obey(consumer, words):
+def _execute(consumer, words):
     match words:
         case ["subscribe", *topics]:
             consumer.subscribe(topics)

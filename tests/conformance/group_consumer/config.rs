@@ -1,4 +1,4 @@
-//! The settings of a scenario, and the assignors that the vectors were made with.
+//! The config of a scenario, and the assignors that the vectors were made with.
 
 use crate::fields::{Fields, integer};
 use kafka_coordination::group::GroupConfig;
@@ -8,23 +8,23 @@ use kafka_coordination::group::assignor::{
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
-/// Deals partitions in ways that hang on no order of Kafka's tables.
-pub(crate) struct Dealer {
+/// An assignor whose result does not depend on the order of Kafka's hash tables.
+pub(crate) struct StubAssignor {
     name: &'static str,
-    /// What it was asked, by all dealers of a coordinator.
+    /// The calls of all stub assignors of a coordinator.
     asked: Asked,
 }
 
 pub(super) type Asked = Arc<Mutex<Vec<Value>>>;
 
-impl Dealer {
-    /// The default, whose answers nobody looks at.
+impl StubAssignor {
+    /// The default assignor, whose results are not compared.
     pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
         Arc::new(Self { name: "block", asked: Asked::default() })
     }
 }
 
-impl Assignor for Dealer {
+impl Assignor for StubAssignor {
     fn name(&self) -> &str {
         self.name
     }
@@ -34,13 +34,13 @@ impl Assignor for Dealer {
             return Err(AssignorError::Failed { reason: "it always does".into() });
         }
         let homogeneous = group.subscriptions == Subscriptions::Same;
-        let asked = json!({"assignor": self.name, "homogeneous": homogeneous});
-        self.asked.lock().expect("nobody has panicked").push(asked);
+        let requested = json!({"assignor": self.name, "homogeneous": homogeneous});
+        self.asked.lock().expect("the lock is not poisoned").push(requested);
         let mut parts = vec![Vec::new(); group.members.len()];
-        let mut dealt = 0;
-        for (place, topic) in (0..).zip(group.topics) {
+        let mut assigned = 0;
+        for (index, topic) in (0..).zip(group.topics) {
             let subscribes =
-                |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&place);
+                |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&index);
             let who = group.members.iter().enumerate().filter(subscribes);
             let who: Vec<usize> = who.map(|(member, _)| member).collect();
             let count = topic.partitions.unwrap_or_default() as usize;
@@ -50,36 +50,36 @@ impl Assignor for Dealer {
                 }
                 let member = match self.name {
                     "block" => who[partition * who.len() / count],
-                    _ => who[dealt % who.len()],
+                    _ => who[assigned % who.len()],
                 };
-                dealt += 1;
-                parts[member].push((place, i32::try_from(partition).expect("few partitions")));
+                assigned += 1;
+                parts[member].push((index, i32::try_from(partition).expect("few partitions")));
             }
         }
         Ok(GroupAssignment::new(parts))
     }
 }
 
-pub(super) fn config_of(settings: &Fields<'_>, asked: &Asked) -> Result<GroupConfig, String> {
-    let setting = |name: &str| settings.find(&format!("group.consumer.{name}")).map(integer);
+pub(super) fn config_of(configs: &Fields<'_>, requested: &Asked) -> Result<GroupConfig, String> {
+    let config_value = |name: &str| configs.find(&format!("group.consumer.{name}")).map(integer);
     let bounded = |name: &str, value: i32, least: i32, most: i32| -> Result<_, String> {
-        let least = setting(&format!("min.{name}")).transpose()?.unwrap_or(least);
-        let most = setting(&format!("max.{name}")).transpose()?.unwrap_or(most);
-        Ok((setting(name).transpose()?.unwrap_or(value), (least, most)))
+        let least = config_value(&format!("min.{name}")).transpose()?.unwrap_or(least);
+        let most = config_value(&format!("max.{name}")).transpose()?.unwrap_or(most);
+        Ok((config_value(name).transpose()?.unwrap_or(value), (least, most)))
     };
     let (session, session_bounds) = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
     let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
     let (assignment, assignment_bounds) = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
-    let max_size: Option<i32> = setting("max.size").transpose()?;
-    settings.all_read()?;
-    let dealer = |name| {
-        let dealer: Arc<dyn Assignor + Send + Sync> =
-            Arc::new(Dealer { name, asked: asked.clone() });
-        dealer
+    let max_size: Option<i32> = config_value("max.size").transpose()?;
+    configs.all_read()?;
+    let stub = |name| {
+        let stub: Arc<dyn Assignor + Send + Sync> =
+            Arc::new(StubAssignor { name, asked: requested.clone() });
+        stub
     };
     Ok(GroupConfig::default()
         .with_hash_seed(3)
-        // Sweeps are steps of their own.
+        // Offset expiration is a step of its own.
         .with_retention_check_interval_ms(i64::MAX)
         .with_batch_max_bytes(usize::MAX)
         .with_commit_timeout_ms(i32::MAX)
@@ -87,5 +87,5 @@ pub(super) fn config_of(settings: &Fields<'_>, asked: &Asked) -> Result<GroupCon
         .with_consumer_heartbeat_interval_ms(interval, interval_bounds)
         .with_consumer_assignment_interval_ms(assignment, assignment_bounds)
         .with_consumer_group_max_size(max_size.map_or(usize::MAX, |size| size as usize))
-        .with_consumer_assignors(["block", "rota", "failing"].map(dealer).into()))
+        .with_consumer_assignors(["block", "rota", "failing"].map(stub).into()))
 }

@@ -1,4 +1,4 @@
-//! One step of one member towards its target, without a coordinator.
+//! One reconciliation step of one member, without a coordinator.
 
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
@@ -11,9 +11,9 @@ use serde_json::Value;
 const TOPICS: [&str; 4] = ["a", "b", "c", "gone"];
 
 fn named_topic(name: &str) -> Result<TopicId, String> {
-    let place = TOPICS.iter().position(|topic| *topic == name);
-    let place = place.ok_or_else(|| format!("unknown topic {name}"))?;
-    Ok(TopicId::from_u128(place as u128 + 1))
+    let index = TOPICS.iter().position(|topic| *topic == name);
+    let index = index.ok_or_else(|| format!("unknown topic {name}"))?;
+    Ok(TopicId::from_u128(index as u128 + 1))
 }
 
 fn named_partitions(value: &Value) -> Result<Vec<TopicIdPartition>, String> {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Replay {
-    /// The time-outs of members that can do something.
+    /// The member timeouts that can have an effect.
     pub(super) fn actual_deadlines(&mut self) -> BTreeMap<String, i64> {
         let mut deadlines = BTreeMap::new();
         for group in self.groups.keys() {

@@ -50,9 +50,9 @@ pub(crate) fn group_value(
             "target_assignment": by_topic(member.target.iter().copied(), name),
             "member_type": i32::from(!member.is_classic),
         });
-        for (key, text) in [("instance_id", &member.instance_id), ("rack_id", &member.rack_id)] {
-            if let Some(text) = text {
-                value[key] = Value::from(&**text);
+        for (key, string) in [("instance_id", &member.instance_id), ("rack_id", &member.rack_id)] {
+            if let Some(string) = string {
+                value[key] = Value::from(&**string);
             }
         }
         members.insert(String::from(&*member.member_id), value);

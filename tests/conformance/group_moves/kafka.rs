@@ -1,4 +1,4 @@
-//! What Kafka's shard holds, as far as the steps of a scenario have told.
+//! The state of Kafka's shard, rebuilt from the steps of a scenario.
 
 use super::values::patched_group;
 use crate::group_classic::patch;
@@ -40,8 +40,8 @@ impl Shard {
         self.groups.get(id).unwrap_or(&Value::Null)
     }
 
-    /// Whether the crate must have a timer as Kafka has it. It has none of a former type of the group, and none but that of the session
-    /// for a static member that is away.
+    /// Whether the crate must have this timer of Kafka's. It has no timers of the group's previous
+    /// type, and only the session timer for a static member that has left temporarily.
     pub(super) fn is_needed(&self, timer: &str) -> bool {
         let (kind, group, member) = parts_of(timer);
         let is_away = self.group(group)["members"][member]["epoch"] == -2;

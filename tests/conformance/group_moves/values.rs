@@ -1,8 +1,8 @@
-//! Answers, records and groups as the vectors write them.
+//! Responses, records and groups as the vectors write them.
 
 use crate::group_classic::patch;
 use crate::group_consumer::by_topic;
-use crate::group_driver::answer_value;
+use crate::group_driver::response_value;
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::protocol::{Assignment, HIGHEST_VERSION};
 use kafka_coordination::group::{
@@ -13,17 +13,17 @@ use kafka_coordination::{RequestId, Timestamp, TopicId, TopicIdPartition, TopicN
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-pub(super) fn mixed_answer(request: RequestId, answer: GroupAnswer) -> Value {
-    let GroupAnswer::ConsumerHeartbeat(Ok(answer)) = answer else {
-        return answer_value(request, answer);
+pub(super) fn mixed_response(request: RequestId, response: GroupAnswer) -> Value {
+    let GroupAnswer::ConsumerHeartbeat(Ok(response)) = response else {
+        return response_value(request, response);
     };
     let partitions = |owned: &[OwnedPartition]| {
         by_topic(owned.iter().map(|owned| owned.partition), |id| Some(digits(id)))
     };
     json!({
-        "request": format!("r{}", request.0), "error": "NONE", "member_epoch": answer.member_epoch,
-        "heartbeat_interval_ms": answer.heartbeat_interval_ms,
-        "assignment": answer.assignment.as_deref().map(partitions),
+        "request": format!("r{}", request.0), "error": "NONE", "member_epoch": response.member_epoch,
+        "heartbeat_interval_ms": response.heartbeat_interval_ms,
+        "assignment": response.assignment.as_deref().map(partitions),
     })
 }
 
@@ -31,8 +31,9 @@ pub(super) fn digits(id: TopicId) -> String {
     format!("{:032x}", id.as_u128())
 }
 
-/// Without what has its default, which the vectors leave out. A member of the consumer protocol knows its id.
-pub(super) fn lean(value: &Value) -> Value {
+/// Drops fields with default values, which the vectors omit. A member of the consumer protocol
+/// knows its id.
+pub(super) fn without_defaults(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let is_consumer = fields.contains_key("heartbeat_interval_ms");
@@ -47,27 +48,27 @@ pub(super) fn lean(value: &Value) -> Value {
             let fields = fields.iter().filter(|(key, value)| !is_default(key, value));
             let fields = fields.map(|(key, value)| {
                 let value = match (key.as_str(), value) {
-                    // The vectors have what members are told in an order of its own.
-                    ("assignment", Value::String(bytes)) => told(bytes),
+                    // The vectors sort the assignments in responses differently.
+                    ("assignment", Value::String(bytes)) => assignment_value(bytes),
                     ("assignments", Value::Object(members)) => {
                         let members = members.iter().map(|(id, bytes)| {
-                            (id.clone(), bytes.as_str().map_or(Value::Null, told))
+                            (id.clone(), bytes.as_str().map_or(Value::Null, assignment_value))
                         });
                         Value::Object(members.collect())
                     }
-                    _ => lean(value),
+                    _ => without_defaults(value),
                 };
                 (key.clone(), value)
             });
             Value::Object(fields.collect())
         }
-        Value::Array(items) => items.iter().map(lean).collect(),
+        Value::Array(items) => items.iter().map(without_defaults).collect(),
         value => value.clone(),
     }
 }
 
-/// An assignment as text, if the bytes are one.
-fn told(bytes: &str) -> Value {
+/// An assignment as a string, if the bytes are one.
+fn assignment_value(bytes: &str) -> Value {
     let raw = bytes_of(bytes).unwrap_or_default();
     let Ok(assignment) = Assignment::decode(&raw) else { return bytes.into() };
     let topics = assignment.partitions.iter().map(|topic| {
@@ -78,36 +79,40 @@ fn told(bytes: &str) -> Value {
     json!([assignment.version.min(HIGHEST_VERSION), topics, assignment.user_data])
 }
 
-/// Takes out what Kafka has twice in a list of groups, or of the members of a consumer group, after a deletion that the log has refused
-/// (`twice_after_failed_write`). Returns whether there was any.
-pub(super) fn drop_repeats(answer: &mut Value) -> bool {
-    let before = answer.clone();
-    if let Some(Value::Array(groups)) = answer.get_mut("groups") {
+/// Removes the duplicates that Kafka has in a list of groups, or of the members of a consumer
+/// group, after a failed write of a deletion (`twice_after_failed_write`). Returns whether there
+/// were any.
+pub(super) fn drop_repeats(response: &mut Value) -> bool {
+    let before = response.clone();
+    if let Some(Value::Array(groups)) = response.get_mut("groups") {
         groups.dedup_by(|one, other| one == other && one.get("type").is_some());
         let members = groups.iter_mut().filter_map(|it| it.get_mut("members")?.as_array_mut());
         members.for_each(Vec::dedup);
     }
-    *answer != before
+    *response != before
 }
 
-/// Neighbouring records that concern several members, in the order of their keys: those of one type, and the tombstones of members
-/// that are removed together. Kafka has them in the order of a hash table.
+/// Neighbouring records that concern several members, in the order of their keys: those of one
+/// type, and the tombstones of members that are removed together. Kafka has them in the order of a
+/// hash table.
 pub(super) fn in_order(mut records: Vec<Value>) -> Vec<Value> {
     let key = |record: &Value| record["key"].as_str().unwrap_or_default().to_owned();
     let kind = |record: &Value| key(record)[..4].to_owned();
     for run in records.chunk_by_mut(|one, next| kind(one) == kind(next)) {
         run.sort_by_key(key);
     }
-    let buries_member = |record: &Value| {
+    let is_member_tombstone = |record: &Value| {
         record["value"].is_null() && ["0005", "0007", "0008"].contains(&&*kind(record))
     };
-    for run in records.chunk_by_mut(|one, next| buries_member(one) && buries_member(next)) {
+    for run in
+        records.chunk_by_mut(|one, next| is_member_tombstone(one) && is_member_tombstone(next))
+    {
         run.sort_by_key(|record| key(record)[4..].to_owned());
     }
     records
 }
 
-/// A group with what has changed. One of another type is another group.
+/// Applies a patch to a group. A change of type replaces the group.
 pub(super) fn patched_group(old: &Value, new: &Value) -> Value {
     let mut group = old.as_object().cloned().unwrap_or_default();
     if new.get("type").is_some() {

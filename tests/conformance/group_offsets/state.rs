@@ -1,4 +1,4 @@
-//! Compares committed and staged offsets with what the scenario has said of them so far.
+//! Compares committed and pending transactional offsets with those that the scenario expects.
 
 use super::Replay;
 use crate::fields::same;
@@ -46,7 +46,7 @@ impl<'a> Replay<'a> {
             known.iter().map(|(key, value)| (key.clone(), (*value).clone())).collect()
         };
         same("committed offsets", &values(&self.committed), &committed)?;
-        same("staged offsets", &values(&self.staged), &staged)?;
+        same("pending transactional offsets", &values(&self.staged), &staged)?;
         same("order of records", &true, &order.values().is_sorted())
     }
 }

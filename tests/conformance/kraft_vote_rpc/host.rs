@@ -1,4 +1,4 @@
-//! A host that keeps the log in memory and carries out every effect at once.
+//! A host that keeps the log in memory and executes every effect at once.
 
 use super::{Script, messages};
 use kafka_coordination::Monotonic;
@@ -17,9 +17,9 @@ pub(super) struct Batch {
     pub(super) control: bool,
 }
 
-/// What was seen of the replica in a step.
+/// The outputs of the replica in a step.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Outputs {
     pub(super) sent: Vec<Value>,
     pub(super) responses: Vec<Value>,
     pub(super) leader_changes: Vec<Value>,
@@ -30,7 +30,7 @@ pub(super) struct Host {
     pub(super) replica: Replica,
     log: Vec<Batch>,
     now: Monotonic,
-    seen: Seen,
+    outputs: Outputs,
     sending: Vec<(i32, Correlation, Value)>,
     /// The requests that were sent, in order.
     sent: Vec<Correlation>,
@@ -51,7 +51,7 @@ impl Host {
             replica: replica.map_err(|error| error.to_string())?,
             log,
             now,
-            seen: Seen::default(),
+            outputs: Outputs::default(),
             sending: Vec::new(),
             sent: Vec::new(),
             received: Vec::new(),
@@ -79,7 +79,7 @@ impl Host {
         Ok(last_offset)
     }
 
-    /// The first part of a step. Gives the milliseconds after which the replica wants to be woken.
+    /// The first part of a step. Returns the milliseconds until the replica's next deadline.
     pub(super) fn poll(&mut self, random: &mut Script) -> Option<i64> {
         self.replica.handle_timeout(random, self.now);
         self.carry_out(random);
@@ -112,7 +112,7 @@ impl Host {
     pub(super) fn carry_out(&mut self, random: &mut Script) {
         while let Some(effect) = self.replica.poll_effect() {
             match effect {
-                ReplicaEffect::Persist(persist) => self.seen.persisted.push(persist),
+                ReplicaEffect::Persist(persist) => self.outputs.persisted.push(persist),
                 ReplicaEffect::Send { correlation, to, request } => {
                     let (api, data) = messages::sent(&request);
                     let address = json!({"id": to.id, "host": to.host.as_str(), "port": to.port});
@@ -121,7 +121,7 @@ impl Host {
                 }
                 ReplicaEffect::Reply { request, reply } => {
                     let data = messages::reply(self, request, &reply);
-                    self.seen.responses.push(json!({"to_request": request.0, "data": data}));
+                    self.outputs.responses.push(json!({"to_request": request.0, "data": data}));
                 }
                 ReplicaEffect::Append(LogBatch { base_offset, last_offset, epoch, content }) => {
                     assert_eq!(base_offset, self.end_offset(), "appends continue the log");
@@ -144,7 +144,7 @@ impl Host {
                 }
                 ReplicaEffect::LeaderChanged { leader_id, epoch } => {
                     let change = json!({"leader_id": leader_id, "epoch": epoch});
-                    self.seen.leader_changes.push(change);
+                    self.outputs.leader_changes.push(change);
                 }
                 ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
                 effect => panic!("{effect:?} is not part of these vectors"),
@@ -152,17 +152,17 @@ impl Host {
         }
     }
 
-    /// What was seen since the last time, in the order of the vectors.
-    pub(super) fn take_seen(&mut self) -> Seen {
-        let mut seen = std::mem::take(&mut self.seen);
+    /// The outputs since the last call, in the order of the vectors.
+    pub(super) fn take_outputs(&mut self) -> Outputs {
+        let mut outputs = std::mem::take(&mut self.outputs);
         self.sending.sort_by_key(|(to, correlation, _)| (*to, *correlation));
         for (_, correlation, mut value) in self.sending.drain(..) {
             value["n"] = json!(self.sent.len());
             self.sent.push(correlation);
-            seen.sent.push(messages::plain(&value));
+            outputs.sent.push(messages::plain(&value));
         }
-        seen.responses.sort_by_key(|response| response["to_request"].as_i64());
-        seen.responses = seen.responses.iter().map(messages::plain).collect();
-        seen
+        outputs.responses.sort_by_key(|response| response["to_request"].as_i64());
+        outputs.responses = outputs.responses.iter().map(messages::plain).collect();
+        outputs
     }
 }

@@ -3,7 +3,7 @@
 use super::Script;
 use super::host::Host;
 use crate::fields::{Fields, integer};
-use crate::quorum::{endpoints, endpoints_value, uuid, uuid_text};
+use crate::quorum::{endpoints, endpoints_value, uuid, uuid_string};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -16,7 +16,7 @@ use kafka_coordination::kraft::voters::{ListenerName, ReplicaKey, SupportedVersi
 use kafka_coordination::kraft::{ChangeError, Reply};
 use serde_json::{Map, Value, json};
 
-/// A message with what may be left out left out, and texts reduced to what is compared of them.
+/// A message without its optional fields, and with strings reduced to the part that is compared.
 pub(super) fn plain(value: &Value) -> Value {
     const SETS: [&str; 2] = ["listeners", "leader_endpoints"];
     match value {
@@ -34,7 +34,7 @@ pub(super) fn plain(value: &Value) -> Value {
                     continue;
                 }
                 let mut member = match (name.as_str(), member.as_str()) {
-                    ("error_message", Some(text)) if !text.is_empty() => json!("text"),
+                    ("error_message", Some(string)) if !string.is_empty() => json!("text"),
                     _ => plain(member),
                 };
                 if let (true, Value::Array(set)) = (SETS.contains(&name.as_str()), &mut member) {
@@ -74,16 +74,16 @@ pub(super) fn request(
     host: &mut Host,
     random: &mut Script,
 ) -> Result<(), String> {
-    let (api, version): (_, i16) = (step.text("api")?, step.integer("api_version")?);
+    let (api, version): (_, i16) = (step.string("api")?, step.integer("api_version")?);
     host.received.push((api.to_owned(), version));
     let id = RequestId(step.integer("request")?);
     let data = step.object("data")?;
-    let listener = ListenerName::new(step.text("listener")?);
+    let listener = ListenerName::new(step.string("listener")?);
     let own = host.replica.config().cluster_id.clone();
     let cluster_id = match data.find("cluster_id") {
         None => Some(&*own),
         Some(Value::Null) => None,
-        Some(text) => Some(text.as_str().ok_or("not a cluster id")?),
+        Some(string) => Some(string.as_str().ok_or("not a cluster id")?),
     };
     let now = host.now();
     let list = |name: &str| data.find(name).and_then(Value::as_array).map_or(&[][..], |it| it);
@@ -170,7 +170,7 @@ pub(super) fn request(
     Ok(())
 }
 
-/// Hands in a request to change voters, if it is one.
+/// Handles a request to change voters, if it is one.
 fn voter_change(
     api: &str,
     data: &Fields<'_>,
@@ -232,7 +232,7 @@ fn nodes(data: &Fields<'_>) -> Result<Vec<Node>, String> {
     let nodes = data.find("node_endpoints").and_then(Value::as_array).into_iter().flatten();
     let nodes = nodes.map(|node| {
         let node = Fields::of(node)?;
-        let (id, host) = (node.integer("node_id")?, node.text("host")?);
+        let (id, host) = (node.integer("node_id")?, node.string("host")?);
         Ok(Node { id, host: host.into(), port: node.integer("port")? })
     });
     nodes.collect()
@@ -266,7 +266,7 @@ pub(super) fn response(
 ) -> Result<(), String> {
     let correlation = host.correlation(step.integer("to")?)?;
     let data = step.object("data")?;
-    let response = match step.text("api")? {
+    let response = match step.string("api")? {
         "VOTE" => Response::Vote(answer(&data, |fields| fields.boolean("vote_granted"))?),
         "BEGIN_QUORUM_EPOCH" => Response::BeginQuorumEpoch(answer(&data, |_| Ok(()))?),
         "END_QUORUM_EPOCH" => Response::EndQuorumEpoch(answer(&data, |_| Ok(()))?),
@@ -278,7 +278,7 @@ pub(super) fn response(
             for feature in features.into_iter().flatten() {
                 let feature = Fields::of(feature)?;
                 let (min, max) = (feature.integer("min_version")?, feature.integer("max_version")?);
-                if feature.text("name")? == "kraft.version" {
+                if feature.string("name")? == "kraft.version" {
                     supported = SupportedVersions::new(min, max).ok();
                 }
             }
@@ -330,7 +330,7 @@ fn fetched(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, S
 }
 
 fn directory(key: ReplicaKey) -> Value {
-    uuid_text(key.directory_bits())
+    uuid_string(key.directory_bits())
 }
 
 /// A request that the replica sends: its API and its fields.
@@ -338,7 +338,7 @@ pub(super) fn sent(request: &Request) -> (&'static str, Value) {
     let topics = |partition: Value| json!([{"partitions": [partition]}]);
     match request {
         Request::Vote(vote) => {
-            let voter = vote.voter.expect("votes are asked of somebody");
+            let voter = vote.voter.expect("the request names its voter");
             let partition = json!({
                 "replica_epoch": vote.epoch,
                 "replica_id": vote.candidate.id,
@@ -351,7 +351,7 @@ pub(super) fn sent(request: &Request) -> (&'static str, Value) {
             ("VOTE", json!({"voter_id": voter.id, "topics": topics(partition)}))
         }
         Request::BeginQuorumEpoch(begin) => {
-            let voter = begin.voter.expect("it is told to somebody");
+            let voter = begin.voter.expect("the request names its voter");
             let partition = json!({
                 "voter_directory_id": directory(voter),
                 "leader_id": begin.leader_id,
@@ -417,17 +417,17 @@ pub(super) fn sent(request: &Request) -> (&'static str, Value) {
 }
 
 fn answered<T>(
-    answer: &Answer<T>,
+    response: &Answer<T>,
     list: &str,
     body: impl FnOnce(&PartitionAnswer<T>) -> Value,
 ) -> Value {
-    let nodes = answer
+    let nodes = response
         .nodes
         .iter()
         .map(|node| json!({"node_id": node.id, "host": node.host.as_str(), "port": node.port}));
     let nodes: Value = nodes.collect();
-    let mut data = json!({"error_code": answer.error.code(), "node_endpoints": nodes});
-    let topics = match &answer.partition {
+    let mut data = json!({"error_code": response.error.code(), "node_endpoints": nodes});
+    let topics = match &response.partition {
         Some(partition) => json!([{"partitions": [body(partition)]}]),
         None => json!([]),
     };
@@ -435,7 +435,7 @@ fn answered<T>(
     data
 }
 
-/// An answer of the replica.
+/// A response of the replica.
 pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
     let quorum = |partition: &PartitionAnswer<()>| {
         json!({
@@ -445,7 +445,7 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
         })
     };
     match reply {
-        Reply::Vote(answer) => answered(answer, "topics", |partition| {
+        Reply::Vote(response) => answered(response, "topics", |partition| {
             json!({
                 "error_code": partition.error.code(),
                 "leader_id": partition.leader_id.unwrap_or(-1),
@@ -453,10 +453,10 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
                 "vote_granted": partition.body,
             })
         }),
-        Reply::BeginQuorumEpoch(answer) | Reply::EndQuorumEpoch(answer) => {
-            answered(answer, "topics", quorum)
+        Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
+            answered(response, "topics", quorum)
         }
-        Reply::Fetch(answer) => answered(answer, "responses", |partition| {
+        Reply::Fetch(response) => answered(response, "responses", |partition| {
             let body = &partition.body;
             let end = |end: Option<OffsetAndEpoch>| {
                 let end = end.unwrap_or(OffsetAndEpoch::new(-1, -1));
@@ -477,8 +477,8 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
         }),
         Reply::VoterChange { result, leader } => {
             let code = result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None).code();
-            let place = usize::try_from(request.0).expect("requests are counted");
-            let (api, _) = host.received.get(place).expect("it came");
+            let index = usize::try_from(request.0).expect("requests are counted");
+            let (api, _) = host.received.get(index).expect("it came");
             if api == "UPDATE_RAFT_VOTER" {
                 let mut data = json!({"error_code": code});
                 if let Some(leader) = leader {

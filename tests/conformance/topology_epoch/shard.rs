@@ -1,5 +1,5 @@
-//! Operations of one coordinator shard. What belongs to a whole group coordinator (members, offsets, other records)
-//! is taken from the vectors.
+//! Operations of one coordinator shard. What belongs to a whole group coordinator (members,
+//! offsets, other records) is taken from the vectors.
 
 use super::{current, error};
 use crate::fields::{Fields, each_step, same};
@@ -33,9 +33,13 @@ type Shard = BTreeMap<String, Group>;
 
 impl Group {
     fn streams(&self) -> Option<StreamsGroup> {
-        let belief = Belief::of_value(&self.value).ok()?;
+        let stored_epochs = Belief::of_value(&self.value).ok()?;
         let life = if self.members.is_empty() { Life::Empty } else { Life::Live };
-        (self.kind == "streams").then_some(StreamsGroup { current: self.current, belief, life })
+        (self.kind == "streams").then_some(StreamsGroup {
+            current: self.current,
+            belief: stored_epochs,
+            life,
+        })
     }
 }
 
@@ -43,7 +47,7 @@ fn streams(shard: &Shard, group_id: &str) -> Option<StreamsGroup> {
     shard.get(group_id)?.streams()
 }
 
-/// The latest state alone, for what a manager is asked at once.
+/// Only the latest state, for synchronous queries of a manager.
 struct Latest<'a>(&'a Shard);
 
 impl Groups for Latest<'_> {
@@ -71,7 +75,7 @@ fn manager(has_plugin: bool) -> TopologyManager {
     manager
 }
 
-/// What an operation of this crate answers.
+/// The result of an operation of this crate.
 #[derive(Default)]
 struct Answer {
     result: Value,
@@ -101,7 +105,7 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut latest = Shard::new();
     for group in scenario.list("groups")? {
         let fields = Fields::of(group)?;
-        latest.insert(fields.text("group_id")?.to_owned(), given_group(&fields)?);
+        latest.insert(fields.string("group_id")?.to_owned(), given_group(&fields)?);
         fields.all_read()?;
     }
     let has_plugin = scenario.boolean("plugin_configured")?;
@@ -135,7 +139,7 @@ impl Replay {
                 return self.others(expect);
             }
             "expiration_sweep" => {
-                self.check_sweep(expect)?;
+                self.check_expiration(expect)?;
                 return self.others(expect);
             }
             "classic_join" => {
@@ -144,19 +148,19 @@ impl Replay {
             }
             _ => {}
         }
-        let answer = match op {
+        let response = match op {
             "commit" | "rollback" => Answer::default(),
             _ => self.operation(op, step)?,
         };
-        let actual = answer.error.unwrap_or(ErrorCode::None);
-        same("error", &error(expect.text("error")?)?, &actual)?;
-        same("result", expect.value("result")?, &answer.result)?;
+        let actual = response.error.unwrap_or(ErrorCode::None);
+        same("error", &error(expect.string("error")?)?, &actual)?;
+        same("result", expect.value("result")?, &response.result)?;
         if let Some(expected) = expect.find("records") {
-            let records: Result<_, _> = answer.written.iter().map(|id| self.record(id)).collect();
+            let records: Result<_, _> = response.written.iter().map(|id| self.record(id)).collect();
             same("records", expected, &Value::Array(records?))?;
         }
         if let Some(is_atomic) = expect.find("atomic") {
-            let expected = answer.error.is_none().then_some(!answer.may_split);
+            let expected = response.error.is_none().then_some(!response.may_split);
             same("atomic", &is_atomic.as_bool(), &expected)?;
         }
         Ok(())
@@ -167,7 +171,7 @@ impl Replay {
             "mark_uncertain" => {
                 let is_push = step.boolean("mark_when_none")?;
                 let caller = if is_push { Caller::Push } else { Caller::Delete };
-                let (may_call, written) = self.mark(step.text("group_id")?, caller);
+                let (may_call, written) = self.mark(step.string("group_id")?, caller);
                 Ok(Answer { written, ..Answer::of(may_call) })
             }
             "mark_uncertain_batch" => {
@@ -185,7 +189,7 @@ impl Replay {
             }
             "set_stored" | "set_failed" => self.record_push(op, step),
             "finalize_after_delete" => {
-                let written = self.finalize(step.text("group_id")?);
+                let written = self.finalize(step.string("group_id")?);
                 Ok(Answer { written, ..Answer::default() })
             }
             "finalize_after_delete_batch" => {
@@ -207,7 +211,7 @@ impl Replay {
                 });
                 Ok(Answer::of(groups.map(|(id, _)| id.clone()).collect::<Vec<_>>()))
             }
-            "should_expire" => Ok(match self.latest.get(step.text("group_id")?) {
+            "should_expire" => Ok(match self.latest.get(step.string("group_id")?) {
                 None => Answer::refused(ErrorCode::GroupIdNotFound),
                 Some(group) => Answer::of(self.may_expire(group)),
             }),
@@ -220,38 +224,39 @@ impl Replay {
         match mark(streams(&self.latest, group_id).as_ref(), caller) {
             Mark::Refused => (false, Vec::new()),
             Mark::Covered => (true, Vec::new()),
-            Mark::Write(belief) => (true, self.write(group_id, belief)),
+            Mark::Write(stored_epochs) => (true, self.write(group_id, stored_epochs)),
         }
     }
 
     fn finalize(&mut self, group_id: &str) -> Vec<String> {
-        let belief = streams(&self.latest, group_id).and_then(|group| after_delete(group.belief));
-        belief.map(|belief| self.write(group_id, belief)).unwrap_or_default()
+        let stored_epochs =
+            streams(&self.latest, group_id).and_then(|group| after_delete(group.belief));
+        stored_epochs.map(|stored_epochs| self.write(group_id, stored_epochs)).unwrap_or_default()
     }
 
     fn record_push(&mut self, op: &str, step: &Fields<'_>) -> Result<Answer, String> {
-        let group_id = step.text("group_id")?;
+        let group_id = step.string("group_id")?;
         let pushed = step.integer("pushed_epoch")?;
         let Some(group) = streams(&self.latest, group_id) else {
             return Ok(Answer::refused(ErrorCode::GroupIdNotFound));
         };
-        let belief = match (TopologyEpoch::new(pushed), op) {
+        let stored_epochs = match (TopologyEpoch::new(pushed), op) {
             (Some(pushed), "set_stored") => after_set(group.belief, pushed),
             (Some(pushed), _) => after_refusal(group.belief, pushed),
             (None, _) => {
-                // Kafka takes -1 for an epoch, and by the greater of the two records that nothing is stored. Here
-                // such a push cannot be expressed, see `validate`.
+                // Kafka takes -1 for an epoch, and by the greater of the two records that nothing
+                // is stored. Here such a push cannot be expressed, see `validate`.
                 pins::deviate("push of epoch -1 recorded");
                 Belief::from_record(pushed, -1).map_err(|error| error.to_string())?
             }
         };
-        Ok(Answer { written: self.write(group_id, belief), ..Answer::default() })
+        Ok(Answer { written: self.write(group_id, stored_epochs), ..Answer::default() })
     }
 
     fn validate(&mut self, step: &Fields<'_>) -> Result<Answer, String> {
         let request = PushRequest {
-            group_id: step.text("group_id")?,
-            member_id: step.text("member_id")?,
+            group_id: step.string("group_id")?,
+            member_id: step.string("member_id")?,
             topology_epoch: step.integer("topology_epoch")?,
             description: Description::WellFormed,
         };
@@ -276,13 +281,13 @@ impl Replay {
         let streams = group.streams();
         let is_blocked = streams.is_some_and(|it| it.belief.stored.blocks_expiry());
         let may_remove = manager(self.has_plugin).may_remove("g", streams.as_ref());
-        assert_eq!(may_remove, !self.has_plugin || !is_blocked, "the manager asks the same");
+        assert_eq!(may_remove, !self.has_plugin || !is_blocked, "the manager agrees");
         may_remove
     }
 
-    fn write(&mut self, group_id: &str, belief: Belief) -> Vec<String> {
+    fn write(&mut self, group_id: &str, stored_epochs: Belief) -> Vec<String> {
         if let Some(group) = self.latest.get_mut(group_id) {
-            belief.put_into(&mut group.value);
+            stored_epochs.put_into(&mut group.value);
         }
         vec![group_id.to_owned()]
     }
@@ -312,22 +317,22 @@ impl Replay {
         }))
     }
 
-    /// A heartbeat is the host's; what it must do is carry both numbers on.
+    /// The host handles a heartbeat, and must preserve both topology epochs.
     fn heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        let group_id = step.text("group_id")?;
-        let (member_id, member_epoch) = (step.text("member_id")?, step.integer("member_epoch")?);
+        let group_id = step.string("group_id")?;
+        let (member_id, member_epoch) = (step.string("member_id")?, step.integer("member_epoch")?);
         let topology = current(step.value("topology_epoch")?)?;
         let known = streams(&self.latest, group_id);
-        let belief = known.map_or(Belief::NEW, |group| group.belief);
+        let stored_epochs = known.map_or(Belief::NEW, |group| group.belief);
         expect.value("atomic")?;
-        if error(expect.text("error")?)? != ErrorCode::None {
+        if error(expect.string("error")?)? != ErrorCode::None {
             same("result", &&Value::Null, &expect.value("result")?)?;
             return same("records", &0, &expect.list("records")?.len());
         }
         for record in expect.list("records")? {
             let fields = Fields::of(record)?;
             let value = &record["value"];
-            same("group", &group_id, &fields.text("group_id")?)?;
+            same("group", &group_id, &fields.string("group_id")?)?;
             let mut given = group_value(&fields.object("value")?, "epoch")?;
             if known.is_none() {
                 // It is new, or comes in the place of an empty group of another type.
@@ -341,7 +346,7 @@ impl Replay {
                 self.latest.insert(group_id.to_owned(), group);
             }
             let group = self.latest.get_mut(group_id).ok_or("a heartbeat without group")?;
-            belief.put_into(&mut given);
+            stored_epochs.put_into(&mut given);
             group.value = given;
             same("record", &record, &&self.record(group_id)?)?;
             same("value", &value, &&record["value"])?;
@@ -351,7 +356,7 @@ impl Replay {
         };
         match member_epoch {
             0 => {
-                // Whoever joins brings the topology of a group that has none.
+                // A joining member supplies the topology of a group that has none.
                 group.current = group.current.or(topology);
                 group.members.insert(member_id.to_owned());
             }
@@ -361,7 +366,7 @@ impl Replay {
         }
         let result = expect.object("result")?;
         result.value("member_epoch")?;
-        same("belief for the gate", &super::belief(&result)?, &belief)?;
+        same("stored epochs for the gate", &super::belief(&result)?, &stored_epochs)?;
         same(
             "epoch for the gate",
             &current(result.value("current_topology_epoch")?)?,
@@ -372,7 +377,7 @@ impl Replay {
 
     /// Removals and conversions of any group are the host's.
     fn others(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        expect.text("error")?;
+        expect.string("error")?;
         for key in ["result", "records", "atomic"] {
             expect.find(key);
         }
@@ -397,8 +402,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Streams groups expire if they have neither members nor offsets, and their description allows it.
-    fn check_sweep(&self, expect: &Fields<'_>) -> Result<(), String> {
+    /// Streams groups expire if they have neither members nor offsets, and their description allows
+    /// it.
+    fn check_expiration(&self, expect: &Fields<'_>) -> Result<(), String> {
         let expired = self.latest.iter().filter(|(_, group)| {
             let is_streams = group.kind == "streams";
             is_streams && group.members.is_empty() && !group.has_offsets && self.may_expire(group)
@@ -410,23 +416,23 @@ impl Replay {
         same("expired", &tombstones, &expired)
     }
 
-    /// A join has to wait exactly if the manager says so.
+    /// A join has to wait if and only if the manager requires it.
     fn check_join(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let is_handled = step.boolean("topology_cleanup_handled")?;
-        step.text("member_id")?;
+        step.string("member_id")?;
         expect.value("response_error")?;
         let latest = Latest(&self.latest);
-        let join = manager(!is_handled).classic_join(step.text("group_id")?, &latest, NOW);
+        let join = manager(!is_handled).classic_join(step.string("group_id")?, &latest, NOW);
         let must_wait = matches!(join, ClassicJoin::Pending(_));
         same("must wait", expect.value("result")?, &Value::Bool(must_wait))
     }
 }
 
 fn given_group(fields: &Fields<'_>) -> Result<Group, String> {
-    let kind = fields.text("type")?.to_owned();
+    let kind = fields.string("type")?.to_owned();
     let is_streams = kind == "streams";
     if !is_streams {
-        // Numbers of other groups do not count.
+        // The epochs of other groups are ignored.
         fields.entries().for_each(drop);
     }
     Ok(Group {
@@ -444,8 +450,8 @@ fn given_group(fields: &Fields<'_>) -> Result<Group, String> {
 fn group_value(fields: &Fields<'_>, epoch: &str) -> Result<StreamsGroupMetadataValue, String> {
     let config = |config: &Value| {
         let config = Fields::of(config)?;
-        let text = |key| config.text(key).map(str::to_owned);
-        let read = AssignmentConfig { key: text("key")?, value: text("value")? };
+        let string = |key| config.string(key).map(str::to_owned);
+        let read = AssignmentConfig { key: string("key")?, value: string("value")? };
         config.all_read()?;
         Ok(read)
     };
@@ -512,8 +518,8 @@ fn committed_state(group_id: &str, group: Option<&Group>) -> Value {
 }
 
 fn texts(list: &[Value]) -> Result<Vec<&str>, String> {
-    let text = |value| Value::as_str(value).ok_or_else(|| format!("not text: {value}"));
-    list.iter().map(text).collect()
+    let string = |value| Value::as_str(value).ok_or_else(|| format!("not a string: {value}"));
+    list.iter().map(string).collect()
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -4,7 +4,7 @@ use super::{belief, current, error, stored};
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
 use crate::topology_backoff::{NoJitter, window, without_jitter};
-use crate::value::optional_text;
+use crate::value::optional_string;
 use kafka_coordination::topology::{
     self, Backoff, DELETE_FAILED, Describe, Described, DescriptionStatus, Ending, Fencing,
     GetEnding, Groups, Heartbeat, Life, Plugin, SetOutcome, StreamsGroup, TopologyConfig,
@@ -61,7 +61,7 @@ pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
         group_id: GROUP,
         version: scenario.integer("api_version")?,
         member_epoch: scenario.integer("member_epoch")?,
-        error: error(scenario.text("error")?)?,
+        error: error(scenario.string("error")?)?,
         statuses: &statuses,
         current: group.current,
         belief: group.belief,
@@ -77,8 +77,8 @@ pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if let Some(before) = before {
         backoff.insert(GROUP.into(), before);
     }
-    let wanted = heartbeat.wanted().filter(|_| has_plugin);
-    let is_asked = wanted
+    let requested = heartbeat.wanted().filter(|_| has_plugin);
+    let is_asked = requested
         .is_some_and(|epoch| backoff.arm_if_not_active(GROUP, epoch.get(), &mut NoJitter, now));
     same("kernels", &expected, &(is_asked, backoff.get(GROUP).copied()))?;
 
@@ -94,7 +94,7 @@ pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
 pub(super) fn settle(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
     let pushed = current(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
-    let written = match optional_text(scenario.value("write_error")?)? {
+    let written = match optional_string(scenario.value("write_error")?)? {
         None => Ok(()),
         Some(name) => Err(error(name)?),
     };
@@ -129,7 +129,7 @@ fn ending(behaviour: &str) -> Result<Ending, String> {
 }
 
 pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let behaviour = optional_text(scenario.value("plugin_behaviour")?)?;
+    let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
     // Without plugin no set is made, and a delete has nothing to do.
     let (set, delete) = match behaviour {
         None => (Ending::NotCalled, Ending::Done),
@@ -143,7 +143,7 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
         SetOutcome::Transient(message) => ("transient", message),
     };
     let expected = expect.object("set")?;
-    let expected_set = (expected.text("kind")?, optional_text(expected.value("message")?)?);
+    let expected_set = (expected.string("kind")?, optional_string(expected.value("message")?)?);
     same("set", &expected_set, &(kind, message.as_deref()))?;
     expected.all_read()?;
 
@@ -154,7 +154,7 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     let expected = expect.object("delete")?;
     let expected_delete =
-        (error(expected.text("error")?)?, optional_text(expected.value("message")?)?);
+        (error(expected.string("error")?)?, optional_string(expected.value("message")?)?);
     same("delete", &expected_delete, &actual)?;
     expected.all_read()?;
     expect.all_read()?;
@@ -164,18 +164,18 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
 pub(super) fn describe(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let described = Described {
         is_requested: true,
-        error: error(scenario.text("group_error")?)?,
+        error: error(scenario.string("group_error")?)?,
         current: current(scenario.value("topology_epoch")?)?,
         stored: stored(scenario.value("stored_description_topology_epoch")?)?,
     };
     let has_plugin = scenario.boolean("plugin_present")?;
-    let behaviour = optional_text(scenario.value("plugin_behaviour")?)?;
+    let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
     let expect = scenario.object("expect")?;
 
     let (was_called, status) = match manager(has_plugin).describe(&described) {
         Describe::Answer(status) => (false, status),
         Describe::Ask(_) => {
-            let ending = match behaviour.ok_or("the plugin is not to be asked")? {
+            let ending = match behaviour.ok_or("the plugin must not be called")? {
                 "success" => GetEnding::Found,
                 "returns_null_value" => GetEnding::Missing,
                 _ => GetEnding::Failed,
@@ -185,7 +185,7 @@ pub(super) fn describe(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     same("plugin called", &expect.boolean("plugin_called")?, &was_called)?;
     same("status", &expect.integer("status_code")?, &status.code())?;
-    same("name", &expect.text("topology_description_status")?, &status.name())?;
+    same("name", &expect.string("topology_description_status")?, &status.name())?;
     let is_present = status == DescriptionStatus::Available;
     same("description", &expect.boolean("description_present")?, &is_present)?;
     expect.all_read()?;

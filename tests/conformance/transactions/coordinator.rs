@@ -2,7 +2,7 @@
 
 use super::markers::{Leader, Sent, joined};
 use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
-use super::requests::answer_value;
+use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
 use crate::runner::Outcome;
@@ -18,10 +18,11 @@ use kafka_coordination::{
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The producer id that lies ready in steps that take none.
+/// The producer id that is available in steps that allocate none.
 const UNUSED: i64 = 77_777;
 
-/// Whose a write or a marker is: the partition of the log, the coordinator epoch, and the machine's own name for it.
+/// The origin of a write or a marker: the partition of the log, the coordinator epoch, and the
+/// state machine's id for it.
 #[derive(Clone, Copy)]
 pub(super) struct Owner<T> {
     pub(super) partition: u32,
@@ -46,7 +47,7 @@ pub(super) struct Replay {
     /// The log gives its result before the append returns.
     pub(super) writes_at_once: bool,
     pub(super) slot: Option<Result<i64, ErrorCode>>,
-    /// What the present step has put out.
+    /// The outputs of the current step.
     pub(super) answers: Vec<Value>,
     pub(super) appended: Vec<(Owner<WriteId>, Value)>,
     /// The entries that Kafka shows, patch by patch.
@@ -57,15 +58,15 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let settings = scenario.object("config")?;
-        let version = TransactionVersion::new(settings.integer("transaction_version")?);
-        let partitions = settings.integer("transaction_partitions")?;
+        let configs = scenario.object("config")?;
+        let version = TransactionVersion::new(configs.integer("transaction_version")?);
+        let partitions = configs.integer("transaction_partitions")?;
         let config = TransactionConfig::default()
-            .with_expiration_ms(settings.integer("transactional_id_expiration_ms")?)
-            .with_timeout_max_ms(settings.integer("max_transaction_timeout_ms")?)
-            .with_two_phase_commit(settings.boolean("two_phase_commit")?)
+            .with_expiration_ms(configs.integer("transactional_id_expiration_ms")?)
+            .with_timeout_max_ms(configs.integer("max_transaction_timeout_ms")?)
+            .with_two_phase_commit(configs.boolean("two_phase_commit")?)
             .with_hash_seed(7);
-        settings.all_read()?;
+        configs.all_read()?;
         let steps = scenario.list("steps")?;
         let mut replay = Self {
             config,
@@ -102,7 +103,7 @@ impl Replay {
             }
             let result = replay.step(&step, differs).and_then(|()| step.all_read());
             let result = result.or_else(pins::step_error);
-            let op = step.text("op")?;
+            let op = step.string("op")?;
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }
         Ok(outcome)
@@ -128,7 +129,7 @@ impl Replay {
         let left = self.slot.map(|id| id.unwrap_or(-1));
 
         let writes = self.number_writes();
-        let answers = std::mem::take(&mut self.answers);
+        let responses = std::mem::take(&mut self.answers);
         for name in ["window", "upstream_throws", "writes_at_once", "only_better"] {
             step.find(name);
         }
@@ -136,7 +137,7 @@ impl Replay {
         let or_nothing = |value: Option<&Value>| value.unwrap_or(&nothing).clone();
         let better = step.find("better");
         let upstream = (step.find("answers"), step.find("writes"), step.find("markers"));
-        let (expected_answers, expected_writes, expected_markers) = match better {
+        let (expected_responses, expected_writes, expected_markers) = match better {
             Some(better) if differs => {
                 (better.get("answers"), better.get("writes"), better.get("markers"))
             }
@@ -145,7 +146,7 @@ impl Replay {
         };
         let (expected_entries, entries) = self.entries(step, differs);
         let outputs = [
-            ("answers", sorted(or_nothing(expected_answers)), sorted(Value::Array(answers))),
+            ("answers", sorted(or_nothing(expected_responses)), sorted(Value::Array(responses))),
             ("writes", or_nothing(expected_writes), Value::Array(writes)),
             ("markers", joined(or_nothing(expected_markers)), joined(Value::Array(sends))),
             ("producer id left", json!(unused), json!(left)),
@@ -172,12 +173,12 @@ impl Replay {
     }
 
     fn operate(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        match step.text("op")? {
+        match step.string("op")? {
             "init_producer_id" => self.init_producer_id(step),
             "add_partitions" | "verify_partitions" => self.add_partitions(step),
             "end_txn" => self.end_txn(step),
             "written" => {
-                let error = error_code(step.text("error")?)?;
+                let error = error_code(step.string("error")?)?;
                 let result = if error.is_none() { Ok(()) } else { Err(error) };
                 if let Some(owner) = self.writes.remove(&step.integer("write")?) {
                     self.with(owner.partition, owner.epoch, |coordinator, env| {
@@ -186,7 +187,7 @@ impl Replay {
                 }
                 Ok(())
             }
-            "markers_answered" => self.markers_answered(step),
+            "markers_answered" => self.on_markers_response(step),
             "markers_disconnected" => {
                 for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
                     self.marked(&sent, |_| Ok(MarkOutcome::Lost))?;
@@ -243,7 +244,7 @@ impl Replay {
         }
     }
 
-    /// Calls a coordinator, if it is still here, and carries out what it asks for.
+    /// Calls a coordinator, unless it has resigned, and executes its effects.
     pub(super) fn with(
         &mut self,
         partition: u32,
@@ -260,8 +261,8 @@ impl Replay {
         call(coordinator, &mut env);
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
-                TransactionEffect::Answer { request, answer } => {
-                    self.answers.push(answer_value(request, &answer));
+                TransactionEffect::Answer { request, answer: response } => {
+                    self.answers.push(response_value(request, &response));
                 }
                 TransactionEffect::Append { write: name, timestamp } => {
                     let mut records = Vec::new();
@@ -295,7 +296,7 @@ impl Replay {
         }
     }
 
-    /// The coordinator of an id, or what the router answers in its place.
+    /// The coordinator of an id, or the router's error.
     pub(super) fn find(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
         self.coordinators.find(id).map_err(|error| error.code())?;
         let partition = partition_of(id, self.partitions);
@@ -307,8 +308,8 @@ impl Replay {
         let Some(mut former) = former else { return };
         former.close();
         while let Some(effect) = former.poll_effect() {
-            if let TransactionEffect::Answer { request, answer } = effect {
-                self.answers.push(answer_value(request, &answer));
+            if let TransactionEffect::Answer { request, answer: response } = effect {
+                self.answers.push(response_value(request, &response));
             }
         }
         self.waiting.retain(|sent| sent.owner.partition != partition);
@@ -396,7 +397,7 @@ fn log_partition(step: &Fields<'_>) -> Result<(u32, i32), String> {
 }
 
 fn sorted(value: Value) -> Value {
-    let Value::Array(mut answers) = value else { return value };
-    answers.sort_by_key(|answer| answer["request"].as_u64());
-    Value::Array(answers)
+    let Value::Array(mut responses) = value else { return value };
+    responses.sort_by_key(|response| response["request"].as_u64());
+    Value::Array(responses)
 }

@@ -1,4 +1,4 @@
-//! What tools ask: descriptions and lists.
+//! `DescribeTransactions` and `ListTransactions`.
 
 use super::coordinator::Replay;
 use crate::fields::{Fields, integer};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 impl Replay {
     pub(super) fn describe(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let id = step.text("transactional_id")?;
+        let id = step.string("transactional_id")?;
         let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
         let entry = found.and_then(|(partition, epoch)| {
             let coordinator = self.coordinators.at(partition, epoch);
@@ -48,7 +48,7 @@ impl Replay {
         let has_filter = !states.is_empty() || !unknown.is_empty();
         let duration: i64 = step.integer("duration_ms")?;
         let pattern = step.value("pattern")?.as_str().filter(|pattern| !pattern.is_empty());
-        let answer = |error: &str, ids: Vec<Value>| json!({"error": error, "unknown_states": unknown, "transactions": ids});
+        let response = |error: &str, ids: Vec<Value>| json!({"error": error, "unknown_states": unknown, "transactions": ids});
         if self.coordinators.is_loading() {
             self.answers.push(json!({
                 "error": "COORDINATOR_LOAD_IN_PROGRESS", "unknown_states": [], "transactions": [],
@@ -74,7 +74,7 @@ impl Replay {
             ids.extend(listed.map(|(id, producer, state)| json!([id, producer.id, state.name()])));
         }
         ids.sort_by_key(|it| it[0].as_str().map(str::to_owned));
-        self.answers.push(answer("NONE", ids));
+        self.answers.push(response("NONE", ids));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The ends of transactions, on their way to the leaders of partitions.
+//! Transaction markers, on their way to the leaders of partitions.
 
 use super::coordinator::{Owner, Replay};
 use super::listing::names;
@@ -10,7 +10,7 @@ use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionMarker};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// A marker that has not left yet, or whose answer is awaited.
+/// A marker that is queued or in flight.
 #[derive(Clone)]
 pub(super) struct Sent {
     pub(super) owner: Owner<MarkId>,
@@ -21,7 +21,7 @@ pub(super) struct Sent {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Leader {
     Broker(i64),
-    /// It has none, or its node is not known.
+    /// The partition has no leader, or the leader's node is unknown.
     Unknown,
 }
 
@@ -55,20 +55,21 @@ impl Replay {
         Ok(())
     }
 
-    pub(super) fn markers_answered(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    pub(super) fn on_markers_response(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let errors = step.value("errors")?;
         for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
             let of_producer = &errors[sent.marker.producer.id.to_string()];
             self.marked(&sent, |partition| {
                 let error = of_producer[partition.to_string()].as_str();
-                let error = error.ok_or_else(|| format!("no answer for {partition}"))?;
+                let error = error.ok_or_else(|| format!("no response for {partition}"))?;
                 Ok(MarkOutcome::Answered(error_code(error)?))
             })?;
         }
         Ok(())
     }
 
-    /// Sends the markers whose leader is known, one request a broker; those of deleted partitions are done.
+    /// Sends the markers whose leader is known, one request a broker; those of deleted partitions
+    /// are done.
     pub(super) fn send(&mut self) -> Vec<Value> {
         let mut brokers: BTreeMap<i64, Vec<Sent>> = BTreeMap::new();
         let mut still_waiting = Vec::new();

@@ -1,10 +1,10 @@
 //! The transaction coordinator: Kafka's `TransactionCoordinator`, and what is behind it.
 //!
 //! - [`coordinator`]: a scenario, step by step, through a router and the coordinators behind it.
-//! - [`requests`]: what clients and brokers ask.
-//! - [`markers`]: the ends of transactions, on their way to the leaders of partitions.
+//! - [`requests`]: requests of clients and brokers.
+//! - [`markers`]: transaction markers, on their way to the leaders of partitions.
 //! - [`repairs`]: where the crate differs from the vectors on purpose.
-//! - [`listing`]: what tools ask.
+//! - [`listing`]: `DescribeTransactions` and `ListTransactions`.
 
 mod coordinator;
 mod listing;
@@ -25,10 +25,10 @@ use serde_json::Value;
 pub(crate) const SUBJECT: Subject = Subject { folder: "transactions", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    match scenario.text("kind")? {
+    match scenario.string("kind")? {
         "scenario" => Replay::run(scenario),
         "partition" => {
-            let id = scenario.text("transactional_id")?;
+            let id = scenario.string("transactional_id")?;
             scenario.value("hash")?;
             for (partitions, expected) in scenario.object("partitions")?.entries() {
                 let partitions = partitions.parse().map_err(|error| format!("{error}"))?;
@@ -48,16 +48,16 @@ fn producer_ids(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let step = Fields::of(step)?;
         let now = Monotonic::from_millis(step.integer("now_ms")?);
         let mut run = || -> Result<(), String> {
-            match step.text("op")? {
+            match step.string("op")? {
                 "take" => {
                     let expected = match step.find("id") {
                         Some(id) => Ok(integer(id)?),
-                        None => Err(error_code(step.text("error")?)?),
+                        None => Err(error_code(step.string("error")?)?),
                     };
                     same("id", &expected, &ids.take(now))?;
                 }
                 "block" => {
-                    let error = error_code(step.text("error")?)?;
+                    let error = error_code(step.string("error")?)?;
                     let (start, length) = (step.integer("start")?, step.integer("length")?);
                     match ProducerIdBlock::new(start, length) {
                         Ok(block) if error.is_none() => ids.granted(block, now),
@@ -81,7 +81,7 @@ fn producer_ids(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 /// A partition as the vectors write it: `topic-number`.
 fn topic_partition(value: &Value) -> Result<TopicPartition, String> {
-    let parts = value.as_str().and_then(|text| text.rsplit_once('-'));
+    let parts = value.as_str().and_then(|string| string.rsplit_once('-'));
     let (topic, number) = parts.ok_or_else(|| format!("not a partition: {value}"))?;
     let number = number.parse().map_err(|error| format!("{value}: {error}"))?;
     Ok(TopicPartition::new(topic, number))

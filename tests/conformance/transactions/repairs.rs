@@ -26,7 +26,7 @@ impl Replay {
     /// The repair that allows this step to differ, judged by the state before it.
     pub(super) fn repair(&mut self, step: &Fields<'_>) -> Result<Option<&'static str>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
-        let sees_unwritten_id = match step.text("op")? {
+        let sees_unwritten_id = match step.string("op")? {
             "init_producer_id" => {
                 let expected = match (step.find("producer_id"), step.find("producer_epoch")) {
                     (Some(id), Some(epoch)) => {
@@ -44,11 +44,11 @@ impl Replay {
     }
 
     /// The producer id that Kafka has kept for the id of this `InitProducerId`, and the crate has
-    /// to take anew.
+    /// to allocate again.
     pub(super) fn kept_producer_id(&mut self, step: &Fields<'_>) -> Result<Option<i64>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
         match self.entries.get(id) {
-            Some(entry) if is_unwritten(entry) && step.text("op")? == "init_producer_id" => {
+            Some(entry) if is_unwritten(entry) && step.string("op")? == "init_producer_id" => {
                 self.recreated.insert(id.to_owned());
                 integer(&entry["producer_id"]).map(Some)
             }

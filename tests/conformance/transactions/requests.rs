@@ -1,4 +1,4 @@
-//! What clients and brokers ask, and what they are answered.
+//! Requests of clients and brokers, and their responses.
 
 use super::coordinator::Replay;
 use super::topic_partition;
@@ -56,7 +56,7 @@ impl Replay {
         let topics: Vec<_> = topics
             .map(|(it, partitions)| TopicPartitions { topic: &it.topic, partitions })
             .collect();
-        let is_verify = step.text("op")? == "verify_partitions";
+        let is_verify = step.string("op")? == "verify_partitions";
         let client_version = if is_verify { 2 } else { step.integer("client_version")? };
         let add = AddPartitions {
             transactional_id: id,
@@ -134,8 +134,8 @@ fn producer_value(request: RequestId, result: Result<Option<ProducerKey>, ErrorC
     })
 }
 
-pub(super) fn answer_value(request: RequestId, answer: &TransactionAnswer) -> Value {
-    match *answer {
+pub(super) fn response_value(request: RequestId, response: &TransactionAnswer) -> Value {
+    match *response {
         TransactionAnswer::InitProducerId(result) => {
             producer_value(request, result.map(Some).map_err(|error| error.code()))
         }

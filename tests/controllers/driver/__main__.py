@@ -1,4 +1,4 @@
-"""Brings Apache Kafka, takes controllers through the scenarios, and says what held."""
+"""Installs Apache Kafka, runs the scenarios, and reports the results."""
 
 import argparse
 import os
@@ -12,6 +12,7 @@ import java
 from admin import Refused
 from cluster import Cluster
 from example import SNAPSHOT_RECORDS, ExampleController
+from identity import bootstrap, identities, new_uuid, static
 from kafka import KafkaController
 from leads import leads
 from membership import membership
@@ -20,7 +21,6 @@ from observer import observer
 from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
-from seat import bootstrap, new_uuid, seats, static
 from upgraded import upgraded, upgraded_alone
 
 # The whole run, installation included, is over by then.
@@ -41,7 +41,7 @@ def main():
 
     @contextmanager
     def scenario(name):
-        """A directory for the scenario; what breaks off the scenario is one failure of it."""
+        """A directory for the scenario. An exception is one failure of the scenario."""
         print(f"\n== {name}", flush=True)
         directory = java.WORK / name
         shutil.rmtree(directory, ignore_errors=True)
@@ -70,12 +70,12 @@ def main():
         if not name.startswith(options.only):
             return
         with scenario(name) as directory:
-            places = seats(range(1, others + len(more) + 1))
+            places = identities(range(1, others + len(more) + 1))
             cluster = new_uuid()
             known = contact(places[:others] if contact is bootstrap else places)
             nodes = [
-                kind(cluster, seat, directory / f"node-{seat.id}", known)
-                for kind, seat in zip([first] * others + list(more), places, strict=True)
+                kind(cluster, identity, directory / f"node-{identity.id}", known)
+                for kind, identity in zip([first] * others + list(more), places, strict=True)
             ]
             steps(report, Cluster(directory, nodes[:others]), *nodes[others:])
 

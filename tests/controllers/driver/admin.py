@@ -1,4 +1,4 @@
-"""Kafka's Admin client, which asks often and is told what went wrong by the class of an exception."""
+"""Kafka's Admin client, for frequent requests. It reports errors by the class of their exception."""
 
 import time
 from dataclasses import dataclass
@@ -35,7 +35,7 @@ class Admin:
         self._early = []
 
     def quorum(self):
-        """What the leader says of the quorum."""
+        """The leader's description of the quorum."""
         words = [line.split(" ") for line in self._do("describe")]
         leader, epoch, high_watermark = map(int, words[0][1:])
         of = {kind: {int(w[1]): w[2] for w in words if w[0] == kind} for kind in ("voter", "observer")}
@@ -43,18 +43,18 @@ class Admin:
         fetched = {int(w[1]): int(w[4]) for w in words[1:]}
         return Quorum(leader, epoch, high_watermark, of["voter"], of["observer"], ends, fetched)
 
-    def add(self, seat, endpoint=None, cluster=None):
-        self._do("add", seat.id, seat.directory, endpoint or seat.endpoint, *([cluster] if cluster else []))
+    def add(self, identity, endpoint=None, cluster=None):
+        self._do("add", identity.id, identity.directory, endpoint or identity.endpoint, *([cluster] if cluster else []))
 
-    def begin_remove(self, seat):
-        self._process.say(f"remove {seat.id} {seat.directory}")
+    def begin_remove(self, identity):
+        self._process.say(f"remove {identity.id} {identity.directory}")
 
-    def remove(self, seat, cluster=None):
-        self._do("remove", seat.id, seat.directory, *([cluster] if cluster else []))
+    def remove(self, identity, cluster=None):
+        self._do("remove", identity.id, identity.directory, *([cluster] if cluster else []))
 
-    def register(self, seat):
+    def register(self, identity):
         """Registers a node with the leader, which a node without the cluster's metadata does not do itself."""
-        self._do("register", seat.id, seat.endpoint)
+        self._do("register", identity.id, identity.endpoint)
 
     def begin_write(self, text, records=1, size=0):
         """Has records written to the metadata log, each of so many bytes; `finish` waits until they are committed."""

@@ -36,16 +36,16 @@ def same_log(report, cluster, guest, state):
 
 
 def learns_where(report, cluster, moved):
-    """A voter tells the leader of its new endpoint, and goes on as the voter that it was."""
-    at = [moved.seat.endpoint]
+    """A voter reports its new endpoint to the leader, and stays the same voter."""
+    at = [moved.identity.endpoint]
     status = wait(
         "the voter has told where it is", lambda: (s := cluster.tool.status()).endpoints.get(moved.id) == at and s
     )
     directory = status.voters.get(moved.id)
-    report.check(f"the leader learns where voter {moved.id} is now", directory == moved.seat.directory, status)
+    report.check(f"the leader learns where voter {moved.id} is now", directory == moved.identity.directory, status)
 
 
 def knows(report, guest, what, condition):
-    """What the guest itself says, if it is one that says."""
+    """The guest's own status, if it reports one."""
     if guest.status():
         report.check(f"the guest says that {what}", wait(what, lambda: condition(guest.status())))

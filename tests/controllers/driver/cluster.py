@@ -1,4 +1,4 @@
-"""The nodes of one quorum, and what Kafka's tool and Admin client say of it."""
+"""The nodes of one quorum, and its description by Kafka's tool and Admin client."""
 
 import re
 import time
@@ -14,7 +14,7 @@ WAIT_SECONDS = 40
 
 
 def wait(what, condition, seconds=WAIT_SECONDS):
-    """What the condition returns once that is something, asked again and again."""
+    """Polls the condition until it returns a true value, and returns that."""
     deadline = time.monotonic() + seconds
     while not (met := condition()):
         if time.monotonic() > deadline:
@@ -38,7 +38,7 @@ class Cluster:
         self.directory = directory
         self.nodes = {node.id: node for node in nodes}
         self.id = nodes[0].cluster
-        addresses = [node.seat.address for node in nodes]
+        addresses = [node.identity.address for node in nodes]
         # Whether controllers register with the leader.
         self._is_kafkas = all(node.registers for node in nodes)
         self._addresses = addresses
@@ -49,9 +49,9 @@ class Cluster:
     def start(self, later=()):
         """Formats the first voters and starts them, except for those that are to be added later."""
         nodes = [*self.nodes.values(), *later]
-        seats = [node.seat for node in nodes if not node.contact.static]
+        identities = [node.identity for node in nodes if not node.contact.static]
         with ThreadPoolExecutor(2) as pool:
-            list(pool.map(lambda node: node.format(seats), nodes))
+            list(pool.map(lambda node: node.format(identities), nodes))
         for node in self.nodes.values():
             node.start()
         for node in self.nodes.values():
@@ -69,7 +69,7 @@ class Cluster:
         node.started()
         self.nodes[node.id] = node
         if self._is_kafkas and not node.registers:
-            self.admin.register(node.seat)
+            self.admin.register(node.identity)
 
     def restart(self, id):
         node = self.nodes[id]
@@ -94,14 +94,14 @@ class Cluster:
         return leader
 
     def quorum(self):
-        """What the leader says, if there is one that can be asked."""
+        """The leader's description of the quorum, if a leader is reachable."""
         try:
             return self.admin.quorum()
         except Refused:
             return None
 
     def once(self, what, condition, seconds=WAIT_SECONDS):
-        """What the leader says of the quorum once that meets the condition."""
+        """The leader's description of the quorum, once it meets the condition."""
 
         def asked():
             quorum = self.quorum()
@@ -124,7 +124,7 @@ class Cluster:
         return next(node for id, node in sorted(self.nodes.items()) if id not in ids)
 
     def another_admin(self):
-        """An Admin client of its own, for what nobody waits for."""
+        """A separate Admin client, for requests that are not awaited."""
         return Admin(self._addresses, self.directory / "another-admin.log")
 
     def feature(self, name):
@@ -152,7 +152,7 @@ class Cluster:
         return java.tool(FEATURES, "--bootstrap-controller", ",".join(self._addresses), *words)
 
     def stop(self):
-        """Ends what still runs, in a clean way."""
+        """Shuts down the nodes that still run."""
         self.admin.quit()
         running = [node for node in self.nodes.values() if node.running()]
         with ThreadPoolExecutor(len(running)) as pool:

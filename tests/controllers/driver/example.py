@@ -6,9 +6,9 @@ import signal
 import subprocess
 import time
 
+from identity import LISTENER
 from node import Node, Own
 from process import Died, Process
-from seat import LISTENER
 
 ANSWER_SECONDS = 20
 LOAD_SECONDS = 60
@@ -21,10 +21,10 @@ SNAPSHOT_RECORDS = 500
 class ExampleController(Node):
     ends_with = 0
 
-    # The metadata of the cluster, in which controllers register what they support, is not its business.
+    # It has no cluster metadata, in which controllers register their features.
     registers = False
 
-    # Sooner than Kafka's followers it looks for another leader, and is refused; so it is ready to vote when they do.
+    # Its fetch timeout is shorter than that of Kafka's followers, so it is ready to vote when they start an election.
     switches = ["--fetch-timeout", "1500"]
 
     def __init__(self, program, *place, snapshot_records=0):
@@ -39,16 +39,16 @@ class ExampleController(Node):
         """The node does so itself when it first starts."""
         self._first = ["--cluster-id", self.cluster]
         if initial:
-            self._first += ["--initial-controllers", ",".join(seat.initial for seat in initial)]
+            self._first += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
 
     def start(self):
-        command = [str(word) for word in [*self._command, "--listen", self.seat.address, *self._first]]
+        command = [str(word) for word in [*self._command, "--listen", self.identity.address, *self._first]]
         self._process = Process(f"node {self.id}", command, self.log, logged=True)
         self._first = []
 
     def fill(self, cluster):
         """Has records written until there are snapshots. The example checks that each is on each node."""
-        addresses = ",".join(node.seat.address for node in cluster.nodes.values())
+        addresses = ",".join(node.identity.address for node in cluster.nodes.values())
         load = [str(self._program), "--load", addresses, "--records", str(RECORDS)]
         ended = subprocess.run(load, capture_output=True, text=True, timeout=LOAD_SECONDS)
         if ended.returncode != 0:

@@ -1,4 +1,4 @@
-"""Apache Kafka's programs: what they need, brought once, and how one of them is started."""
+"""Apache Kafka's programs: how they are installed and started."""
 
 import subprocess
 from pathlib import Path
@@ -22,7 +22,7 @@ class ToolFailed(Exception):
 
 
 def install():
-    """Brings Kafka 4.4.0 and compiles the one program of ours that uses it."""
+    """Installs Kafka 4.4.0 and compiles the one program of ours that uses it."""
     pom = HERE / "java" / "pom.xml"
     if not _brought(pom):
         run("mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={CLASSPATH}")

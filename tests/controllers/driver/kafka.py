@@ -17,7 +17,7 @@ class KafkaController(Node):
     registers = True
 
     # A snapshot is taken every few seconds, and what snapshots cover is deleted when the node next looks, each 60 s.
-    # Followers give a leader up later than the example does, so that it is they who are elected.
+    # Kafka's fetch timeout is longer than the example's, so that the example does not win the election.
     settings = {
         "metadata.log.max.snapshot.interval.ms": 4000,
         "metadata.max.retention.ms": 1,
@@ -33,7 +33,7 @@ class KafkaController(Node):
         """Prepares the data; unless the voters are static, without initial ones as a node that joins later."""
         how = []
         if initial:
-            how = ["--initial-controllers", ",".join(seat.initial for seat in initial)]
+            how = ["--initial-controllers", ",".join(identity.initial for identity in initial)]
         elif not self.contact.static:
             how = ["--no-initial-controllers"]
         java.tool("kafka.tools.StorageTool", "format", "-t", self.cluster, "-c", self.properties, *how)
@@ -52,11 +52,11 @@ class KafkaController(Node):
         self._write_properties({"controller.quorum.auto.join.enable": "true"})
 
     def be_patient(self, patient=True):
-        """From its next start on the node leaves it to others to ask for votes."""
+        """From its next start on the node starts no election."""
         self._write_properties({"controller.quorum.election.timeout.ms": 60_000 if patient else 1_000})
 
     def started(self):
-        """Waits until the node says that it runs."""
+        """Waits until the node logs that it has started."""
         deadline = time.monotonic() + START_SECONDS
         while self.log.read_text(errors="replace").count(STARTED) == self._said_before:
             if time.monotonic() > deadline or not self.running():
@@ -64,5 +64,5 @@ class KafkaController(Node):
             time.sleep(0.1)
 
     def status(self):
-        """Nothing: it tells of the quorum only as the leader."""
+        """Nothing: only a leader describes the quorum."""
         return None

@@ -17,14 +17,14 @@ def leads(report, cluster, guest, newcomer):
     changes_voters(report, cluster, guest, second)
     hands_over(report, cluster, guest)
     newcomer.kill()
-    cluster.admin.remove(newcomer.seat)
+    cluster.admin.remove(newcomer.identity)
     first, second = is_elected(report, cluster, guest)
     forgets(report, cluster, guest, first, second)
     cluster.stop()
 
 
 def is_elected(report, cluster, guest):
-    """The log of the controller that is left does not go beyond the guest's, and it asks for no votes."""
+    """The log of the remaining controller does not go beyond the guest's, and it starts no election."""
     before = cluster.quorum()
     first = cluster.nodes[before.leader]
     second = next(cluster.nodes[id] for id in before.voters if id not in (first.id, guest.id))
@@ -42,7 +42,7 @@ def is_elected(report, cluster, guest):
 
 
 def is_followed(report, cluster, guest, first, second):
-    """The controller that was killed may have more in its log, which it gives up."""
+    """The controller that was killed may have more in its log, which it truncates."""
     cluster.restart(first.id)
     cluster.caught_up(second.id)
     status = cluster.tool.status()
@@ -61,7 +61,9 @@ def serves_a_newcomer(report, cluster, guest, newcomer):
     newcomer.join_by_itself()
     cluster.join(newcomer)
     quorum = cluster.once("the newcomer is a voter", lambda quorum: newcomer.id in quorum.voters)
-    report.check("a controller of Kafka's adds itself", quorum.voters[newcomer.id] == newcomer.seat.directory, quorum)
+    report.check(
+        "a controller of Kafka's adds itself", quorum.voters[newcomer.id] == newcomer.identity.directory, quorum
+    )
     quorum = cluster.caught_up(newcomer.id)
     same_snapshot(report, guest, newcomer)
     difference = metadata.difference(newcomer.metadata, guest.metadata, quorum.high_watermark)
@@ -73,13 +75,13 @@ def serves_a_newcomer(report, cluster, guest, newcomer):
 
 
 def changes_voters(report, cluster, guest, second):
-    said = cluster.tool.remove(second.seat)
+    said = cluster.tool.remove(second.identity)
     report.check("the guest removes a controller of Kafka's", said.startswith("Removed"), said)
     cluster.once("that is an observer", lambda quorum: second.id in quorum.observers)
     said = cluster.tool.add(second.properties)
     report.check("and adds it again", said.startswith("Added"), said)
     quorum = cluster.caught_up(second.id)
-    report.check("as the voter it was", quorum.voters.get(second.id) == second.seat.directory, quorum)
+    report.check("as the voter it was", quorum.voters.get(second.id) == second.identity.directory, quorum)
     difference = metadata.difference(second.metadata, guest.metadata, quorum.high_watermark)
     report.check("with the guest's log", not difference, difference)
 
@@ -95,7 +97,7 @@ def hands_over(report, cluster, guest):
 
 
 def forgets(report, cluster, guest, first, second):
-    """The guest gives up what only it has written, a set of voters, when it finds that others have gone on."""
+    """The guest truncates a voter set that only it has written, when it finds that the log has diverged."""
     first.be_patient(False)
     cluster.restart(first.id)
     cluster.caught_up(second.id)
@@ -105,7 +107,7 @@ def forgets(report, cluster, guest, first, second):
     for node in (first, second):
         node.kill()
     end = metadata.end(guest.metadata)
-    admin.begin_remove(second.seat)
+    admin.begin_remove(second.identity)
     wait("the guest writes a set of voters", lambda: metadata.end(guest.metadata) > end)
     admin.kill()
     guest.kill()

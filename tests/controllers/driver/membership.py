@@ -8,8 +8,8 @@ import metadata
 from admin import Refused
 from cluster import wait
 from dump import dump
+from identity import new_uuid
 from ports import free_ports
-from seat import new_uuid
 
 
 def membership(report, cluster, newcomer):
@@ -30,17 +30,23 @@ def membership(report, cluster, newcomer):
 
 
 def described(report, cluster):
-    seats = {id: node.seat for id, node in cluster.nodes.items()}
+    identities = {id: node.identity for id, node in cluster.nodes.items()}
     status = cluster.tool.status()
     report.check("the tool prints the cluster's id", status.cluster == cluster.id, status)
-    report.check("a leader among the voters", status.leader in seats and status.epoch > 0, status)
-    report.check("each voter's directory", status.voters == {id: seat.directory for id, seat in seats.items()}, status)
-    report.check("and endpoint", status.endpoints == {id: [seat.endpoint] for id, seat in seats.items()}, status)
+    report.check("a leader among the voters", status.leader in identities and status.epoch > 0, status)
+    report.check(
+        "each voter's directory",
+        status.voters == {id: identity.directory for id, identity in identities.items()},
+        status,
+    )
+    report.check(
+        "and endpoint", status.endpoints == {id: [identity.endpoint] for id, identity in identities.items()}, status
+    )
     report.check("no observers", not status.observers, status)
     agree(report, cluster, status.leader, status.epoch, status.voters)
     rows = cluster.tool.replication()
     roles = {id: row.role for id, row in rows.items()}
-    expected = {id: "Leader" if id == status.leader else "Follower" for id in seats}
+    expected = {id: "Leader" if id == status.leader else "Follower" for id in identities}
     report.check("the table has a leader and followers", roles == expected, rows)
     fresh = all(
         abs(time.time() * 1000 - at) < 20_000 for row in rows.values() for at in (row.last_fetch, row.last_caught_up)
@@ -55,15 +61,15 @@ def observed(report, cluster, newcomer):
     cluster.caught_up(newcomer.id)
     row = cluster.tool.replication().get(newcomer.id)
     report.check("the newcomer is in the table as an observer", row and row.role == "Observer", row)
-    report.check("with its directory", row and row.directory == newcomer.seat.directory, row)
+    report.check("with its directory", row and row.directory == newcomer.identity.directory, row)
 
 
 def refused(report, cluster, newcomer):
     """What Kafka's controllers refuse, and with which error; nothing of it changes the voters."""
     before = cluster.quorum()
-    voter = cluster.nodes[before.leader].seat
+    voter = cluster.nodes[before.leader].identity
     moved = replace(voter, directory=new_uuid())
-    nobody = replace(newcomer.seat, id=9, directory=new_uuid(), port=free_ports(1)[0])
+    nobody = replace(newcomer.identity, id=9, directory=new_uuid(), port=free_ports(1)[0])
     admin = cluster.admin
     elsewhere = new_uuid()
     expected = [
@@ -72,21 +78,21 @@ def refused(report, cluster, newcomer):
         (
             "adding under another cluster's id",
             "InconsistentClusterIdException",
-            lambda: admin.add(newcomer.seat, cluster=elsewhere),
+            lambda: admin.add(newcomer.identity, cluster=elsewhere),
         ),
-        ("adding without an endpoint", "InvalidRequestException", lambda: admin.add(newcomer.seat, endpoint="-")),
+        ("adding without an endpoint", "InvalidRequestException", lambda: admin.add(newcomer.identity, endpoint="-")),
         (
             "adding at another listener",
             "InvalidRequestException",
-            lambda: admin.add(newcomer.seat, endpoint=f"OTHER://{newcomer.seat.address}"),
+            lambda: admin.add(newcomer.identity, endpoint=f"OTHER://{newcomer.identity.address}"),
         ),
         ("adding who cannot be reached", "TimeoutException", lambda: admin.add(nobody)),
         (
             "adding a directory that fetches nothing",
             "TimeoutException",
-            lambda: admin.add(replace(newcomer.seat, directory=new_uuid())),
+            lambda: admin.add(replace(newcomer.identity, directory=new_uuid())),
         ),
-        ("removing who is no voter", "VoterNotFoundException", lambda: admin.remove(newcomer.seat)),
+        ("removing who is no voter", "VoterNotFoundException", lambda: admin.remove(newcomer.identity)),
         ("removing a voter's id with another directory", "VoterNotFoundException", lambda: admin.remove(moved)),
         (
             "removing under another cluster's id",
@@ -106,21 +112,22 @@ def refused(report, cluster, newcomer):
 
 def added(report, cluster, newcomer):
     said = cluster.tool.add(newcomer.properties)
-    id, directory, endpoint = newcomer.id, newcomer.seat.directory, newcomer.seat.endpoint
+    id, directory, endpoint = newcomer.id, newcomer.identity.directory, newcomer.identity.endpoint
     expected = f"Added controller {id} with directory id {directory} and endpoints: {endpoint}"
     report.check("the tool adds the newcomer", said == expected, said)
     status = cluster.tool.status()
-    report.check("it is a voter", status.voters.get(newcomer.id) == newcomer.seat.directory, status)
-    report.check("at its endpoint", status.endpoints.get(newcomer.id) == [newcomer.seat.endpoint], status)
+    report.check("it is a voter", status.voters.get(newcomer.id) == newcomer.identity.directory, status)
+    report.check("at its endpoint", status.endpoints.get(newcomer.id) == [newcomer.identity.endpoint], status)
     report.check("and no observer", len(status.voters) == 4 and not status.observers, status)
     agree(report, cluster, status.leader, status.epoch, status.voters)
 
 
 def removed(report, cluster, newcomer):
-    said = cluster.tool.remove(newcomer.seat)
+    said = cluster.tool.remove(newcomer.identity)
     report.check(
         "the tool removes it",
-        said.split() == f"Removed KRaft controller {newcomer.id} with directory id {newcomer.seat.directory}".split(),
+        said.split()
+        == f"Removed KRaft controller {newcomer.id} with directory id {newcomer.identity.directory}".split(),
         said,
     )
     status = cluster.tool.status()
@@ -148,7 +155,7 @@ def leader_dies(report, cluster):
 
 def leader_removed(report, cluster):
     before = cluster.quorum()
-    cluster.admin.remove(cluster.nodes[before.leader].seat)
+    cluster.admin.remove(cluster.nodes[before.leader].identity)
     after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
     left = {id: directory for id, directory in before.voters.items() if id != before.leader}
     report.check("a leader that is removed leaves to the others", after.voters == left and after.leader in left, after)
@@ -178,7 +185,7 @@ def written(report, cluster, leaders, last):
 
 
 def agree(report, cluster, leader, epoch, voters):
-    """What the running nodes themselves say, those that say anything."""
+    """The status of those running nodes that report one."""
     nodes = [node for node in cluster.nodes.values() if node.running() and node.status()]
     for node in nodes:
         wait(

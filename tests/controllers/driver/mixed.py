@@ -32,7 +32,9 @@ def joins(report, cluster, guest):
     leader = cluster.snapshot()
     cluster.join(guest)
     quorum = cluster.once("the guest is an observer", lambda quorum: guest.id in quorum.observers)
-    report.check("the leader knows the guest's directory", quorum.observers[guest.id] == guest.seat.directory, quorum)
+    report.check(
+        "the leader knows the guest's directory", quorum.observers[guest.id] == guest.identity.directory, quorum
+    )
     cluster.caught_up(guest.id)
     same_snapshot(report, leader, guest)
     same_log(report, cluster, guest, "an observer")
@@ -42,12 +44,12 @@ def becomes_voter(report, cluster, guest):
     said = cluster.tool.add(guest.properties)
     report.check("the tool adds the guest", said.startswith(f"Added controller {guest.id} "), said)
     status = cluster.tool.status()
-    report.check("the guest is a voter", status.voters.get(guest.id) == guest.seat.directory, status)
-    report.check("at its own endpoint", status.endpoints.get(guest.id) == [guest.seat.endpoint], status)
+    report.check("the guest is a voter", status.voters.get(guest.id) == guest.identity.directory, status)
+    report.check("at its own endpoint", status.endpoints.get(guest.id) == [guest.identity.endpoint], status)
     report.check("among four", len(status.voters) == 4 and not status.observers, status)
     knows(report, guest, "it is a voter", lambda own: own.voters == sorted(status.voters))
     row = cluster.tool.replication()[guest.id]
-    report.check("it follows the leader", row.role == "Follower" and row.directory == guest.seat.directory, row)
+    report.check("it follows the leader", row.role == "Follower" and row.directory == guest.identity.directory, row)
 
 
 def is_needed(report, cluster, guest):
@@ -89,13 +91,13 @@ def crashes(report, cluster, guest):
     cluster.restart(guest.id)
     status = cluster.tool.status()
     report.check(
-        "after a crash the guest is the voter it was", status.voters.get(guest.id) == guest.seat.directory, status
+        "after a crash the guest is the voter it was", status.voters.get(guest.id) == guest.identity.directory, status
     )
     same_log(report, cluster, guest, "a voter that crashed")
 
 
 def changes_hands(report, cluster, guest):
-    """A controller of Kafka goes on in the guest's place, on its files, and the guest again on what that has left."""
+    """A controller of Kafka replaces the guest on its files, and then the guest replaces that controller."""
     guest.stop()
     kafka = KafkaController(*guest.place)
     cluster.nodes[guest.id] = kafka
@@ -116,9 +118,9 @@ def moves(report, cluster, guest):
 
 
 def leaves(report, cluster, guest):
-    said = cluster.tool.remove(guest.seat)
+    said = cluster.tool.remove(guest.identity)
     report.check(
-        "the tool removes the guest", said.startswith("Removed ") and said.endswith(guest.seat.directory), said
+        "the tool removes the guest", said.startswith("Removed ") and said.endswith(guest.identity.directory), said
     )
     quorum = cluster.once("the guest is an observer again", lambda quorum: guest.id in quorum.observers)
     report.check("and three voters are left", len(quorum.voters) == 3 and guest.id not in quorum.voters, quorum)
@@ -129,17 +131,17 @@ def leaves(report, cluster, guest):
 
 
 def comes_by_itself(report, cluster, guest):
-    """With controller.quorum.auto.join.enable nobody has to add the guest."""
+    """With controller.quorum.auto.join.enable the guest adds itself."""
     guest.kill()
     guest.join_by_itself()
     cluster.restart(guest.id)
     quorum = cluster.once("the guest is a voter again", lambda quorum: guest.id in quorum.voters)
-    report.check("the guest adds itself", quorum.voters[guest.id] == guest.seat.directory, quorum)
+    report.check("the guest adds itself", quorum.voters[guest.id] == guest.identity.directory, quorum)
     same_log(report, cluster, guest, "a voter that added itself")
 
 
 def loses_its_place(report, cluster, guest):
-    """While the guest is away the log that it would go on with is deleted everywhere."""
+    """While the guest is down, the log that it needs next is deleted everywhere."""
     guest.kill()
     end = metadata.end(guest.metadata)
     leader = cluster.nodes[cluster.quorum().leader]

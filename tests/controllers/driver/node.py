@@ -1,19 +1,19 @@
-"""What Kafka's controllers and the example's have in common: a place in the quorum, a directory, a process."""
+"""What Kafka's controllers and the example's have in common: an identity, a directory, a process."""
 
 import re
 import signal
 from dataclasses import dataclass, replace
 
+from identity import LISTENER
 from ports import free_ports
 from process import Died
-from seat import LISTENER
 
 END_SECONDS = 30
 
 
 @dataclass(frozen=True)
 class Own:
-    """What a node says of itself."""
+    """The status that a node reports."""
 
     leader: int
     epoch: int
@@ -22,14 +22,14 @@ class Own:
 
 
 class Node:
-    def __init__(self, cluster, seat, directory, contact):
+    def __init__(self, cluster, identity, directory, contact):
         """The directory is not there yet."""
-        # What another node takes that is to go on here.
-        self.place = cluster, seat, directory, contact
+        # The arguments of another node that takes over this directory.
+        self.place = cluster, identity, directory, contact
         self.cluster = cluster
         self.contact = contact
-        self.seat = seat
-        self.id = seat.id
+        self.identity = identity
+        self.id = identity.id
         self.data = directory
         self.metadata = directory / "__cluster_metadata-0"
         self.log = directory.with_suffix(".log")
@@ -39,10 +39,10 @@ class Node:
         self._write_properties(
             {
                 "process.roles": "controller",
-                "node.id": seat.id,
+                "node.id": identity.id,
                 "controller.listener.names": LISTENER,
-                "listeners": seat.endpoint,
-                "advertised.listeners": seat.endpoint,
+                "listeners": identity.endpoint,
+                "advertised.listeners": identity.endpoint,
                 contact.setting: contact.value,
                 "log.dirs": directory,
             }
@@ -56,12 +56,12 @@ class Node:
     def _read_directory_id(self):
         """A node that is not among the first voters draws the id of its directory itself."""
         written = re.search(r"^directory\.id=(.+)$", (self.data / "meta.properties").read_text(), re.MULTILINE)
-        self.seat = replace(self.seat, directory=written[1])
+        self.identity = replace(self.identity, directory=written[1])
 
     def move(self):
         """From its next start on the node is at another port."""
-        self.seat = replace(self.seat, port=free_ports(1)[0])
-        self._write_properties({"listeners": self.seat.endpoint, "advertised.listeners": self.seat.endpoint})
+        self.identity = replace(self.identity, port=free_ports(1)[0])
+        self._write_properties({"listeners": self.identity.endpoint, "advertised.listeners": self.identity.endpoint})
 
     def running(self):
         return self._process is not None and self._process.running()
@@ -76,7 +76,7 @@ class Node:
         self._process.signal(signal.SIGCONT)
 
     def stop(self):
-        """Ends the node in a clean way."""
+        """Shuts the node down."""
         self._process.signal(signal.SIGTERM)
         code = self._process.ended(END_SECONDS)
         if code != self.ends_with:

@@ -9,12 +9,12 @@ from pathlib import Path
 import java
 import metadata
 from cluster import Cluster, wait
+from identity import LISTENER
 from kafka import STARTED
 from ports import free_ports
 from process import Process
 from programs import build
 from report import Report
-from seat import LISTENER
 
 BROKERS = (11, 12)
 START_SECONDS = 120
@@ -33,7 +33,7 @@ class Image:
 class Observer:
     def __init__(self, cluster: Cluster, name: str) -> None:
         self._log = cluster.directory / f"{name}.log"
-        addresses = ",".join(node.seat.address for node in cluster.nodes.values())
+        addresses = ",".join(node.identity.address for node in cluster.nodes.values())
         Process(name, [str(build("observer", "cluster,wire")), cluster.id, addresses], self._log, logged=True)
 
     def lines(self) -> list[str]:
@@ -63,7 +63,7 @@ def start_broker(cluster: Cluster, broker: int, port: int) -> Path:
         "node.id": broker,
         "listeners": f"PLAINTEXT://127.0.0.1:{port}",
         "controller.listener.names": LISTENER,
-        "controller.quorum.bootstrap.servers": ",".join(node.seat.address for node in cluster.nodes.values()),
+        "controller.quorum.bootstrap.servers": ",".join(node.identity.address for node in cluster.nodes.values()),
         "log.dirs": data,
         "log.cleaner.dedupe.buffer.size": 2 << 20,
     }

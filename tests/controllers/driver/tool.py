@@ -58,10 +58,10 @@ class QuorumTool:
         return {int(row[0]): Row(int(row[0]), row[1], *map(int, row[2:6]), row[6]) for row in rows}
 
     def add(self, properties):
-        """Adds the controller whose configuration file this is; what the tool says."""
+        """Adds the controller with this config file. Returns the tool's output."""
         return java.tool(TOOL, *self._bootstrap, "--command-config", properties, "add-controller").strip()
 
-    def remove(self, seat):
-        """Removes a voter; what the tool says."""
-        which = ["--controller-id", seat.id, f"--controller-directory-id={seat.directory}"]
+    def remove(self, identity):
+        """Removes a voter. Returns the tool's output."""
+        which = ["--controller-id", identity.id, f"--controller-directory-id={identity.directory}"]
         return java.tool(TOOL, *self._bootstrap, "remove-controller", *which).strip()

@@ -17,7 +17,7 @@ def upgraded(report, cluster, guest):
     same_log(report, cluster, guest, "a static voter")
     cluster.upgrade("kraft.version", 1)
     status = cluster.tool.status()
-    directories = {id: node.seat.directory for id, node in cluster.nodes.items()}
+    directories = {id: node.identity.directory for id, node in cluster.nodes.items()}
     report.check("the upgraded voters have directories", status.voters == directories, status)
     knows(report, guest, "they are the voters", lambda own: own.voters == sorted(directories))
     same_log(report, cluster, guest, "an upgraded voter")
@@ -47,7 +47,7 @@ def upgraded_alone(report, cluster):
         report.check("a level that is not there is refused", "kraft.version" in str(refusal), refusal)
     cluster.upgrade("kraft.version", 1)
     status = cluster.tool.status()
-    directories = {id: node.seat.directory for id, node in cluster.nodes.items()}
+    directories = {id: node.identity.directory for id, node in cluster.nodes.items()}
     report.check("the upgraded voters have directories", status.voters == directories, status)
     agree(report, cluster, status.leader, status.epoch, directories)
     found = cluster.feature("kraft.version")

@@ -1,4 +1,4 @@
-// Obeys the driver's commands with Apache Kafka's Admin client. The commands are described in ../README.md.
+// Executes the driver's commands with Apache Kafka's Admin client. The commands are described in ../README.md.
 
 import java.io.BufferedReader;
 import java.io.DataInputStream;
@@ -48,7 +48,7 @@ public final class Quorum {
             "default.api.timeout.ms", 15000));
     }
 
-    private void obey(String[] words) throws Exception {
+    private void execute(String[] words) throws Exception {
         switch (words[0]) {
             case "describe" -> describe();
             case "add" -> admin.addRaftVoter(Integer.parseInt(words[1]), Uuid.fromString(words[2]), endpoints(words[3]),
@@ -68,7 +68,7 @@ public final class Quorum {
         print("observer", quorum.observers());
     }
 
-    /** Sets so many configurations of all brokers that nobody reads, each to a text of so many bytes. */
+    /** Sets unused configs of all brokers, each to a string of the given size. */
     private void write(int count, int bytes, String text) throws Exception {
         List<AlterConfigOp> changes = new ArrayList<>();
         for (int n = 0; n < count; n++) {
@@ -78,7 +78,7 @@ public final class Quorum {
         admin.incrementalAlterConfigs(Map.of(EVERY_BROKER, changes)).all().get();
     }
 
-    /** Tells the leader what a voter supports, as a controller does whose state machine is the cluster's metadata. */
+    /** Registers a voter's features with the leader, as a controller with cluster metadata does. */
     private void register(int id, String endpoint) throws Exception {
         Endpoint at = Endpoint.of(endpoint);
         ControllerRegistrationRequestData registration = new ControllerRegistrationRequestData()
@@ -135,7 +135,7 @@ public final class Quorum {
         String line;
         while ((line = commands.readLine()) != null && !line.equals("quit")) {
             try {
-                quorum.obey(line.split(" "));
+                quorum.execute(line.split(" "));
                 System.out.println("done");
             } catch (ExecutionException error) {
                 System.out.println(failed(error.getCause()));

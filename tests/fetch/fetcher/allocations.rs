@@ -32,17 +32,17 @@ fn read(plan: FetchPlan<'_>) -> usize {
         + plan.topic_names().count()
 }
 
-/// One round: the wish list, the plan, a response that names `answered`.
+/// One round: the partition list, the plan, and a response with the given partitions.
 fn round(
     session: &mut FetcherSession,
-    wishes: impl Iterator<Item = (&'static str, PartitionRequest)>,
+    requested_partitions: impl Iterator<Item = (&'static str, PartitionRequest)>,
     answered: &[(&'static str, i32)],
 ) -> usize {
-    let mut wish = session.wish();
-    for (topic, request) in wishes {
-        wish.add(id(topic), topic, &request);
+    let mut builder = session.wish();
+    for (topic, request) in requested_partitions {
+        builder.add(id(topic), topic, &request);
     }
-    let read = read(wish.build());
+    let read = read(builder.build());
     let head = ResponseHead {
         version: VERSION,
         error: ErrorCode::None,
@@ -79,8 +79,9 @@ fn a_round_that_changes_nothing_allocates_nothing() {
     let (mut session, _) = opened();
     let count = allocations(|| {
         for _ in 0..ROUNDS {
-            let wishes = all().map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, wishes, &[]);
+            let requested_partitions =
+                all().map(|(topic, partition)| (topic, request(partition, 0)));
+            let read = round(&mut session, requested_partitions, &[]);
             assert_eq!(read, 33, "30 partitions and 3 names");
         }
     });
@@ -92,8 +93,9 @@ fn a_round_that_alters_every_partition_allocates_nothing() {
     let (mut session, every) = opened();
     let mut rounds = |offsets: core::ops::Range<i64>| {
         for offset in offsets {
-            let wishes = all().map(|(topic, partition)| (topic, request(partition, offset)));
-            let read = round(&mut session, wishes, &every);
+            let requested_partitions =
+                all().map(|(topic, partition)| (topic, request(partition, offset)));
+            let read = round(&mut session, requested_partitions, &every);
             assert_eq!(read, 63, "as many are sent");
         }
     };
@@ -110,9 +112,10 @@ fn partitions_that_come_and_go_in_any_order_allocate_nothing() {
             // A window of two thirds that moves, so that a third comes, a third goes and the order
             // differs.
             let shift = usize::try_from(shift * 10).unwrap_or_default() % 30;
-            let wishes = all().chain(all()).skip(shift).take(20);
-            let wishes = wishes.map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, wishes, &[]);
+            let requested_partitions = all().chain(all()).skip(shift).take(20);
+            let requested_partitions =
+                requested_partitions.map(|(topic, partition)| (topic, request(partition, 0)));
+            let read = round(&mut session, requested_partitions, &[]);
             assert!(read >= 22, "20 partitions and 2 names");
         }
     };
@@ -129,8 +132,9 @@ fn a_full_request_after_an_error_allocates_nothing() {
     let mut rounds = |count| {
         for _ in 0..count {
             session.handle_error();
-            let wishes = all().map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, wishes, &every);
+            let requested_partitions =
+                all().map(|(topic, partition)| (topic, request(partition, 0)));
+            let read = round(&mut session, requested_partitions, &every);
             assert_eq!(read, 63, "all are sent");
         }
     };

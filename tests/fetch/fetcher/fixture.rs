@@ -14,7 +14,7 @@ pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 /// A partition: topic id, topic name, index.
 pub(crate) type Key = (TopicId, String, i32);
 
-/// What a fetcher wants of a partition.
+/// The fetch parameters of a partition.
 pub(crate) type RequestedSession<'a> = (TopicId, &'a str, i32, FetchParams);
 
 pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> Key {
@@ -28,10 +28,10 @@ pub(crate) fn at(fetch_offset: i64) -> FetchParams {
 /// Builds the plan of a request for these partitions.
 pub(crate) fn plan<'a>(
     session: &'a mut FetcherSession,
-    wishes: &[RequestedSession<'_>],
+    requested_partitions: &[RequestedSession<'_>],
 ) -> FetchPlan<'a> {
     let mut list = session.wish();
-    for &(id, topic, partition, params) in wishes {
+    for &(id, topic, partition, params) in requested_partitions {
         list.add(id, topic, &PartitionRequest { partition, params });
     }
     list.build()

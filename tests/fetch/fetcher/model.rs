@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A partition as the fetcher's map is keyed.
 type NameKey = (String, i32);
 
-/// What is wanted of a partition.
+/// The fetch parameters of a partition.
 type Want = (TopicId, FetchParams);
 
 /// The fetcher's side of a session.
@@ -40,14 +40,14 @@ impl Model {
         }
     }
 
-    pub(crate) fn build(&mut self, wishes: &[(Key, FetchParams)]) -> Plan {
+    pub(crate) fn build(&mut self, requested_partitions: &[(Key, FetchParams)]) -> Plan {
         let mut list: Vec<(NameKey, Want)> = Vec::new();
         let mut names = BTreeMap::new();
         let mut plan = Plan {
-            can_use_topic_ids: wishes.iter().all(|((id, ..), _)| *id != NO_ID),
+            can_use_topic_ids: requested_partitions.iter().all(|((id, ..), _)| *id != NO_ID),
             ..Plan::default()
         };
-        for ((id, name, partition), params) in wishes {
+        for ((id, name, partition), params) in requested_partitions {
             let key = (name.clone(), *partition);
             match list.iter_mut().find(|(known, _)| *known == key) {
                 Some((_, want)) => *want = (*id, *params),

@@ -13,17 +13,17 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
 enum Operation {
-    /// A wish list, added one by one, built.
+    /// A partition list, added one by one, built.
     Build(Vec<(Key, FetchParams)>),
-    /// A wish list, added a topic at a time, built.
+    /// A partition list, added a topic at a time, built.
     BuildByTopic(Vec<(TopicId, String, Vec<i32>)>),
-    /// The wish list before, once more, in another order or with a small change.
+    /// The partition list before, once more, in another order or with a small change.
     Repeat {
         rotation: usize,
         altered: usize,
         dropped: usize,
     },
-    /// A wish list that is dropped.
+    /// A partition list that is dropped.
     Abandon(Vec<(Key, FetchParams)>),
     /// A response that lists just these.
     Respond {
@@ -34,7 +34,7 @@ enum Operation {
         topics: Vec<(TopicId, String, Vec<i32>)>,
     },
     /// A response that lists all partitions of the session, as the broker would give it.
-    HearAll {
+    RespondAll {
         session_id: i32,
         by_id: bool,
     },
@@ -86,7 +86,7 @@ fn operations() -> impl Strategy<Value = Operation> {
             Operation::Respond { version, error, session_id, throttle, topics }
         }),
         6 => (prop_oneof![1 => Just(0), 9 => 1..4_i32], any::<bool>())
-            .prop_map(|(session_id, by_id)| Operation::HearAll { session_id, by_id }),
+            .prop_map(|(session_id, by_id)| Operation::RespondAll { session_id, by_id }),
         1 => Just(Operation::Error),
         1 => Just(Operation::Close),
         1 => any::<u64>().prop_map(|seed| Operation::Restore { seed }),
@@ -103,31 +103,31 @@ struct Pair {
 impl Pair {
     fn run(&mut self, operation: Operation) {
         match operation {
-            Operation::Build(wishes) => self.build(wishes),
+            Operation::Build(requested_partitions) => self.build(requested_partitions),
             Operation::BuildByTopic(topics) => self.build_by_topic(&topics),
             Operation::Repeat { rotation, altered, dropped } => {
-                let mut wishes = self.last.clone();
-                if dropped < wishes.len() {
-                    wishes.remove(dropped);
+                let mut requested_partitions = self.last.clone();
+                if dropped < requested_partitions.len() {
+                    requested_partitions.remove(dropped);
                 }
-                if let Some((_, params)) = wishes.get_mut(altered) {
+                if let Some((_, params)) = requested_partitions.get_mut(altered) {
                     params.fetch_offset += 1;
                 }
-                if rotation < wishes.len() {
-                    wishes.rotate_left(rotation);
+                if rotation < requested_partitions.len() {
+                    requested_partitions.rotate_left(rotation);
                 }
-                self.build(wishes);
+                self.build(requested_partitions);
             }
-            Operation::Abandon(wishes) => {
+            Operation::Abandon(requested_partitions) => {
                 let mut list = self.session.wish();
-                for ((id, name, partition), params) in wishes {
+                for ((id, name, partition), params) in requested_partitions {
                     list.add(id, &name, &PartitionRequest { partition, params });
                 }
             }
             Operation::Respond { version, error, session_id, throttle, topics } => {
                 self.handle(version, error, session_id, throttle, &topics);
             }
-            Operation::HearAll { session_id, by_id } => {
+            Operation::RespondAll { session_id, by_id } => {
                 let partitions = self.model.partitions.iter();
                 let topics: Vec<_> = partitions
                     .map(|((name, partition), (id, _))| (*id, name.clone(), vec![*partition]))
@@ -158,32 +158,32 @@ impl Pair {
         self.compare();
     }
 
-    fn build(&mut self, wishes: Vec<(Key, FetchParams)>) {
-        let expected = self.model.build(&wishes);
+    fn build(&mut self, requested_partitions: Vec<(Key, FetchParams)>) {
+        let expected = self.model.build(&requested_partitions);
         let mut list = self.session.wish();
-        for ((id, name, partition), params) in &wishes {
+        for ((id, name, partition), params) in &requested_partitions {
             let (partition, params) = (*partition, *params);
             list.add(*id, name, &PartitionRequest { partition, params });
         }
         assert_eq!(read(list.build()), expected);
-        self.last = wishes;
+        self.last = requested_partitions;
     }
 
     fn build_by_topic(&mut self, topics: &[(TopicId, String, Vec<i32>)]) {
         let params = at(1);
-        let mut wishes = Vec::new();
+        let mut requested_partitions = Vec::new();
         let mut list = self.session.wish();
         for (id, name, partitions) in topics {
             let requests = partitions
                 .iter()
                 .map(|partition| PartitionRequest { partition: *partition, params });
             list.add_topic(*id, name, requests);
-            wishes.extend(
+            requested_partitions.extend(
                 partitions.iter().map(|partition| ((*id, name.clone(), *partition), params)),
             );
         }
-        assert_eq!(read(list.build()), self.model.build(&wishes));
-        self.last = wishes;
+        assert_eq!(read(list.build()), self.model.build(&requested_partitions));
+        self.last = requested_partitions;
     }
 
     fn handle(

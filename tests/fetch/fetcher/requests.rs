@@ -1,4 +1,4 @@
-//! How a plan is laid out in a request, and what public bug reports ask of it.
+//! How a plan is laid out in a request, with cases from public bug reports.
 
 use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, handle, key, plan};
 use kafka_coordination::TopicId;
@@ -27,11 +27,12 @@ fn forgotten(plan: FetchPlan<'_>, version: i16) -> Vec<Element> {
 /// A session with these partitions, all at offset 0.
 fn opened(partitions: &[Key]) -> FetcherSession {
     let mut session = FetcherSession::new(3);
-    let wishes: Vec<_> = partitions
+    let requested_partitions: Vec<_> = partitions
         .iter()
         .map(|(id, name, partition)| (*id, name.as_str(), *partition, at(0)))
         .collect();
-    let version = if plan(&mut session, &wishes).can_use_topic_ids() { 13 } else { 12 };
+    let version =
+        if plan(&mut session, &requested_partitions).can_use_topic_ids() { 13 } else { 12 };
     assert_eq!(handle(&mut session, version, 9, partitions), ResponseVerdict::Opened);
     session
 }
@@ -51,9 +52,9 @@ fn to_replace_with_different_versions() {
 #[test]
 fn neighbours_of_one_topic_share_an_element_and_order_is_kept() {
     let mut session = FetcherSession::new(3);
-    let wishes =
+    let requested_partitions =
         [(X, "foo", 1, at(0)), (X, "foo", 0, at(0)), (Y, "bar", 0, at(0)), (X, "foo", 2, at(0))];
-    let plan = plan(&mut session, &wishes);
+    let plan = plan(&mut session, &requested_partitions);
     let expected = [element(X, "foo", &[1, 0]), element(Y, "bar", &[0]), element(X, "foo", &[2])];
     assert_eq!(topics(plan, 12), expected);
     assert_eq!(topics(plan, 13), expected);

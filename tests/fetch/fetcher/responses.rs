@@ -13,12 +13,12 @@ const HEAD: ResponseHead =
 /// A fetcher that has asked for foo-0 and foo-1: in a session, or with a full request.
 fn asked(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
     let all = [key(X, "foo", 0), key(X, "foo", 1)];
-    let wishes = [(X, "foo", 0, at(0)), (X, "foo", 1, at(0))];
+    let requested_partitions = [(X, "foo", 0, at(0)), (X, "foo", 1, at(0))];
     let mut session = FetcherSession::new(7);
-    let _ = plan(&mut session, &wishes);
+    let _ = plan(&mut session, &requested_partitions);
     if is_incremental {
         assert_eq!(handle_head(&mut session, HEAD, &all), ResponseVerdict::Opened);
-        let _ = plan(&mut session, &wishes);
+        let _ = plan(&mut session, &requested_partitions);
     }
     (session, all)
 }
@@ -79,7 +79,7 @@ fn a_mismatched_response_is_reported_with_its_differences() {
 }
 
 #[test]
-fn a_session_that_a_misfit_opened_is_closed_if_the_fetcher_wants_so() {
+fn a_session_opened_by_a_mismatched_response_is_closed_if_configured() {
     for (leaked_session, next) in
         [(LeakedSession::Leave, FetchMetadata::INITIAL), (LeakedSession::Close, metadata(5, 0))]
     {

@@ -1,4 +1,4 @@
-//! A session leaves and enters, and what cannot enter.
+//! Export and import of a session, and the states that are rejected.
 
 use crate::fetcher::fixture::{NO_ID, X, Y, at, metadata};
 use kafka_coordination::fetch::{FetchMetadata, FetcherSession, RestoreError, SessionPartition};
@@ -55,7 +55,7 @@ fn every_broken_invariant_has_its_error() {
 }
 
 #[test]
-fn states_that_a_session_can_have_enter() {
+fn valid_states_are_imported() {
     for next in
         [metadata(0, 0), metadata(0, -1), metadata(-7, 0), metadata(5, -1), metadata(5, i32::MAX)]
     {

@@ -1,4 +1,4 @@
-//! Makes plans concrete and lets a cache carry them out, step by step.
+//! Turns plans into concrete operations and runs them on a cache, step by step.
 
 use crate::model::operation::{
     EpochPlan, KeyPlan, Operation, ReadsPlan, RequestPlan, SessionPlan, TimedOperation, VersionPlan,
@@ -304,7 +304,7 @@ impl Driver {
         if plan.is_repeated && !readings.is_empty() {
             readings.push(readings[0].clone());
         }
-        // A partition that is no longer there has no slot and cannot be handed in.
+        // A partition that is no longer there has no slot and cannot be passed in.
         let slot = |key: &Key| self.cache.slots(&context).find(key.id, &key.name, key.partition);
         let slots: Vec<_> = readings.iter().map(|(key, _)| slot(key)).collect();
         let (readings, mut reads): (Vec<_>, Vec<PartitionRead>) = readings
@@ -317,9 +317,9 @@ impl Driver {
         let (kind, version) = (context.kind(), context.version());
         let handed_in = reads.clone();
         let now = self.now();
-        let answer = self.cache.finish(context, &mut reads, &mut self.random, now);
-        if kind == ContextKind::Full && answer.session_id != 0 {
-            self.ever.push(answer.session_id);
+        let response = self.cache.finish(context, &mut reads, &mut self.random, now);
+        if kind == ContextKind::Full && response.session_id != 0 {
+            self.ever.push(response.session_id);
         }
         let reads_kept = handed_in.len() == reads.len()
             && handed_in.iter().zip(&reads).zip(&readings).all(
@@ -338,7 +338,7 @@ impl Driver {
             sizes,
             sizing_changed,
             reads_kept,
-            answer,
+            answer: response,
         })
     }
 

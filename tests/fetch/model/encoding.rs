@@ -60,13 +60,13 @@ impl Body {
         }
     }
 
-    fn text(&mut self, text: &str) {
+    fn text(&mut self, string: &str) {
         if self.is_flexible {
-            self.varint(text.len() + 1);
+            self.varint(string.len() + 1);
         } else {
-            self.put(&(text.len() as i16).to_be_bytes());
+            self.put(&(string.len() as i16).to_be_bytes());
         }
-        self.put(text.as_bytes());
+        self.put(string.as_bytes());
     }
 
     /// Tagged fields, of which every struct has a list from the flexible versions on.

@@ -1,12 +1,13 @@
 //! What the properties compare a cache with.
 //!
-//! - [`reference`]: a plain model of a cache. [`twin`] does with it what a cache does, and
+//! - [`reference`]: a plain model of a cache. [`differential`] runs the same operations on it and
 //!   compares.
 //! - [`tracking`]: a cache with change tracking beside one that visits everything, on one simulated
 //!   broker.
 //!
-//! [`driver`] makes random [operations](operation) concrete and carries them out.
+//! [`driver`] makes random [operations](operation) concrete and runs them.
 
+pub(crate) mod differential;
 pub(crate) mod driver;
 pub(crate) mod encoding;
 pub(crate) mod operation;
@@ -14,5 +15,4 @@ pub(crate) mod reading;
 pub(crate) mod reference;
 pub(crate) mod request;
 pub(crate) mod tracking;
-pub(crate) mod twin;
 pub(crate) mod universe;

@@ -30,7 +30,7 @@ pub(crate) enum EpochPlan {
     Expected,
     Final,
     Initial,
-    /// The expected one and so much.
+    /// The expected epoch plus this difference.
     Off(i32),
     MadeUp(i32),
 }
@@ -61,7 +61,7 @@ pub(crate) struct RequestPlan {
     pub(crate) names: NameMap,
 }
 
-/// How the reads of a visit are handed in.
+/// How the reads of a visit are reported.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadsPlan {
     /// The readings, dealt out to the partitions in turn.
@@ -71,7 +71,7 @@ pub(crate) struct ReadsPlan {
     /// Partitions in error come last, as Kafka has them.
     pub(crate) errors_last: bool,
     pub(crate) is_reversed: bool,
-    /// The first is handed in a second time.
+    /// The first is passed in a second time.
     pub(crate) is_repeated: bool,
 }
 
@@ -86,7 +86,7 @@ pub(crate) enum Operation {
     Drop(u8),
     /// A request that is finished at once.
     Fetch(RequestPlan, ReadsPlan),
-    /// A live session's epoch is put so far from its wrap-around.
+    /// Sets a live session's epoch this far from its wrap-around.
     NearWrap(u8, i32),
     Mark(KeyPlan, Change),
     MarkAll,

@@ -9,11 +9,12 @@ pub(crate) const NAMES: usize = 12;
 /// How many topic ids there are; number 0 is the all-zero one, which no metadata knows.
 pub(crate) const IDS: usize = 13;
 
-const TEXTS: [&str; NAMES] = ["a", "orders", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
+const NAME_STRINGS: [&str; NAMES] =
+    ["a", "orders", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
 
 /// The topic name with a number.
 pub(crate) fn name(number: u8) -> &'static str {
-    TEXTS[usize::from(number) % NAMES]
+    NAME_STRINGS[usize::from(number) % NAMES]
 }
 
 /// The topic id with a number.
@@ -29,6 +30,6 @@ pub(crate) const NOTHING: NameMap = [None; IDS - 1];
 
 /// The name that the metadata gives an id.
 pub(crate) fn look_up(names: NameMap, id: TopicId) -> Option<TopicName> {
-    let place = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
-    names.get(place).copied().flatten().map(|number| TopicName::from(name(number)))
+    let index = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
+    names.get(index).copied().flatten().map(|number| TopicName::from(name(number)))
 }

@@ -1,10 +1,10 @@
 //! Invariants 1 to 7: the cache and its eviction.
 
 use super::{after_each_step, created};
+use crate::model::differential::Differential;
 use crate::model::driver::Did;
 use crate::model::operation::{operations, setup};
 use crate::model::request::Request;
-use crate::model::twin::Twin;
 use crate::seed::cases;
 use kafka_coordination::fetch::{
     ChangeTracking, ContextKind, FetchMetadata, FetcherKind, Profile, SessionState,
@@ -44,10 +44,10 @@ proptest! {
         setup in setup(),
         operations in operations(60),
     ) {
-        let mut twin = Twin::new(&setup);
+        let mut differential = Differential::new(&setup);
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            twin.follow(step)?;
-            let model = &twin.model;
+            differential.follow(step)?;
+            let model = &differential.model;
             for (number, shard) in model.shards.iter().enumerate() {
                 let (first, end) = model.ids(number);
                 let sessions = &step.after.state.sessions;
@@ -73,10 +73,10 @@ proptest! {
         setup in setup(),
         operations in operations(60),
     ) {
-        let mut twin = Twin::new(&setup);
+        let mut differential = Differential::new(&setup);
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            twin.follow(step)?;
-            for shard in &twin.model.shards {
+            differential.follow(step)?;
+            for shard in &differential.model.shards {
                 for &(used, id) in &shard.orders.last_used {
                     let session = step.after.session(id).unwrap();
                     prop_assert_eq!(session.last_used.as_millis(), used);

@@ -1,8 +1,8 @@
 //! The cache and its model do the same, step by step.
 
+use crate::model::differential::{counts_of, follow};
 use crate::model::driver::run;
 use crate::model::operation::{operations, setup};
-use crate::model::twin::{counts_of, follow};
 use crate::seed::cases;
 use kafka_coordination::fetch::{CacheStats, ChangeTracking};
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
 //! The invariants of fetch sessions, over random operations. A test has the number of its
 //! invariant. They check what the cache returns and exports, not what the model does.
 //!
-//! - **FS-1** A shard has at most as many sessions as room; while it keeps the orders of eviction,
-//!   each is in the order by use, and in the orders by worth that it belongs to; cached partitions
-//!   add up.
+//! - **FS-1** A shard has at most as many sessions as slots; while it keeps the eviction orders,
+//!   each session is in the order by last use and in the orders by priority that it belongs to;
+//!   cached partitions add up.
 //! - **FS-2** What the orders hold of a session is what the session holds.
 //! - **FS-3** A session's cached size is the number of its partitions when it was last used.
 //! - **FS-4** Every live id is in its shard's range, is found, and is unique and positive.

@@ -1,11 +1,11 @@
 //! Invariants 14 to 20: what a response carries and what it leaves behind.
 
 use super::{after_each_step, created};
+use crate::model::differential::keys;
 use crate::model::driver::{Did, Driver, Finished, Step, visit};
 use crate::model::encoding::{Carried, encode};
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
-use crate::model::twin::keys;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, PartitionRead, Reported, SessionState,
@@ -31,7 +31,7 @@ fn reported(session: &SessionState, key: &Key) -> Option<Reported> {
     Some(session.partitions[at].reported)
 }
 
-/// The readings without those of a partition that was handed in twice.
+/// The readings without those of a partition that was passed in twice.
 fn is_simple(finished: &Finished) -> bool {
     let by_id = finished.uses_topic_ids;
     finished.readings.iter().enumerate().all(|(at, (key, _))| {
@@ -54,10 +54,10 @@ fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing()
                     (key.id, Some(key.name.as_str()), key.partition, reading)
                 })
                 .collect();
-            let answer = &finished.answer;
-            let (error, session_id) = (answer.error.code(), answer.session_id);
+            let response = &finished.answer;
+            let (error, session_id) = (response.error.code(), response.session_id);
             let encoded = encode(finished.version, error, session_id, &carried);
-            // A partition that is handed in twice is sized twice before the first is committed.
+            // A partition that is passed in twice is sized twice before the first is committed.
             if is_simple(finished) {
                 prop_assert_eq!(finished.sizes, [4 + encoded.len() as u64; 2]);
             }
@@ -205,15 +205,15 @@ fn fs_20_a_throttled_response_leaves_the_session_as_it_was_accepted() {
                     let epoch = FetchMetadata::next_epoch(begun.request.metadata.epoch);
                     accepted.insert(begun.context, (begun.session_id, epoch));
                 }
-                Did::Throttled(context, answer) => {
+                Did::Throttled(context, response) => {
                     prop_assert_eq!(&step.before.state, &step.after.state);
                     let Some((id, epoch)) = accepted.get(context) else {
-                        prop_assert_eq!(answer.session_id, 0);
-                        prop_assert_eq!(answer.error, ErrorCode::None);
+                        prop_assert_eq!(response.session_id, 0);
+                        prop_assert_eq!(response.error, ErrorCode::None);
                         return Ok(());
                     };
-                    prop_assert_eq!(answer.session_id, *id);
-                    if answer.error == ErrorCode::None {
+                    prop_assert_eq!(response.session_id, *id);
+                    if response.error == ErrorCode::None {
                         let session = step.after.session(*id);
                         prop_assert!(session.is_none_or(|session| session.epoch == *epoch));
                     }

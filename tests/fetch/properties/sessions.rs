@@ -1,9 +1,9 @@
 //! Invariants 8 to 13 and 24: a session and what requests make of it.
 
 use super::after_each_step;
+use crate::model::differential::keys;
 use crate::model::driver::{Did, View};
 use crate::model::request::Key;
-use crate::model::twin::keys;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
@@ -163,7 +163,7 @@ fn fs_24_epochs_go_from_the_greatest_to_one() {
     for epoch in [i32::MAX - 1, i32::MAX, 1, 2] {
         assert_eq!(View::of(&cache).session(session_id).unwrap().epoch, epoch);
         request.metadata = FetchMetadata { session_id, epoch };
-        let answer = fetch(&mut cache, &request);
-        assert_eq!((answer.error, answer.session_id), (ErrorCode::None, session_id));
+        let response = fetch(&mut cache, &request);
+        assert_eq!((response.error, response.session_id), (ErrorCode::None, session_id));
     }
 }

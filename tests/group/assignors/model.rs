@@ -23,35 +23,35 @@ pub(super) fn owned_and_free(group: &Group) -> (Vec<Part>, Part) {
 }
 
 pub(super) fn uniform(group: &Group) -> Answer {
-    let mut answer = match group.subscriptions {
+    let mut response = match group.subscriptions {
         Subscriptions::Same => Answer { parts: same(group), is_finished: true },
         Subscriptions::Mixed => mixed(group),
     };
-    for part in &mut answer.parts {
+    for part in &mut response.parts {
         part.sort_unstable();
     }
-    answer
+    response
 }
 
 fn same(group: &Group) -> Vec<Part> {
     let (mut parts, mut pool) = owned_and_free(group);
     let (partitions, members) = (group.all_partitions().len(), parts.len().max(1));
     let (share, mut extra) = (partitions / members, partitions % members);
-    let mut rooms = Vec::new();
-    for (place, part) in parts.iter_mut().enumerate() {
+    let mut capacities = Vec::new();
+    for (index, part) in parts.iter_mut().enumerate() {
         let mut has_extra = extra > 0;
-        let mut room = share + usize::from(has_extra);
-        pool.extend(part.split_off(room.min(part.len())));
-        room -= part.len();
-        if room > 0 && has_extra && members - place > extra {
-            room -= 1;
+        let mut capacity = share + usize::from(has_extra);
+        pool.extend(part.split_off(capacity.min(part.len())));
+        capacity -= part.len();
+        if capacity > 0 && has_extra && members - index > extra {
+            capacity -= 1;
             has_extra = false;
         }
-        rooms.push(room);
+        capacities.push(capacity);
         extra -= usize::from(has_extra);
     }
-    for (part, room) in parts.iter_mut().zip(rooms) {
-        part.extend(pool.drain(..room));
+    for (part, capacity) in parts.iter_mut().zip(capacities) {
+        part.extend(pool.drain(..capacity));
     }
     parts
 }
@@ -106,7 +106,7 @@ fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
     let (mut high, mut high_start, mut high_end) = (most + 1, line.len(), line.len());
     let mut high_next = line.len() as isize - 1;
     while high - low > 1 {
-        let (giver, partition) = loop {
+        let (most_loaded, partition) = loop {
             if high_next < high_start as isize {
                 if high_end <= high_start && high_start > 0 {
                     high = size(&parts[line[high_start - 1]]);
@@ -118,12 +118,12 @@ fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
                 }
                 high_next = high_end as isize - 1;
             }
-            let Ok(place) = usize::try_from(high_next) else { return };
+            let Ok(index) = usize::try_from(high_next) else { return };
             high_next -= 1;
-            if let Some(partition) = stacks[line[place]].pop_last() {
-                break (line[place], partition);
+            if let Some(partition) = stacks[line[index]].pop_last() {
+                break (line[index], partition);
             }
-            line.swap(place, high_end - 1);
+            line.swap(index, high_end - 1);
             high_end -= 1;
         };
         if low_next >= low_end {
@@ -133,11 +133,11 @@ fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
             }
             low_next = 0;
         }
-        let taker = line[low_next];
+        let least_loaded = line[low_next];
         low_next += 1;
         if high - low > 1 {
-            parts[giver].retain(|&pair| pair != (topic, partition));
-            parts[taker].push((topic, partition));
+            parts[most_loaded].retain(|&pair| pair != (topic, partition));
+            parts[least_loaded].push((topic, partition));
         }
     }
 }
@@ -145,8 +145,8 @@ fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
 /// The subscribers of a topic: static members by instance id, then the others by member id.
 pub(super) fn range_order(group: &Group, topic: u32) -> Vec<usize> {
     let mut order = group.subscribers(topic);
-    order.sort_by_cached_key(|&place| {
-        let member = &group.members[place];
+    order.sort_by_cached_key(|&index| {
+        let member = &group.members[index];
         let name = member.instance_id.as_ref().unwrap_or(&member.id);
         (member.instance_id.is_none(), name.encode_utf16().collect::<Vec<_>>())
     });

@@ -1,4 +1,4 @@
-//! GC-1 to GC-25 under random operations. `watch` names the invariant that is broken.
+//! GC-1 to GC-25 under random operations. `checker` names the violated invariant.
 
 use crate::classic::world::{Fault, Op, World};
 use crate::mixed::one_in;
@@ -15,17 +15,17 @@ fn operation() -> impl Strategy<Value = Op> {
         2 => any::<u8>().prop_map(Op::Restart),
         2 => any::<(u8, u8)>().prop_map(|(client, to)| Op::Change(client, to)),
         1 => any::<u8>().prop_map(Op::Leave),
-        3 => any::<(u8, u8)>().prop_map(|(client, kind)| Op::Nonsense(client, kind)),
+        3 => any::<(u8, u8)>().prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
         8 => (-50_i16..1_500).prop_map(Op::Pass),
         1 => (1_500_i16..30_000).prop_map(Op::Pass),
         1 => any::<u16>().prop_map(Op::Late),
         14 => Just(Op::Written),
         1 => any::<u8>().prop_map(Op::Refused),
         14 => Just(Op::Replicated),
-        1 => Just(Op::Move),
+        1 => Just(Op::Failover),
         1 => any::<u8>().prop_map(Op::Delete),
-        1 => Just(Op::Sweep),
-        2 => Just(Op::Settle),
+        1 => Just(Op::ExpireOffsets),
+        2 => Just(Op::Converge),
     ]
 }
 
@@ -42,7 +42,7 @@ proptest! {
     #![proptest_config(one_in(4))]
 
     #[test]
-    fn they_hold_whatever_happens(
+    fn invariants_hold_under_random_operations(
         operations in proptest::collection::vec(operation(), 1..200),
         max_size in prop_oneof![3 => Just(usize::MAX), 1 => 1_usize..5],
     ) {
@@ -55,21 +55,21 @@ proptest! {
 
     /// GC-22. Nothing depends on the order of a hash table.
     #[test]
-    fn equal_inputs_give_equal_answers(
+    fn equal_inputs_give_equal_responses(
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
         let [one, other] = [1, 77].map(|seed| run(&operations, Fault::None, usize::MAX, seed));
         prop_assert_eq!(one.transcript, other.transcript);
     }
 
-    /// GC-23, with a log that keeps up: whom else the coordinator serves makes no difference.
+    /// GC-23, with a log that keeps up: other groups of the coordinator make no difference.
     #[test]
-    fn groups_do_not_concern_each_other(
+    fn groups_do_not_affect_each_other(
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
         let of_group = |operation: &Op, group: u8| match *operation {
             Op::Act(client) | Op::Repeat(client) | Op::Restart(client) | Op::Change(client, _)
-            | Op::Leave(client) | Op::Nonsense(client, _) => client % 2 == group,
+            | Op::Leave(client) | Op::InvalidRequest(client, _) => client % 2 == group,
             Op::Delete(deleted) => deleted % 2 == group,
             Op::Pass(_) | Op::Late(_) => true,
             _ => false,
@@ -96,7 +96,7 @@ fn planted_faults_are_found() {
         (Fault::EarlyJoin, "GC-24:"),
         (Fault::EarlySync, "GC-12:"),
         (Fault::StaleTimer, "GC-21:"),
-        (Fault::Immortal, "GC-17:"),
+        (Fault::StaticMemberNeverExpires, "GC-17:"),
     ];
     let mut found = Vec::new();
     for (fault, _) in faults {

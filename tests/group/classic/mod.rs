@@ -1,4 +1,5 @@
-//! Classic groups: their invariants under whatever clients, the log and the clock do, and single rules that no vector shows.
+//! Classic groups: their invariants under whatever clients, the log and the clock do, and single
+//! rules that no vector shows.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -9,8 +10,8 @@
     reason = "a test has the standard library, may panic, and its numbers are small"
 )]
 
+pub(crate) mod checker;
 mod invariants;
 mod rules;
-pub(crate) mod seen;
-pub(crate) mod watch;
+pub(crate) mod snapshot;
 mod world;

@@ -19,7 +19,7 @@ struct Host {
     random: SeededRandom,
     now: i64,
     asked: u64,
-    /// What the log was asked to take and has not answered.
+    /// The writes in flight.
     writes: Vec<GroupWrite>,
     answers: Vec<(u64, GroupAnswer)>,
 }
@@ -56,13 +56,15 @@ impl Host {
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => self.writes.push(write),
-                GroupEffect::Answer { request, answer } => self.answers.push((request.0, answer)),
-                GroupEffect::Resolve { .. } => panic!("a classic group has no expressions"),
+                GroupEffect::Answer { request, answer: response } => {
+                    self.answers.push((request.0, response));
+                }
+                GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
             }
         }
     }
 
-    /// The log answers its oldest write, and replicates it at once.
+    /// Completes the oldest write, and commits it immediately.
     fn written(&mut self, result: Result<i64, ErrorCode>) {
         let write = self.writes.remove(0);
         self.call(|it, env| it.appended(write.id(), result, env));
@@ -80,20 +82,20 @@ impl Host {
         request.0
     }
 
-    fn join_answer(&self, request: u64) -> Option<&JoinAnswer> {
-        self.answers.iter().find_map(|(answered, answer)| match answer {
-            GroupAnswer::Join(answer) if *answered == request => Some(answer),
+    fn join_response(&self, request: u64) -> Option<&JoinAnswer> {
+        self.answers.iter().find_map(|(responded, response)| match response {
+            GroupAnswer::Join(response) if *responded == request => Some(response),
             _ => None,
         })
     }
 
     fn given_id(&self, request: u64) -> String {
-        self.join_answer(request).unwrap().member_id.as_deref().unwrap().into()
+        self.join_response(request).unwrap().member_id.as_deref().unwrap().into()
     }
 
     fn code(&self, request: u64) -> Option<ErrorCode> {
-        let answer = self.join_answer(request)?;
-        Some(answer.result.err().map_or(ErrorCode::None, |error| error.code()))
+        let response = self.join_response(request)?;
+        Some(response.result.err().map_or(ErrorCode::None, |error| error.code()))
     }
 }
 
@@ -118,7 +120,7 @@ static SUBSCRIPTION: Bytes =
     Bytes::from_static(&[0, 0, 0, 0, 0, 1, 0, 1, b't', 255, 255, 255, 255]);
 
 #[test]
-fn an_id_that_nobody_joins_with_gives_way_to_newer_ones() {
+fn the_oldest_pending_member_id_is_evicted() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_pending_members_max(2), &[]);
     let requests = ["a", "b", "c"].map(|client| host.join(&consumer(client, &protocols)));
@@ -130,7 +132,7 @@ fn an_id_that_nobody_joins_with_gives_way_to_newer_ones() {
 }
 
 #[test]
-fn a_text_that_no_record_can_hold_is_refused() {
+fn a_string_that_no_record_can_hold_is_refused() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     // The member id has 37 more bytes.
@@ -166,7 +168,7 @@ fn no_member_gets_the_id_of_another() {
 }
 
 #[test]
-fn who_waits_in_a_group_that_the_log_refuses_hears_so() {
+fn waiting_members_get_an_error_when_the_write_of_their_group_fails() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     let [one, other] = ["i1", "i2"].map(|instance_id| {
@@ -232,7 +234,8 @@ fn stored_group<'a>(
     }
 }
 
-/// Kafka never writes such a record. With it a load would fail, or nobody could join the group any more.
+/// Kafka never writes such a record. With it a load would fail, or no member could join the group
+/// any more.
 #[test]
 fn a_damaged_record_gives_a_group_that_works() {
     let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
@@ -247,9 +250,9 @@ fn a_damaged_record_gives_a_group_that_works() {
     assert!(view.is_subscribed("t") && !view.is_subscribed("u"));
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let again = host.join(&JoinGroup { member_id: "d", ..consumer("c", &protocols) });
-    let answer = host.join_answer(again).unwrap();
-    assert_eq!((answer.generation, answer.leader.as_deref()), (4, Some("b")));
-    // Without a protocol nobody could join the members of the other group.
+    let response = host.join_response(again).unwrap();
+    assert_eq!((response.generation, response.leader.as_deref()), (4, Some("b")));
+    // Without a protocol no member could join the other group.
     assert_eq!(host.groups.describe("h").unwrap().state(), ClassicGroupState::Empty);
 }
 
@@ -261,8 +264,8 @@ fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
     host.written(Ok(0));
     host.call(GroupCoordinator::handle_timeout);
     let member_id = host.given_id(request);
-    let said = Bytes::from_static(b"all");
-    let assignments = [MemberAssignment { member_id: "stranger", assignment: &said }];
+    let sent = Bytes::from_static(b"all");
+    let assignments = [MemberAssignment { member_id: "stranger", assignment: &sent }];
     let sync = SyncGroup {
         group_id: "g",
         member_id: &member_id,
@@ -275,14 +278,14 @@ fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
     let request = host.request();
     host.call(|it, env| it.sync(request, &sync, env));
     host.written(Ok(1));
-    let Some((_, GroupAnswer::Sync(Ok(answer)))) = host.answers.last() else { panic!("synced") };
-    assert_eq!(answer.assignment, Bytes::new());
+    let Some((_, GroupAnswer::Sync(Ok(response)))) = host.answers.last() else { panic!("synced") };
+    assert_eq!(response.assignment, Bytes::new());
 }
 
 #[test]
-fn a_full_group_takes_its_own_members() {
+fn a_full_group_accepts_its_own_members() {
     use ClassicGroupState::{Empty, PreparingRebalance, Stable};
-    // Of members, those that wait; the most that there may be.
+    // The number of members that are awaiting a join, and the maximum size.
     for (state, joiner, members, waiting, expected) in [
         (Empty, Joiner::Stranger, 0, 0, true),
         (Stable, Joiner::Stranger, 2, 0, true),
@@ -311,8 +314,8 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
     }
 }
 
-/// A stable group whose static members "i" and "j" list `range`. The first comes back with `sticky` as well, and the log has not answered yet.
-/// Returns also that request.
+/// A stable group whose static members "i" and "j" list `range`. The first rejoins with `sticky` as
+/// well, and that write is in flight. Also returns that request.
 fn static_member_returns() -> (Host, u64) {
     let members = ["i", "j"].map(|id| stored_member(id, Some(id), 20_000));
     let value = Some(stored_group("i", &members));
@@ -330,7 +333,7 @@ fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&st
 
 /// GC-9.
 #[test]
-fn a_refused_return_leaves_the_members_a_protocol_in_common() {
+fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
     let (mut host, request) = static_member_returns();
     // The pending id keeps the join phase from ending.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
@@ -344,11 +347,11 @@ fn a_refused_return_leaves_the_members_a_protocol_in_common() {
     while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
         host.call(GroupCoordinator::handle_timeout);
     }
-    assert_eq!(host.join_answer(again).and_then(|it| it.protocol.as_deref()), Some("sticky"));
+    assert_eq!(host.join_response(again).and_then(|it| it.protocol.as_deref()), Some("sticky"));
 }
 
 #[test]
-fn who_waits_in_one_of_many_groups_that_the_log_refuses_together_hears_so() {
+fn waiting_members_of_all_groups_in_a_failed_write_get_an_error() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     for group_id in (0..100).map(|it| it.to_string()) {

@@ -14,27 +14,28 @@ pub(crate) type Partitions = BTreeSet<TopicIdPartition>;
 
 /// The protocol of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Speaks {
+pub(crate) enum RebalanceProtocol {
     #[default]
     Consumer,
-    /// The classic protocol: it lets go of everything before it joins.
+    /// The classic protocol with eager rebalancing: it revokes all partitions before it joins.
     Eager,
-    /// The classic protocol: it reads on while the group rebalances.
+    /// The classic protocol with cooperative rebalancing: it keeps consuming during a rebalance.
     Cooperative,
 }
 
-/// How far a client of the classic protocol is.
+/// The rebalance phase of a classic client.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Phase {
     /// It has to join.
     #[default]
     Out,
-    /// It has to sync. The leader knows what the others say, unless it must not assign.
+    /// It has to sync. The leader has the subscriptions of all members, unless it must skip the
+    /// assignment.
     Joined(Option<Vec<(String, Bytes)>>),
     Synced,
 }
 
-/// Names, and an expression for clients that have such.
+/// Topic names, and a regex for clients that support one.
 pub(crate) const SUBSCRIPTIONS: [(&[&str], &str); 6] = [
     (&["a", "ab"], ""),
     (&["a"], ""),
@@ -44,16 +45,16 @@ pub(crate) const SUBSCRIPTIONS: [(&[&str], &str); 6] = [
     (&["gone"], ""),
 ];
 
-/// The topics that an expression matches, of those that there are.
-pub(crate) fn matching(expression: &str, image: &ClusterImage) -> Vec<String> {
-    let start = expression.trim_end_matches(".*");
+/// The existing topics that a regex matches.
+pub(crate) fn matching(regex: &str, image: &ClusterImage) -> Vec<String> {
+    let start = regex.trim_end_matches(".*");
     let names = image.topics().map(|topic| topic.name().to_owned());
-    names.filter(|name| !expression.is_empty() && name.starts_with(start)).collect()
+    names.filter(|name| !regex.is_empty() && name.starts_with(start)).collect()
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Client {
-    pub(crate) speaks: Speaks,
+    pub(crate) rebalance_protocol: RebalanceProtocol,
     pub(crate) is_running: bool,
     pub(crate) member_id: String,
     /// Its epoch or generation; 0 before it has joined.
@@ -63,46 +64,47 @@ pub(crate) struct Client {
     pub(crate) former_epoch: i32,
     pub(crate) subscription: usize,
     pub(crate) reads: Partitions,
-    /// What it was told to read, and has not taken up yet.
+    /// Partitions that it has been assigned and has not started to consume.
     pub(crate) goal: Option<Partitions>,
     /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
     pub(crate) others_own: Partitions,
-    /// Its next heartbeat repeats everything.
-    pub(crate) says_all: bool,
+    /// Its next heartbeat is a full one.
+    pub(crate) sends_full_heartbeat: bool,
     pub(crate) waits_for: Option<u64>,
     pub(crate) phase: Phase,
     /// The state of the cluster for which it has assigned the others, if it leads.
     pub(crate) leads: Option<i64>,
-    /// The same for its last `SyncGroup`, if that holds nothing back. It counts once it is answered.
+    /// The same for its last `SyncGroup`, if that withholds no partition. It counts once the
+    /// response arrives.
     pub(crate) completes: Option<i64>,
     /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
     pub(crate) protocol: Option<String>,
     /// It has left for good.
     pub(crate) is_retired: bool,
     /// The topics that it has joined with.
-    pub(crate) said: Vec<String>,
+    pub(crate) sent: Vec<String>,
     /// Its group has gone on without it, which it may not know yet.
-    pub(crate) is_outcast: bool,
+    pub(crate) is_zombie: bool,
 }
 
 impl Client {
-    /// All that it reads, or takes up at any moment.
+    /// The partitions that it consumes, or may start to consume at any moment.
     pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
         self.reads.iter().chain(self.goal.iter().flatten())
     }
 
     pub(crate) fn topics(&self, image: &ClusterImage) -> Vec<String> {
-        let (names, expression) = SUBSCRIPTIONS[self.subscription];
-        let mut topics = matching(expression, image);
+        let (names, regex) = SUBSCRIPTIONS[self.subscription];
+        let mut topics = matching(regex, image);
         topics.extend(names.iter().map(|&name| name.to_owned()));
         topics
     }
 
-    /// It must not read any more, and joins anew.
+    /// It loses its partitions and rejoins.
     pub(crate) fn forget(&mut self) {
         self.reads.clear();
         (self.goal, self.leads, self.phase) = (None, None, Phase::Out);
-        (self.epoch, self.says_all, self.is_outcast) = (0, true, false);
+        (self.epoch, self.sends_full_heartbeat, self.is_zombie) = (0, true, false);
     }
 
     pub(crate) fn stop(&mut self) {
@@ -110,27 +112,27 @@ impl Client {
         (self.is_running, self.waits_for) = (false, None);
     }
 
-    /// Takes up what it was told.
+    /// Starts to consume its pending assignment.
     pub(crate) fn take_up(&mut self) -> bool {
         let Some(goal) = self.goal.take() else { return false };
         let is_new = goal != self.reads;
         self.reads = goal;
-        self.is_outcast = false;
+        self.is_zombie = false;
         is_new
     }
 
-    pub(crate) fn heartbeat_answered(
+    pub(crate) fn on_heartbeat_response(
         &mut self,
-        answer: Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
+        response: Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
     ) {
-        match answer {
-            Ok(answer) => {
-                (self.epoch, self.says_all) = (answer.member_epoch, false);
-                if let Some(owned) = answer.assignment {
+        match response {
+            Ok(response) => {
+                (self.epoch, self.sends_full_heartbeat) = (response.member_epoch, false);
+                if let Some(owned) = response.assignment {
                     self.goal = Some(owned.iter().map(|owned| owned.partition).collect());
                 }
             }
-            Err(ConsumerGroupError::Unavailable { .. }) => self.says_all = true,
+            Err(ConsumerGroupError::Unavailable { .. }) => self.sends_full_heartbeat = true,
             Err(
                 ConsumerGroupError::Epoch { .. }
                 | ConsumerGroupError::NoMember
@@ -140,31 +142,32 @@ impl Client {
         }
     }
 
-    /// `made` says for which state of the cluster the group was last assigned; `None` if something was held back.
-    pub(crate) fn join_answered(
+    /// `made` is the cluster state for which the group was last assigned; `None` if a partition was
+    /// withheld.
+    pub(crate) fn on_join_response(
         &mut self,
-        answer: JoinAnswer,
+        response: JoinAnswer,
         made: Option<i64>,
         image: &ClusterImage,
     ) {
-        match answer.result {
+        match response.result {
             Ok(()) => {
-                self.protocol = answer.protocol.as_deref().map(str::to_owned);
-                self.epoch = answer.generation;
-                self.member_id = answer.member_id.as_deref().unwrap_or_default().to_owned();
-                let is_leader = answer.leader == answer.member_id;
-                // Unlike Java's, this client notices what changed while it was away. The docs
-                // of `group` name that limit.
+                self.protocol = response.protocol.as_deref().map(str::to_owned);
+                self.epoch = response.generation;
+                self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
+                let is_leader = response.leader == response.member_id;
+                // Unlike Java's, this client notices metadata changes from while it was down. The
+                // docs of `group` name that limit.
                 let now = image.offset();
-                let assigned = if answer.skip_assignment { made.unwrap_or(-1) } else { now };
+                let assigned = if response.skip_assignment { made.unwrap_or(-1) } else { now };
                 self.leads = is_leader.then_some(assigned);
-                let others = answer.members.into_iter();
+                let others = response.members.into_iter();
                 let others = others.map(|member| (member.member_id.to_string(), member.metadata));
-                let assigns = is_leader && !answer.skip_assignment;
+                let assigns = is_leader && !response.skip_assignment;
                 self.phase = Phase::Joined(assigns.then(|| others.collect()));
             }
             Err(ClassicGroupError::MemberIdRequired) => {
-                self.member_id = answer.member_id.as_deref().unwrap_or_default().to_owned();
+                self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
             }
             Err(error) => self.classic_error(error),
         }
@@ -183,26 +186,26 @@ impl Client {
         }
     }
 
-    pub(crate) fn sync_answered(&mut self, assignment: &Bytes, image: &ClusterImage) {
-        let told = read_assignment(assignment, image);
+    pub(crate) fn on_sync_response(&mut self, assignment: &Bytes, image: &ClusterImage) {
+        let received = read_assignment(assignment, image);
         let topics = self.topics(image);
         let is_subscribed = |partition: &TopicIdPartition| {
             let topic = image.topic_by_id(partition.topic_id);
             topic.is_some_and(|topic| topics.iter().any(|name| name == topic.name()))
         };
-        if !told.iter().all(is_subscribed) {
-            // It subscribes to something else by now. It takes nothing up, and says so.
+        if !received.iter().all(is_subscribed) {
+            // Its subscription has changed meanwhile. It ignores the assignment and rejoins.
             self.phase = Phase::Out;
             return;
         }
-        let gives_up = !self.reads.is_subset(&told);
-        self.goal = Some(told);
+        let gives_up = !self.reads.is_subset(&received);
+        self.goal = Some(received);
         self.take_up();
-        // What it has given up can go to another member now.
+        // The partitions that it has revoked can go to another member now.
         self.phase = if gives_up { Phase::Out } else { Phase::Synced };
     }
 
-    /// What it puts into a request to join.
+    /// The protocol metadata of its `JoinGroup`.
     pub(crate) fn classic_subscription(&self, image: &ClusterImage) -> Bytes {
         let topics = self.topics(image);
         let topics: Vec<Text<'_>> = topics.iter().map(|topic| topic.as_str().into()).collect();
@@ -257,20 +260,20 @@ fn with_ids<'a>(
     topics.flatten().collect::<Vec<_>>().into_iter()
 }
 
-/// What a leader assigns: members keep what they have, and a partition that has to move is held back until the next generation.
-/// Returns also whether nothing was.
+/// A leader's assignment: members keep their partitions, and a partition that has to move is
+/// withheld until the next generation. Also returns whether none was withheld.
 pub(crate) fn lead(
     members: &[(String, Bytes)],
     image: &ClusterImage,
 ) -> (Vec<(String, Bytes)>, bool) {
     let mut owners: BTreeMap<TopicIdPartition, (i32, usize)> = BTreeMap::new();
     let mut topics = Vec::new();
-    for (place, (_, metadata)) in members.iter().enumerate() {
+    for (index, (_, metadata)) in members.iter().enumerate() {
         let subscription = Subscription::decode(metadata).unwrap();
         let names = subscription.topics.iter().filter_map(|topic| Some(topic.as_str()?.to_owned()));
         topics.push(names.collect::<BTreeSet<_>>());
         for partition in with_ids(&subscription.owned, image) {
-            let claim = (subscription.generation, place);
+            let claim = (subscription.generation, index);
             let owner = owners.entry(partition).or_insert(claim);
             *owner = claim.max(*owner);
         }
@@ -296,7 +299,7 @@ pub(crate) fn lead(
             given[member].insert(partition);
         }
     }
-    // The one with the most lets one go that another could have, and joins again then.
+    // The most loaded member revokes a partition that another could own, and then rejoins.
     if let Some(most) = (0..members.len()).max_by_key(|&member| given[member].len()) {
         let moves =
             given[most].iter().copied().filter(|it| owners.contains_key(it)).find(|partition| {

@@ -1,6 +1,7 @@
-//! What a group has left to do when it turns into a classic one: nobody in it tells the others.
+//! Reconciliation that is unfinished when a group is downgraded: no member would trigger the
+//! rebalance.
 
-use crate::mixed::client::Speaks;
+use crate::mixed::client::RebalanceProtocol;
 use crate::mixed::world::{Fault, GROUPS, Op, World};
 use kafka_coordination::group::MigrationPolicy;
 
@@ -8,8 +9,8 @@ use kafka_coordination::group::MigrationPolicy;
 const STATIC: usize = 5;
 const OTHER: usize = 6;
 
-/// A group at rest, of clients with these protocols.
-fn group(of_static: Speaks, of_other: Speaks) -> World {
+/// A stable group of clients with these protocols.
+fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, of_static);
     world.change(OTHER, of_other);
@@ -18,19 +19,19 @@ fn group(of_static: Speaks, of_other: Speaks) -> World {
 }
 
 #[test]
-fn a_static_member_that_turns_the_group_watches_the_topics() {
-    let mut world = group(Speaks::Consumer, Speaks::Cooperative);
-    world.change(STATIC, Speaks::Cooperative);
+fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
+    let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
+    world.change(STATIC, RebalanceProtocol::Cooperative);
     world.settle(10);
     world.happen(Op::Topic(0));
-    world.come_to_rest();
+    world.converge();
 }
 
 #[test]
-fn members_that_wait_for_partitions_hear_of_them() {
+fn members_that_wait_for_partitions_receive_them() {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
-    world.change(STATIC, Speaks::Consumer);
-    world.change(OTHER, Speaks::Cooperative);
+    world.change(STATIC, RebalanceProtocol::Consumer);
+    world.change(OTHER, RebalanceProtocol::Cooperative);
     world.go_on(STATIC);
     // The group may be assigned again.
     world.happen(Op::Pass(200));
@@ -38,16 +39,35 @@ fn members_that_wait_for_partitions_hear_of_them() {
     for _ in 0..3 {
         world.go_on(OTHER);
     }
-    world.change(STATIC, Speaks::Cooperative);
-    world.come_to_rest();
+    world.change(STATIC, RebalanceProtocol::Cooperative);
+    world.converge();
 }
 
 #[test]
-fn the_partitions_of_a_member_that_has_left_find_a_reader_after_a_load() {
-    let mut world = group(Speaks::Cooperative, Speaks::Consumer);
+fn the_partitions_of_a_member_that_has_left_are_reassigned_after_a_load() {
+    let mut world = group(RebalanceProtocol::Cooperative, RebalanceProtocol::Consumer);
     world.retire(OTHER);
     world.go_on(OTHER);
     world.happen(Op::Replicated);
-    world.happen(Op::Move(0));
-    world.come_to_rest();
+    world.happen(Op::Failover(0));
+    world.converge();
+}
+
+#[test]
+fn a_join_counts_that_is_committed_while_a_refused_removal_is_pending() {
+    let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
+    world.happen(Op::Subscribe(STATIC as u8, 1));
+    world.go_on(STATIC);
+    // Its heartbeat starts the join timer of 9 seconds, which fires while its join is written.
+    world.go_on(OTHER);
+    world.happen(Op::Pass(8_500));
+    world.go_on(STATIC);
+    for op in [Op::Act(OTHER as u8), Op::Pass(900), Op::Written, Op::Replicated] {
+        world.happen(op);
+    }
+    assert!(!world.has_member(OTHER));
+    world.happen(Op::Refused(0));
+    world.happen(Op::Pass(1_000));
+    assert!(world.has_member(OTHER));
+    world.converge();
 }

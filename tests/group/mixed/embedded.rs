@@ -9,20 +9,21 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-/// Reads the bytes as both messages, cut short at each place, and with each byte replaced. Reading allocates nothing.
+/// Reads the bytes as both messages, cut short at each place, and with each byte replaced. Reading
+/// allocates nothing.
 fn read_damaged(bytes: &[u8], byte: u8) {
     let count = |topics: List<'_, TopicPartitions<'_>>| -> usize {
         topics.iter().map(|topic| 1 + topic.partitions.iter().count()).sum()
     };
-    for place in 0..bytes.len() {
+    for index in 0..bytes.len() {
         let mut changed = bytes.to_vec();
-        changed[place] = byte;
-        for bytes in [&bytes[..place], &changed] {
+        changed[index] = byte;
+        for bytes in [&bytes[..index], &changed] {
             let allocated = allocation_counter::measure(|| {
-                let said = Subscription::decode(bytes)
+                let sent = Subscription::decode(bytes)
                     .map_or(0, |it| it.topics.iter().count() + count(it.owned));
-                let told = Assignment::decode(bytes).map_or(0, |it| count(it.partitions));
-                assert!(said.max(told) <= bytes.len(), "GM-15: {bytes:?}");
+                let received = Assignment::decode(bytes).map_or(0, |it| count(it.partitions));
+                assert!(sent.max(received) <= bytes.len(), "GM-15: {bytes:?}");
             });
             assert_eq!(allocated.bytes_total, 0, "GM-15: {bytes:?}");
         }
@@ -33,7 +34,7 @@ proptest! {
     #![proptest_config(one_in(1))]
 
     #[test]
-    fn they_are_read_as_written_and_damage_does_no_harm(
+    fn embedded_messages_round_trip_and_damage_does_no_harm(
         version in 0..=HIGHEST_VERSION,
         topics in vec((".{0,5}", vec(any::<i32>(), 0..4)), 0..4),
         user_data in option::of(vec(any::<u8>(), 0..5)),
@@ -55,12 +56,12 @@ proptest! {
             rack_id: rack_id.as_deref().filter(|_| version >= 3).map(Text::from),
         };
         let assignment = Assignment { version, partitions, user_data };
-        let (mut said, mut told) = (Vec::new(), Vec::new());
-        subscription.encode(&mut said).unwrap();
-        assignment.encode(&mut told).unwrap();
-        assert_eq!(Subscription::decode(&said), Ok(subscription), "GM-15");
-        assert_eq!(Assignment::decode(&told), Ok(assignment), "GM-15");
-        read_damaged(&said, damage);
-        read_damaged(&told, damage);
+        let (mut sent, mut received) = (Vec::new(), Vec::new());
+        subscription.encode(&mut sent).unwrap();
+        assignment.encode(&mut received).unwrap();
+        assert_eq!(Subscription::decode(&sent), Ok(subscription), "GM-15");
+        assert_eq!(Assignment::decode(&received), Ok(assignment), "GM-15");
+        read_damaged(&sent, damage);
+        read_damaged(&received, damage);
     }
 }

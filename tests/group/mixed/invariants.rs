@@ -1,4 +1,4 @@
-//! The invariants under random operations. `watch`, `seen` and `world` name the one that is broken.
+//! The invariants under random operations. `checker`, `snapshot` and `world` name the violated one.
 
 use crate::mixed::world::{CLIENTS, Fault, GROUPS, Op, World};
 use kafka_coordination::group::MigrationPolicy;
@@ -13,14 +13,14 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
     let client = clients.start as u8..clients.end as u8;
     prop_oneof![
         30 => client.clone().prop_map(Op::Act),
-        4 => client.clone().prop_map(Op::Beat),
+        4 => client.clone().prop_map(Op::Heartbeat),
         3 => client.clone().prop_map(Op::Lose),
         3 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
         2 => client.clone().prop_map(Op::Leave),
-        3 => any::<(u8, u8, u64)>().prop_map(|(group, to, luck)| Op::Roll(group, to, luck)),
+        3 => any::<(u8, u8, u64)>().prop_map(|(group, to, faults)| Op::Roll(group, to, faults)),
         2 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Subscribe(client, to)),
-        6 => (client.clone(), any::<bool>()).prop_map(|(client, is_staged)| Op::Commit(client, is_staged)),
-        2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::Nonsense(client, kind)),
+        6 => (client.clone(), any::<bool>()).prop_map(|(client, is_transactional)| Op::Commit(client, is_transactional)),
+        2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
         8 => (0_u16..1_500).prop_map(Op::Pass),
         1 => (1_500_u16..30_000).prop_map(Op::Pass),
         1 => any::<i16>().prop_map(Op::SetClock),
@@ -29,10 +29,10 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
         14 => Just(Op::Replicated),
         3 => prop::bool::weighted(0.8).prop_map(Op::Resolve),
         1 => any::<u8>().prop_map(Op::Topic),
-        2 => any::<u64>().prop_map(Op::Move),
+        2 => any::<u64>().prop_map(Op::Failover),
         1 => any::<u8>().prop_map(Op::Delete),
-        1 => Just(Op::Sweep),
-        3 => Just(Op::Settle),
+        1 => Just(Op::ExpireOffsets),
+        3 => Just(Op::Converge),
     ]
 }
 
@@ -53,7 +53,7 @@ fn small_step() -> impl Strategy<Value = Op> {
         3 => Just(Op::Written),
         3 => any::<u8>().prop_map(Op::Refused),
         3 => Just(Op::Replicated),
-        3 => any::<u64>().prop_map(Op::Move),
+        3 => any::<u64>().prop_map(Op::Failover),
     ]
 }
 
@@ -74,7 +74,7 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
     for &operation in operations {
         world.happen(operation);
     }
-    world.come_to_rest();
+    world.converge();
     world
 }
 
@@ -88,16 +88,16 @@ proptest! {
     #![proptest_config(one_in(8))]
 
     #[test]
-    fn they_hold_whatever_happens(
+    fn invariants_hold_under_random_operations(
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..150),
         policy in policy(),
     ) {
         run(&operations, Fault::None, policy, 1);
     }
 
-    /// GN-18. A group at its last epoch refuses changes, so it need not come to rest.
+    /// GN-18. A group at its last epoch refuses changes, so it need not converge.
     #[test]
-    fn they_hold_where_epochs_and_clocks_end(
+    fn invariants_hold_at_the_maximum_epoch_and_time(
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..100),
         policy in policy(),
         epochs_left in 0..8,
@@ -105,7 +105,8 @@ proptest! {
     ) {
         let mut world = World::new(Fault::None, policy, &GROUPS, 1);
         world.begin_at(i64::MAX - ms_left, i32::MAX - epochs_left);
-        // Consumers come first: a classic member would replace an empty group, and begin at generation 0.
+        // Consumers come first: a classic member would replace an empty group, and begin at
+        // generation 0.
         world.go_on(2);
         world.go_on(6);
         for operation in operations {
@@ -119,7 +120,7 @@ proptest! {
 
     /// GN-17, GM-16. Nothing depends on the order of a hash table.
     #[test]
-    fn equal_inputs_give_equal_answers(
+    fn equal_inputs_give_equal_responses(
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..150),
     ) {
         let policy = MigrationPolicy::Bidirectional;
@@ -131,9 +132,10 @@ proptest! {
 proptest! {
     #![proptest_config(one_in(4))]
 
-    /// GN-2, GM-2 after short stories of two clients: in longer ones a later change often mends what an earlier one has left undone.
+    /// GN-2, GM-2 after short scenarios of two clients: in longer ones a later change often hides
+    /// what an earlier one has left undone.
     #[test]
-    fn a_small_group_comes_to_rest(
+    fn a_small_group_converges(
         operations in proptest::collection::vec(operation(5..CLIENTS), 1..25),
     ) {
         run_in(World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1), &operations);
@@ -143,14 +145,15 @@ proptest! {
 proptest! {
     #![proptest_config(one_in(2))]
 
-    /// GM-1, GM-10: moves in the middle of a rebalance, which whole rolls and long stories seldom hit.
+    /// GM-1, GM-10: migrations during a rebalance, which rolling restarts and long scenarios seldom
+    /// hit.
     #[test]
-    fn they_hold_when_a_group_moves_between_any_two_steps(
+    fn invariants_hold_when_a_group_migrates_between_any_two_steps(
         mut operations in proptest::collection::vec(small_step(), 1..60),
-        speaks in any::<[u8; 3]>(),
+        rebalance_protocol in any::<[u8; 3]>(),
     ) {
         // The first client has all partitions when the others come.
-        let restarts = FEW.into_iter().zip(speaks).map(|(client, to)| Op::Restart(client, to));
+        let restarts = FEW.into_iter().zip(rebalance_protocol).map(|(client, to)| Op::Restart(client, to));
         let first = [Op::GoOn(1), Op::Pass(500), Op::GoOn(1), Op::GoOn(1)];
         operations.splice(..0, restarts.chain(first));
         let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
@@ -160,50 +163,53 @@ proptest! {
     }
 }
 
-/// What the protocols leave to clients. Random operations come upon each once in hundreds of cases.
+/// Cases that the protocols leave to clients. Random operations hit each once in hundreds of cases.
 #[test]
-fn they_hold_in_rare_cases() {
+fn invariants_hold_in_rare_cases() {
     use Op::{
-        Act, Beat, Leave, Move, Pass, Replicated, Restart, Roll, Settle, Subscribe, Topic, Written,
+        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, Roll, Subscribe,
+        Topic, Written,
     };
     let cases: [&[Op]; 3] = [
-        // A member says what it owns before it has taken up its partitions, and the answer is lost.
+        // A member reports its owned partitions before it has started to consume them, and the
+        // response is lost.
         &[
             Act(6),
             Written,
             Replicated,
             Act(5),
-            Beat(6),
+            Heartbeat(6),
             Pass(100),
-            Move(7_146_809_324_806_154_662),
-            Beat(6),
+            Failover(7_146_809_324_806_154_662),
+            Heartbeat(6),
         ],
-        // A static leader comes back with version 8 of JoinGroup, and a topic grows.
+        // A static leader rejoins with version 8 of JoinGroup, and a topic grows.
         &[
             Subscribe(0, 26),
             Roll(254, 252, 14_979_678_459_839_948_491),
-            Settle,
+            Converge,
             Pass(10_587),
             Act(1),
-            Settle,
+            Converge,
             Restart(1, 253),
             Topic(191),
         ],
-        // A static member of a classic group comes back with one more topic.
-        &[Restart(6, 0), Settle, Settle, Settle, Leave(5), Subscribe(5, 4)],
+        // A static member of a classic group rejoins with one more topic.
+        &[Restart(6, 0), Converge, Converge, Converge, Leave(5), Subscribe(5, 4)],
     ];
     for operations in cases {
         run(operations, Fault::None, MigrationPolicy::Bidirectional, 1);
     }
-    // A load loses the second round of a cooperative rebalance, and the static member that had let go restarts.
+    // A load loses the second round of a cooperative rebalance, and the static member that had
+    // revoked a partition restarts.
     let operations = [
         Roll(215, 43, 4_096_941_714_176_646_740),
-        Move(0),
-        Settle,
+        Failover(0),
+        Converge,
         Roll(19, 131, 3_701_777_508_434_745_623),
-        Move(0),
+        Failover(0),
         Subscribe(6, 188),
-        Settle,
+        Converge,
         Roll(254, 0, 2_342_134_086_493_914_899),
         Restart(5, 44),
     ];
@@ -216,7 +222,7 @@ fn planted_faults_are_found() {
     let faults = [
         (Fault::ReadsOn, "GN-8"),
         (Fault::KeepsRefused, "GN-3"),
-        (Fault::Forgetful, "GN-12"),
+        (Fault::FencesAfterLostResponse, "GN-12"),
         (Fault::ShortLoad, "GN-3"),
     ];
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! What a host does for a replica, and what it finds out about it then.
+//! Executes a replica's effects, and checks its invariants.
 
 use super::{Host, Outcome, Sent, show};
 use kafka_coordination::kraft::inside::EpochState;
@@ -9,7 +9,7 @@ use kafka_coordination::kraft::{
 };
 
 impl Host<'_> {
-    pub(super) fn carry_out(&mut self) {
+    pub(super) fn execute_effects(&mut self) {
         let most = 100 + 4 * self.waiting.len() + self.disk.log.len();
         for count in 0.. {
             let Some(effect) = self.replica.poll_effect() else { return };
@@ -29,7 +29,7 @@ impl Host<'_> {
                 self.send(correlation, &to, request);
             }
             ReplicaEffect::Reply { request, reply } => {
-                assert!(self.waiting.remove(&request), "{request:?} is answered twice");
+                assert!(self.waiting.remove(&request), "{request:?} has two responses");
                 self.check_reply(&reply);
             }
             ReplicaEffect::Append(batch) => {
@@ -75,7 +75,10 @@ impl Host<'_> {
                 self.outcomes.push_back(Outcome::Applied(id.offset));
             }
             ReplicaEffect::LeaderChanged { epoch, .. } => {
-                assert!(epoch >= self.announced, "the state machine hears of an earlier epoch");
+                assert!(
+                    epoch >= self.announced,
+                    "the state machine is notified of an earlier epoch"
+                );
                 self.announced = epoch;
             }
             ReplicaEffect::ShutdownCompleted { .. } => self.is_over = true,
@@ -123,14 +126,16 @@ impl Host<'_> {
 
     /// The state in a response is durable.
     pub(super) fn check_reply(&self, reply: &Reply) {
-        fn claimed<T>(answer: &Answer<T>) -> Option<(i32, Option<i32>)> {
-            answer.partition.as_ref().map(|partition| (partition.epoch, partition.leader_id))
+        fn claimed<T>(response: &Answer<T>) -> Option<(i32, Option<i32>)> {
+            response.partition.as_ref().map(|partition| (partition.epoch, partition.leader_id))
         }
         let claimed = match reply {
-            Reply::Vote(answer) => claimed(answer),
-            Reply::BeginQuorumEpoch(answer) | Reply::EndQuorumEpoch(answer) => claimed(answer),
-            Reply::Fetch(answer) => claimed(answer),
-            Reply::FetchSnapshot(answer) => claimed(answer),
+            Reply::Vote(response) => claimed(response),
+            Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
+                claimed(response)
+            }
+            Reply::Fetch(response) => claimed(response),
+            Reply::FetchSnapshot(response) => claimed(response),
             _ => None,
         };
         let disk = self.disk.election.as_ref();
@@ -237,7 +242,7 @@ impl Host<'_> {
         for _ in 0..4 {
             while !self.outcomes.is_empty() && !self.is_over {
                 self.report();
-                self.carry_out();
+                self.execute_effects();
                 self.check();
             }
             if self.is_over || self.now.as_millis() > i64::MAX / 2 {
@@ -248,6 +253,6 @@ impl Host<'_> {
             self.check();
         }
         let is_cut_short = self.replica.fatal().is_some() || self.now.as_millis() > i64::MAX / 2;
-        assert!(is_cut_short || self.waiting.is_empty(), "never answered: {:?}", self.waiting);
+        assert!(is_cut_short || self.waiting.is_empty(), "no response: {:?}", self.waiting);
     }
 }

@@ -1,4 +1,4 @@
-//! What is made of bytes.
+//! Values drawn from the input bytes.
 
 use super::LISTENER;
 use kafka_coordination::kraft::log::{ControlRecord, LeaderChange};
@@ -9,7 +9,7 @@ use kafka_coordination::kraft::voters::{
 use kafka_coordination::{ErrorCode, Random};
 use std::num::NonZeroU32;
 
-/// Numbers from the input; 0 when it is used up.
+/// Numbers from the input bytes; 0 when they are exhausted.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 impl Input<'_> {

@@ -141,8 +141,8 @@ impl Host<'_> {
                 Response::FetchSnapshot(self.answer(body))
             }
             Request::UpdateVoter(_) => {
-                let answer = self.answer(());
-                let Some(partition) = answer.partition else { return };
+                let result = self.answer(());
+                let Some(partition) = result.partition else { return };
                 let PartitionAnswer { error, leader_id, epoch, .. } = partition;
                 let leader_endpoints = self.input.endpoints(leader_id.unwrap_or(2));
                 Response::UpdateVoter { error, leader_id, epoch, leader_endpoints }

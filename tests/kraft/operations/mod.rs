@@ -40,7 +40,7 @@ enum Outcome {
     Applied(i64),
 }
 
-/// What does not go back.
+/// The values that must be monotonic.
 struct Shown {
     epoch: i32,
     leader_id: Option<i32>,
@@ -76,10 +76,10 @@ struct Host<'a> {
 /// Feeds a replica the inputs that the bytes encode, and then only time.
 pub(crate) fn follow(bytes: &[u8]) {
     let mut host = Host::new(Input(bytes));
-    host.carry_out();
+    host.execute_effects();
     while !host.input.0.is_empty() && !host.is_over {
         host.step();
-        host.carry_out();
+        host.execute_effects();
         host.check();
     }
     host.settle();
@@ -192,7 +192,7 @@ impl<'a> Host<'a> {
     fn tick(&mut self) {
         for call in 0.. {
             self.replica.handle_timeout(&mut self.input, self.now);
-            self.carry_out();
+            self.execute_effects();
             let next = self.replica.next_deadline();
             if next.is_none_or(|next| next > self.now) || self.now.as_millis() == i64::MAX {
                 break;
@@ -201,17 +201,17 @@ impl<'a> Host<'a> {
         }
         // A replica that is not the only voter always has a deadline.
         let state = self.replica.inspect().state();
-        let may_rest = self.replica.fatal().is_some()
+        let may_idle = self.replica.fatal().is_some()
             || self.is_over
             || self.replica.inspect().is_only_voter(self.replica.latest_voters())
             || self.outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Applied(_)));
         assert!(
-            may_rest || self.replica.next_deadline().is_some(),
+            may_idle || self.replica.next_deadline().is_some(),
             "it sleeps for ever: {state:?}"
         );
     }
 
-    /// The oldest thing that the replica waits for has come about.
+    /// Completes the oldest operation that the replica waits for.
     pub(super) fn report(&mut self) {
         let (random, now) = (&mut self.input, self.now);
         match self.outcomes.pop_front() {

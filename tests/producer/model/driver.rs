@@ -104,9 +104,10 @@ impl Driver {
                 let epoch = self.epoch(*producer, *epoch);
                 let sequence = sequence_of(&self.oracle, *producer, *sequence).0;
                 let now = Timestamp::from_millis(self.now);
-                let answer = self.states.start_verification(*producer, sequence, epoch, *bump, now);
+                let response =
+                    self.states.start_verification(*producer, sequence, epoch, *bump, now);
                 let expected = self.oracle.verify(*producer, sequence, epoch, *bump, self.now);
-                Did::Verified { producer: *producer, answer, expected }
+                Did::Verified { producer: *producer, answer: response, expected }
             }
             Operation::Confirm => {
                 self.confirm_all();
@@ -172,7 +173,7 @@ impl Driver {
         let stored: Vec<_> = self.states.staged(&append).collect();
         self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
         for (id, entry) in stored {
-            assert_eq!(self.states.producer(id), Some(&entry), "as it was told before the commit");
+            assert_eq!(self.states.producer(id), Some(&entry), "as staged before the commit");
         }
         self.oracle = staged;
         let written = pushes.iter().filter(|push| push.verdict == Ok(ProducerVerdict::New));

@@ -31,9 +31,9 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
                 prop_assert_eq!(answer(push.verdict), push.expected, "{:?}", push);
             }
         }
-        Did::Verified { answer, expected, .. } => {
-            let answer = answer.map(|guard| guard.map(Guard::number));
-            prop_assert_eq!(&answer.map_err(|error: VerificationError| error.code()), expected);
+        Did::Verified { answer: response, expected, .. } => {
+            let response = response.map(|guard| guard.map(Guard::number));
+            prop_assert_eq!(&response.map_err(|error: VerificationError| error.code()), expected);
         }
         Did::Expired { .. } | Did::Snapshot(_) | Did::Else => {}
     }

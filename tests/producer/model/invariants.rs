@@ -378,7 +378,7 @@ fn ps_17_a_late_transaction_stays_late() {
 }
 
 #[test]
-fn each_state_that_leaves_enters_again() {
+fn each_exported_state_can_be_imported() {
     after_each_step(|| {
         |driver, step| {
             let config = driver.states.config().clone();
@@ -396,7 +396,7 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn ps_16_sequences_go_around(
+    fn ps_16_sequences_wrap(
         sequence in 0..=MAX_SEQUENCE,
         one in 0..=MAX_SEQUENCE,
         other in 0..=MAX_SEQUENCE,

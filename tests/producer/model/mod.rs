@@ -1,7 +1,7 @@
 //! `producer` against a plain model that remembers every batch ever written.
 //!
 //! - [`equality`]: random operations on a state and on the model, compared step by step.
-//! - [`invariants`]: what must hold after each step, one test an invariant, by its number.
+//! - [`invariants`]: what must hold after each step, one test per invariant, by its number.
 //! - [`recovery`]: followers, snapshots and replays end in the state that was never lost.
 //!
 //! The invariants. Each test has the number of the one that it holds:

@@ -1,9 +1,10 @@
-//! Random operations. They name what they do by what is there: the next sequence, the last but two.
+//! Random operations, relative to the current state: the next sequence, the third batch from the
+//! end.
 
 use kafka_coordination::producer::{EpochBump, MarkerKind, Origin, Verify};
 use proptest::prelude::*;
 
-/// Producers 0 to this less one.
+/// The number of producers.
 pub(crate) const PRODUCERS: i64 = 3;
 
 #[derive(Clone, Debug)]
@@ -18,7 +19,7 @@ pub(crate) enum Operation {
     Snapshot,
 }
 
-/// What becomes of an append.
+/// The outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Commit,
@@ -52,9 +53,9 @@ pub(crate) struct DataChoice {
 pub(crate) enum SequenceChoice {
     Next,
     Zero,
-    /// The whole batch that is so many back.
+    /// A duplicate of the batch that is this far back.
     Again(usize),
-    /// So far from the next.
+    /// At this distance from the next sequence.
     Off(i64),
     /// Two before the wrap.
     Wrap,

@@ -67,7 +67,7 @@ pub(crate) struct Oracle {
     pub(crate) verify: Verify,
 }
 
-/// By what an append is judged.
+/// The context in which an append is validated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
     pub(crate) origin: Origin,
@@ -300,7 +300,7 @@ impl Oracle {
         }
     }
 
-    /// Follows a batch that was judged new.
+    /// Applies a batch that was validated as new.
     pub(crate) fn write(&mut self, batch: &ProducerBatch) {
         if let Some(pending) = self.pending.get(&batch.producer_id) {
             let next_one =

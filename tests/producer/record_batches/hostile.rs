@@ -1,4 +1,4 @@
-//! Batches that lie about what they hold.
+//! Batches with false lengths and counts.
 
 use super::{altered, bytes, kafka, marker_record, read, seal, with_record};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
@@ -148,7 +148,7 @@ fn markers_without_content_are_refused() {
 }
 
 #[test]
-fn records_that_lie_about_their_lengths_are_refused() {
+fn records_with_false_lengths_are_refused() {
     let good = marker_record(&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 15]);
     let longer = [&good[..], &[0]].concat();
     assert_eq!(read(&with_record(&longer)), Err(Error::Trailing { field: "records", count: 1 }));

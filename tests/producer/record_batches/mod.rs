@@ -1,5 +1,5 @@
 //! Record batches: the bytes that Kafka's own classes write, the batches of another encoder, and
-//! bytes that lie.
+//! malformed bytes.
 
 #[cfg(feature = "wire")]
 mod encoder;

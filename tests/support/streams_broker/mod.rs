@@ -92,7 +92,7 @@ pub(crate) enum Then {
     Sweep {
         request: RequestNumber,
     },
-    /// The plugin is asked first.
+    /// The plugin is called first.
     ClassicJoin {
         request: RequestNumber,
         group_id: String,
@@ -100,14 +100,14 @@ pub(crate) enum Then {
     Join,
 }
 
-/// The group's topology after a heartbeat, and what was believed before it was written.
+/// The group's topology after a heartbeat, and its stored topology epochs before the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gate {
     pub(crate) current: Option<TopologyEpoch>,
     pub(crate) belief: Belief,
 }
 
-/// What the gate wants to know of a heartbeat.
+/// The inputs of the gate from a heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beat {
     pub(crate) version: i16,
@@ -116,7 +116,7 @@ pub(crate) struct Beat {
     pub(crate) gate: Option<Gate>,
 }
 
-/// No jitter is drawn in these tests; whatever is asked gets the least.
+/// These tests use no jitter: every random value is the minimum.
 #[derive(Clone, Debug)]
 pub(crate) struct Least;
 
@@ -140,7 +140,7 @@ pub(crate) struct Broker {
     /// The request that an operation belongs to.
     requests: BTreeMap<OperationId, RequestNumber>,
     ready: VecDeque<(Then, Result<(), ErrorCode>)>,
-    /// Whether something was asked of a group while another operation had it to itself.
+    /// Whether a request arrived for a group while another operation on it was in progress.
     pub(crate) has_overlapped: bool,
     pub(crate) events: Vec<Event>,
     pub(crate) responses: BTreeMap<RequestNumber, Response>,
@@ -172,7 +172,7 @@ impl Broker {
         self.is_loaded
     }
 
-    /// The shard comes, with all that is in the log.
+    /// Loads the shard from the whole log.
     pub(crate) fn load(&mut self) {
         self.log.reload();
         self.manager.loaded(self.leader_epoch, self.now).expect("it was away");
@@ -221,7 +221,7 @@ impl Broker {
         self.run();
     }
 
-    /// The manager's deadlines are looked at.
+    /// Runs the manager's timers.
     pub(crate) fn tick(&mut self) {
         self.manager.handle_timeout(&self.log.groups(), &mut Least, self.now);
         self.run();
@@ -269,7 +269,7 @@ impl Broker {
     /// Writes the first record of several in a batch of its own.
     fn write_part(&mut self, write: &BeliefWrite) {
         let group = self.log.latest.0.get(&*write.group_id);
-        let mut group = group.cloned().expect("beliefs are written of groups");
+        let mut group = group.cloned().expect("the group exists");
         group.belief = write.belief;
         self.manager.observe(&write.group_id, group.streams().as_ref());
         self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
@@ -279,7 +279,7 @@ impl Broker {
     fn run(&mut self) {
         loop {
             while let Some(effect) = self.manager.poll_effect() {
-                self.carry_out(effect);
+                self.execute(effect);
             }
             let Some((then, result)) = self.ready.pop_front() else { return };
             self.go_on(then, result);
@@ -325,7 +325,7 @@ impl Broker {
                 self.respond(request, Response::DeleteGroups { results });
             }
             (Then::Sweep { request }, result) => {
-                // A timer asked for it: the log's error reaches no client.
+                // A timer started the write, so the log's error reaches no client.
                 let error = result.err().unwrap_or(ErrorCode::None);
                 self.respond(request, Response::Other { error });
             }
@@ -354,7 +354,7 @@ impl Broker {
         self.manager.heartbeat(&heartbeat, &self.log.groups(), &mut Least, self.now)
     }
 
-    fn carry_out(&mut self, effect: TopologyEffect) {
+    fn execute(&mut self, effect: TopologyEffect) {
         match effect {
             TopologyEffect::Write { operation, mut beliefs, atomicity } => {
                 if self.log.splits && atomicity == Atomicity::Split && beliefs.len() > 1 {
@@ -362,7 +362,7 @@ impl Broker {
                 }
                 let changes = beliefs.into_iter().map(|it| {
                     let group = self.log.latest.0.get(&*it.group_id);
-                    let mut group = group.cloned().expect("beliefs are written of groups");
+                    let mut group = group.cloned().expect("the group exists");
                     group.belief = it.belief;
                     (it.group_id.to_string(), Some(group))
                 });

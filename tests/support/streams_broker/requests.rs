@@ -1,4 +1,4 @@
-//! What clients and timers ask of the broker.
+//! The requests and timers of the broker.
 
 use super::group::Group;
 use super::{Beat, Broker, Gate, Least, RequestNumber, Response, Then};
@@ -41,7 +41,7 @@ impl Broker {
     ) {
         let known = self.log.latest.0.get(group_id).filter(|it| it.is_streams());
         let is_member = known.is_some_and(|it| it.members.contains(member_id));
-        let belief = known.map_or(Belief::NEW, |it| it.belief);
+        let stored_epochs = known.map_or(Belief::NEW, |it| it.belief);
         let (error, after) = match (known, member_epoch) {
             _ if !self.is_loaded() => (self.unloaded_error, None),
             (None, 0) => {
@@ -67,7 +67,8 @@ impl Broker {
             }
             (Some(_), _) => (ErrorCode::None, None),
         };
-        let gate = after.as_ref().or(known).map(|it| Gate { current: it.current, belief });
+        let gate =
+            after.as_ref().or(known).map(|it| Gate { current: it.current, belief: stored_epochs });
         let beat = Beat { version, member_epoch, error, gate };
         if !error.is_none() {
             // Refused before anything is written, so the response is immediate.
@@ -88,12 +89,12 @@ impl Broker {
             .get(group_id)
             .is_some_and(|it| it.is_streams() && it.members.is_empty());
         if !member_id.is_empty() && is_empty_streams {
-            // It would not be let in, so the plugin is not asked.
+            // The join would be refused, so the plugin is not called.
             return self.respond(request, Response::Other { error });
         }
         let streams = self.log.latest.streams(group_id);
         if is_empty_streams && !self.manager.may_remove(group_id, streams.as_ref()) {
-            // What it goes by may not be committed yet.
+            // The state that it depends on may not be committed yet.
             let then = Then::ClassicJoin { request, group_id: group_id.to_owned() };
             self.write(Vec::new(), then);
         } else {
@@ -193,7 +194,7 @@ impl Broker {
         self.run();
     }
 
-    /// Groups without members and offsets go, of whatever type.
+    /// Groups of any type expire if they have neither members nor offsets.
     pub(crate) fn sweep(&mut self, request: RequestNumber) {
         let expired = self.log.latest.0.iter().filter(|(group_id, group)| {
             group.members.is_empty()

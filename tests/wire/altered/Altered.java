@@ -28,7 +28,7 @@ import org.apache.kafka.common.record.internal.MemoryRecords;
 import org.apache.kafka.common.requests.AbstractRequest;
 import org.apache.kafka.common.requests.AbstractResponse;
 
-/** Writes messages by Kafka's own classes, alters a few bytes, and tells what Kafka makes of the result. */
+/** Writes messages by Kafka's own classes, alters a few bytes, and records how Kafka decodes the result. */
 public final class Altered {
     private static final ApiKeys[] REQUESTS = {
         ApiKeys.PRODUCE, ApiKeys.FETCH, ApiKeys.LIST_OFFSETS, ApiKeys.METADATA, ApiKeys.OFFSET_COMMIT,
@@ -113,18 +113,18 @@ public final class Altered {
                     boolean isNext = random.nextBoolean() && at + 1 < bytes.length;
                     at = isNext ? at + 1 : first + random.nextInt(bytes.length - first);
                 }
-                tell(out, edits.toString(), bytes, read(key, version, isRequest, bytes));
+                emit(out, edits.toString(), bytes, read(key, version, isRequest, bytes));
             }
             byte[] longer = Arrays.copyOf(original, original.length + 3);
-            tell(out, "+000000", longer, read(key, version, isRequest, longer));
+            emit(out, "+000000", longer, read(key, version, isRequest, longer));
             int cut = 1 + random.nextInt(3);
             byte[] shorter = Arrays.copyOf(original, original.length - cut);
-            tell(out, "-" + cut, shorter, read(key, version, isRequest, shorter));
+            emit(out, "-" + cut, shorter, read(key, version, isRequest, shorter));
         }
     }
 
     /** What was altered, and what Kafka has written: nothing, the same, or other bytes between those that are the same. */
-    private static void tell(PrintWriter out, String edits, byte[] bytes, byte[] written) {
+    private static void emit(PrintWriter out, String edits, byte[] bytes, byte[] written) {
         if (written == null) {
             out.println(edits + " !");
         } else if (Arrays.equals(bytes, written)) {
@@ -259,7 +259,7 @@ public final class Altered {
         };
     }
 
-    /** Bytes, and the text that Java reads from them. */
+    /** Bytes, and the string that Java reads from them. */
     private void texts(PrintWriter out) {
         for (int length = 1; length <= 3; length++) {
             int count = (int) Math.pow(TEXT.length, length);

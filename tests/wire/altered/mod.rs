@@ -1,5 +1,6 @@
-//! Messages that Apache Kafka 4.4.0 has written, with a few bytes altered: what it takes is taken, means the same, and is written
-//! as Kafka writes it. See `README.md` beside this file.
+//! Messages that Apache Kafka 4.4.0 has written, with a few bytes altered. Whatever Kafka accepts
+//! is accepted, decodes to the same values, and is encoded as Kafka encodes it. See `README.md`
+//! beside this file.
 
 use bytes::{Bytes, BytesMut};
 use core::ops::RangeInclusive;
@@ -12,7 +13,7 @@ use kafka_protocol::protocol::Encodable;
 
 const REQUESTS: &str = include_str!("requests.txt");
 const RESPONSES: &str = include_str!("responses.txt");
-const TEXTS: &str = include_str!("text.txt");
+const STRINGS: &str = include_str!("text.txt");
 
 fn bytes_of(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
@@ -48,7 +49,8 @@ fn written(bytes: &[u8], words: &[&str]) -> Option<Vec<u8>> {
     }
 }
 
-/// Replays a file: `rewrite` decodes a message and encodes what it means; `versions` are those that must be there.
+/// Replays a file: `rewrite` decodes a message and encodes what it means; `versions` are those that
+/// must be there.
 fn replay(
     file: &str,
     versions: impl Fn(i16) -> Option<RangeInclusive<i16>>,
@@ -108,7 +110,7 @@ fn altered_responses_mean_what_they_mean_to_kafka() {
     replay(RESPONSES, supported_response_versions, |api_key, api_version, bytes| {
         let (header, body) =
             decode_response(bytes, api_key, api_version).map_err(|error| error.to_string())?;
-        // Nobody sends unknown tagged fields in the header of a response, but Kafka reads them.
+        // No broker sends unknown tagged fields in a response header, but Kafka accepts them.
         let header_version =
             ApiKey::try_from(api_key).unwrap().response_header_version(api_version);
         let mut out = BytesMut::new();
@@ -127,15 +129,15 @@ fn altered_responses_mean_what_they_mean_to_kafka() {
 }
 
 #[test]
-fn text_that_is_not_utf_8_is_what_java_reads() {
+fn invalid_utf_8_is_decoded_as_java_decodes_it() {
     let mut count = 0;
-    for line in TEXTS.lines() {
+    for line in STRINGS.lines() {
         let (bytes, expected) = line.split_once(' ').unwrap();
         let (bytes, expected) = (bytes_of(bytes), String::from_utf8(bytes_of(expected)).unwrap());
         // The client id, and the group of a Heartbeat of version 0.
         let length = u8::try_from(bytes.len()).unwrap();
-        let text = [&[0, length], &bytes[..]].concat();
-        let request = [b"\0\x0c\0\0\0\0\0\x07", &text[..], &text, b"\0\0\0\x01\0\0"].concat();
+        let string = [&[0, length], &bytes[..]].concat();
+        let request = [b"\0\x0c\0\0\0\0\0\x07", &string[..], &string, b"\0\0\0\x01\0\0"].concat();
         let (header, RequestKind::Heartbeat(body)) = decode_request(request.into()).unwrap() else {
             panic!("{line}")
         };

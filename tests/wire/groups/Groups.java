@@ -75,16 +75,16 @@ public final class Groups {
                 for (short version = key.oldestVersion(); version <= key.latestVersion(false); version++) {
                     RequestHeaderData request = new RequestHeaderData().setRequestApiKey(key.id).setRequestApiVersion(version)
                         .setCorrelationId(7).setClientId("c");
-                    groups.tell("request", key, version, request, key.requestHeaderVersion(version), request(key, version));
+                    groups.emit("request", key, version, request, key.requestHeaderVersion(version), request(key, version));
                     ResponseHeaderData response = new ResponseHeaderData().setCorrelationId(7);
-                    groups.tell("response", key, version, response, key.responseHeaderVersion(version), response(key, version));
-                    groups.tell("refused", key, version, response, key.responseHeaderVersion(version), refused(key, version));
+                    groups.emit("response", key, version, response, key.responseHeaderVersion(version), response(key, version));
+                    groups.emit("refused", key, version, response, key.responseHeaderVersion(version), refused(key, version));
                 }
             }
         }
     }
 
-    private void tell(String side, ApiKeys key, short version, Message header, short headerVersion, Message body) {
+    private void emit(String side, ApiKeys key, short version, Message header, short headerVersion, Message body) {
         ObjectSerializationCache cache = new ObjectSerializationCache();
         ByteBuffer bytes = ByteBuffer.allocate(header.size(cache, headerVersion) + body.size(cache, version));
         header.write(new ByteBufferAccessor(bytes), cache, headerVersion);
@@ -92,7 +92,7 @@ public final class Groups {
         out.println(side + " " + key.id + " " + version + " " + HexFormat.of().formatHex(bytes.array()));
     }
 
-    /** How Kafka answers the request if the broker does not coordinate the group. */
+    /** Kafka's response if the broker does not coordinate the group. */
     private static Message refused(ApiKeys key, short version) {
         Message request = request(key, version);
         ObjectSerializationCache cache = new ObjectSerializationCache();

@@ -1,4 +1,4 @@
-//! A broker that coordinates all groups, with a log that takes everything at once.
+//! A broker that coordinates all groups, with a log that commits every write immediately.
 
 use kafka_coordination::group::offsets::OffsetsAnswer;
 use kafka_coordination::group::{
@@ -75,7 +75,8 @@ fn offset(group_id: &'static str) -> GroupRecord<'static> {
 }
 
 impl Host {
-    /// Two topics with two partitions each, the group "billing", and the group "simple", which has no members.
+    /// Two topics with two partitions each, the group "billing", and the group "simple", which has
+    /// no members.
     pub(super) fn new() -> Self {
         let mut delta = ImageDelta::new(1);
         for (id, name) in [(ORDERS, "orders"), (USERS, "users")] {
@@ -107,7 +108,7 @@ impl Host {
         call(&mut self.groups, &mut env);
     }
 
-    /// Asks the coordinator, and lets time pass until it answers.
+    /// Calls the coordinator, and advances the clock until it responds.
     pub(super) fn ask(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
@@ -119,7 +120,7 @@ impl Host {
             match self.groups.poll_effect() {
                 Some(GroupEffect::Append(write)) => {
                     let first = self.log_end;
-                    // A marker has no records, and takes one place in the log.
+                    // A marker has no records, and takes one offset in the log.
                     self.log_end += i64::try_from(write.records().count().max(1)).unwrap();
                     let end = self.log_end;
                     self.call(|groups, env| {
@@ -127,7 +128,9 @@ impl Host {
                         groups.committed(end, env);
                     });
                 }
-                Some(GroupEffect::Answer { request, answer }) if request == id => return answer,
+                Some(GroupEffect::Answer { request, answer: response }) if request == id => {
+                    return response;
+                }
                 Some(GroupEffect::Answer { .. } | GroupEffect::Resolve { .. }) => {}
                 None => {
                     self.now = self.groups.next_deadline().unwrap().max(self.now);
@@ -137,38 +140,38 @@ impl Host {
         }
     }
 
-    /// Answers a request as a broker does.
+    /// Handles a request as a broker does.
     pub(super) fn serve(&mut self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::JoinGroup(request) => {
-                let answer = self.ask(|groups, id, env| {
+                let response = self.ask(|groups, id, env| {
                     with_join_group(&request, version, CLIENT, |join| groups.join(id, join, env));
                 });
-                let GroupAnswer::Join(answer) = answer else { panic!("{answer:?}") };
-                join_group_response(answer, version).into()
+                let GroupAnswer::Join(response) = response else { panic!("{response:?}") };
+                join_group_response(response, version).into()
             }
             RequestKind::SyncGroup(request) => {
-                let answer = self.ask(|groups, id, env| {
+                let response = self.ask(|groups, id, env| {
                     with_sync_group(&request, version, |sync| groups.sync(id, sync, env)).unwrap();
                 });
-                let GroupAnswer::Sync(answer) = answer else { panic!("{answer:?}") };
-                sync_group_response(answer).into()
+                let GroupAnswer::Sync(response) = response else { panic!("{response:?}") };
+                sync_group_response(response).into()
             }
             RequestKind::Heartbeat(request) => {
-                let answer =
+                let response =
                     self.ask(|groups, id, env| groups.heartbeat(id, &heartbeat(&request), env));
-                let GroupAnswer::Heartbeat(answer) = answer else { panic!("{answer:?}") };
-                heartbeat_response(answer).into()
+                let GroupAnswer::Heartbeat(response) = response else { panic!("{response:?}") };
+                heartbeat_response(response).into()
             }
             RequestKind::LeaveGroup(request) => {
-                let answer = self.ask(|groups, id, env| {
+                let response = self.ask(|groups, id, env| {
                     with_leave_group(&request, version, |leave| groups.leave(id, leave, env));
                 });
-                let GroupAnswer::Leave(answer) = answer else { panic!("{answer:?}") };
-                leave_group_response(answer, version).into()
+                let GroupAnswer::Leave(response) = response else { panic!("{response:?}") };
+                leave_group_response(response, version).into()
             }
             RequestKind::ConsumerGroupHeartbeat(request) => {
-                let answer = self.ask(|groups, id, env| {
+                let response = self.ask(|groups, id, env| {
                     with_consumer_heartbeat(
                         &request,
                         version,
@@ -179,14 +182,16 @@ impl Host {
                         },
                     );
                 });
-                let GroupAnswer::ConsumerHeartbeat(answer) = answer else { panic!("{answer:?}") };
-                consumer_heartbeat_response(&request.member_id, answer).into()
+                let GroupAnswer::ConsumerHeartbeat(response) = response else {
+                    panic!("{response:?}")
+                };
+                consumer_heartbeat_response(&request.member_id, response).into()
             }
             RequestKind::DeleteGroups(request) => {
-                let answer = self.ask(|groups, id, env| {
+                let response = self.ask(|groups, id, env| {
                     groups.delete_groups(id, &named_groups(&request.groups_names), env);
                 });
-                let GroupAnswer::Delete(results) = answer else { panic!("{answer:?}") };
+                let GroupAnswer::Delete(results) = response else { panic!("{response:?}") };
                 let results = deleted_groups(results).collect();
                 DeleteGroupsResponse::default().with_results(results).into()
             }
@@ -194,19 +199,19 @@ impl Host {
         }
     }
 
-    /// Answers a request about offsets.
+    /// Handles a request about offsets.
     fn serve_offsets(&mut self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::OffsetCommit(request) => {
                 match PendingCommit::new(request, version, &self.image, |_| true) {
                     Ok(pending) => {
-                        let answer = self.ask(|groups, id, env| {
+                        let result = self.ask(|groups, id, env| {
                             pending.ask(|commit| groups.commit_offsets(id, commit, env));
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(answer)) = answer else {
-                            panic!("{answer:?}")
+                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = result else {
+                            panic!("{result:?}")
                         };
-                        pending.response(answer).into()
+                        pending.response(result).into()
                     }
                     Err(response) => response.into(),
                 }
@@ -214,15 +219,15 @@ impl Host {
             RequestKind::TxnOffsetCommit(request) => {
                 match PendingTxnCommit::new(request, version, &self.image, |_| true) {
                     Ok(pending) => {
-                        let answer = self.ask(|groups, id, env| {
+                        let result = self.ask(|groups, id, env| {
                             pending.ask(|producer, commit| {
                                 groups.stage_offsets(id, producer, commit, env);
                             });
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(answer)) = answer else {
-                            panic!("{answer:?}")
+                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = result else {
+                            panic!("{result:?}")
                         };
-                        pending.response(answer).into()
+                        pending.response(result).into()
                     }
                     Err(response) => response.into(),
                 }
@@ -230,28 +235,28 @@ impl Host {
             RequestKind::OffsetFetch(request) => {
                 let groups = PendingFetch::each(request, version, &self.image, |_| true);
                 let groups = groups.into_iter().map(|pending| {
-                    let answer = self.ask(|groups, id, env| {
+                    let result = self.ask(|groups, id, env| {
                         pending.ask(|fetch| groups.fetch_offsets(id, fetch, env));
                     });
-                    let GroupAnswer::Offsets(OffsetsAnswer::Fetch(answer)) = answer else {
-                        panic!("{answer:?}")
+                    let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = result else {
+                        panic!("{result:?}")
                     };
-                    pending.response(answer, &self.image)
+                    pending.response(result, &self.image)
                 });
                 offset_fetch_response(groups.collect(), version).into()
             }
             RequestKind::OffsetDelete(request) => {
                 match PendingDelete::new(request, &self.image, |_| true) {
                     Ok(pending) => {
-                        let answer = self.ask(|groups, id, env| {
+                        let result = self.ask(|groups, id, env| {
                             pending.ask(|group_id, partitions| {
                                 groups.delete_offsets(id, group_id, partitions, env);
                             });
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Delete(answer)) = answer else {
-                            panic!("{answer:?}")
+                        let GroupAnswer::Offsets(OffsetsAnswer::Delete(result)) = result else {
+                            panic!("{result:?}")
                         };
-                        pending.response(answer).into()
+                        pending.response(result).into()
                     }
                     Err(response) => response.into(),
                 }
@@ -260,7 +265,7 @@ impl Host {
         }
     }
 
-    /// Answers a request that changes nothing.
+    /// Handles a read-only request.
     fn look_up(&self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::DescribeGroups(request) => {

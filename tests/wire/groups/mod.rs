@@ -1,8 +1,9 @@
 //! The messages of groups, from and to bytes that Apache Kafka 4.4.0 has written.
 //!
-//! `kafka.txt` has three lines for each API at each version: a request, the response of the coordinator whose state [`Host::new`] sets
-//! up, and the response of a broker that does not coordinate the group. Each line has its kind, the API key, the version, and the bytes
-//! from the header on. `Groups.java` writes it, as `../altered/README.md` says for its neighbour.
+//! `kafka.txt` has three lines for each API at each version: a request, the response of the
+//! coordinator whose state [`Host::new`] sets up, and the response of a broker that does not
+//! coordinate the group. Each line has its kind, the API key, the version, and the bytes from the
+//! header on. `Groups.java` writes it, as `../altered/README.md` says for its neighbour.
 
 mod host;
 mod offsets;
@@ -23,7 +24,7 @@ fn kafka_request(key: i16, version: i16) -> RequestKind {
 }
 
 #[test]
-fn a_broker_answers_what_kafka_answers() {
+fn responses_equal_kafkas() {
     let mut versions: Vec<(i16, i16)> = Vec::new();
     for (key, version, bytes) in messages(KAFKA, "response") {
         let mut host = Host::new();
@@ -52,7 +53,7 @@ fn another_broker_refuses_what_kafka_refuses() {
 }
 
 #[test]
-fn members_stay_calm_while_their_coordinator_is_loaded() {
+fn members_keep_their_coordinator_while_it_loads() {
     let RequestKind::Heartbeat(request) = kafka_request(12, 4) else { panic!() };
     let loading = ErrorCode::CoordinatorLoadInProgress;
     let response = error_response(&RequestKind::Heartbeat(request), 4, loading);

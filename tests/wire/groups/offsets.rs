@@ -1,4 +1,5 @@
-//! Requests about offsets: topics that do not exist, that the client may not see, or that are named by their ids.
+//! Requests about offsets: topics that do not exist, that the client may not see, or that are named
+//! by their ids.
 
 use bytes::BytesMut;
 use kafka_coordination::ErrorCode;
@@ -91,14 +92,14 @@ fn partitions_that_exist_reach_the_coordinator() {
 }
 
 #[test]
-fn an_offset_is_kept_as_long_as_an_old_request_says() {
+fn the_retention_time_of_an_old_request_is_honoured() {
     let request = commit_request(4).with_retention_time_ms(60_000);
     let pending = PendingCommit::new(request, 4, &Host::new().image, |_| true).unwrap();
     assert_eq!(pending.ask(|commit| commit.retention_ms), Some(60_000));
 }
 
 #[test]
-fn a_request_without_topics_that_exist_is_answered_at_once() {
+fn a_request_without_existing_topics_completes_at_once() {
     let image = &kafka_coordination::metadata::ClusterImage::new();
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let names = [("orders", 9), ("orders", 0), ("gone", 0), ("users", 1)];
@@ -138,13 +139,13 @@ fn topics_that_a_client_may_not_read_look_the_same_whether_they_exist() {
     let groups = PendingFetch::each(fetch_request(9), 9, &host.image, may_read);
     groups[0].ask(|fetch| {
         let partitions = fetch.partitions.unwrap().iter();
-        let asked: Vec<_> = partitions.map(|it| (it.topic, it.partition)).collect();
-        assert_eq!(asked, [("orders", 0), ("orders", 1)]);
+        let requested: Vec<_> = partitions.map(|it| (it.topic, it.partition)).collect();
+        assert_eq!(requested, [("orders", 0), ("orders", 1)]);
     });
 }
 
 #[test]
-fn offsets_are_staged_and_deleted_for_a_group_with_a_name() {
+fn transactional_commits_and_deletions_need_a_group_id() {
     let image = &Host::new().image;
     let nameless = GroupId::default();
     let request = txn_request(5).with_group_id(nameless.clone());
@@ -178,7 +179,8 @@ fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
 fn no_commit_makes_a_group_that_cannot_be_listed() {
     // Each of its bytes is read as three.
     let group_id = GroupId(StrBytes::from_string("~".repeat(20_000)));
-    // Only users-1 is left, whose metadata are too long: nothing is written that could refuse the id.
+    // Only users-1 is left, whose metadata are too long: nothing is written that could refuse the
+    // id.
     let mut commit = commit_request(9).with_group_id(group_id.clone());
     commit.topics.drain(..2);
     let mut staged = txn_request(5).with_group_id(group_id);
@@ -211,7 +213,7 @@ fn old_producers_look_for_a_coordinator_that_is_being_loaded() {
 }
 
 #[test]
-fn a_producer_whose_transaction_is_not_verified_hears_codes_of_a_coordinator() {
+fn a_failed_verification_is_mapped_to_coordinator_errors() {
     let image = &Host::new().image;
     let (not_available, loading) =
         (ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorLoadInProgress);
@@ -263,7 +265,8 @@ fn all_topics_are_null_or_named_by_ids_that_they_have() {
         assert_eq!(response.topics.len(), 1, "v{version}");
     }
     host.image.apply(ImageDelta::new(2).delete_topic(ORDERS)).unwrap();
-    // The group "simple" wants all. By name it gets the offset of a topic that is gone.
+    // All offsets of the group "simple" are requested. By name they include that of a deleted
+    // topic.
     for (version, count) in [(8, 1), (9, 1), (10, 0)] {
         let response = fetched(&mut host, fetch_request(version), version);
         assert_eq!(response.groups[1].topics.len(), count, "v{version}");
@@ -271,17 +274,17 @@ fn all_topics_are_null_or_named_by_ids_that_they_have() {
 }
 
 #[test]
-fn a_client_that_asks_for_all_topics_gets_those_that_it_may_see() {
+fn a_request_for_all_topics_returns_the_authorized_ones() {
     let mut host = Host::new();
     for version in 8..=10 {
         for (visible, count) in [("orders", 1), ("users", 0)] {
             let may_describe = |topic: &str| topic == visible;
-            // The group "simple" wants all, and has an offset of "orders".
+            // All offsets of the group "simple" are requested, and it has one of "orders".
             let request = fetch_request(version);
             let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
-            let answer =
+            let response =
                 host.ask(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
-            let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = answer else { panic!() };
+            let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = response else { panic!() };
             let group = all.response_for(result, &host.image, may_describe);
             assert_eq!((group.error_code, group.topics.len()), (0, count), "v{version}");
         }
@@ -289,7 +292,7 @@ fn a_client_that_asks_for_all_topics_gets_those_that_it_may_see() {
 }
 
 #[test]
-fn groups_and_partitions_are_answered_once() {
+fn groups_and_partitions_are_in_a_response_once() {
     let topic = || {
         OffsetFetchRequestTopics::default()
             .with_name(StrBytes::from_static_str("orders").into())
@@ -307,7 +310,7 @@ fn groups_and_partitions_are_answered_once() {
 }
 
 #[test]
-fn an_error_of_a_group_is_where_the_version_has_a_place_for_it() {
+fn a_group_error_is_in_the_field_that_the_version_has() {
     let image = &Host::new().image;
     let code = ErrorCode::UnknownMemberId.code();
     for version in 1..=10 {
@@ -318,12 +321,12 @@ fn an_error_of_a_group_is_where_the_version_has_a_place_for_it() {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partitions: Vec<_> = partitions.map(|it| it.error_code).collect();
         let groups: Vec<_> = response.groups.iter().map(|it| it.error_code).collect();
-        let places = (partitions, response.error_code, groups);
+        let indexes = (partitions, response.error_code, groups);
         let expected = match version {
             1 => (vec![code; 3], 0, vec![]),
             2..8 => (vec![], code, vec![]),
             _ => (vec![], 0, vec![code; 2]),
         };
-        assert_eq!(places, expected, "v{version}");
+        assert_eq!(indexes, expected, "v{version}");
     }
 }

@@ -48,13 +48,13 @@ fn a_group_does_not_keep_the_requests_of_its_members() {
 }
 
 #[test]
-fn the_leader_hears_of_all_members() {
+fn the_leader_receives_all_members() {
     let member = |member_id: &str, instance_id: Option<&str>| JoinedMember {
         member_id: member_id.into(),
         instance_id: instance_id.map(Into::into),
         metadata: Bytes::from_static(b"one"),
     };
-    let answer = JoinAnswer {
+    let result = JoinAnswer {
         result: Ok(()),
         generation: 3,
         protocol_type: Some("consumer".into()),
@@ -64,7 +64,7 @@ fn the_leader_hears_of_all_members() {
         member_id: Some("m-1".into()),
         members: vec![member("m-1", Some("i-1")), member("m-2", None)],
     };
-    let response = join_group_response(answer, 9);
+    let response = join_group_response(result, 9);
     assert!(response.skip_assignment);
     let members: Vec<_> = { response.members.iter() }
         .map(|it| (it.member_id.as_str(), it.group_instance_id.as_deref(), &it.metadata[..]))
@@ -116,11 +116,11 @@ fn one_member_leaves_up_to_version_2() {
 }
 
 #[test]
-fn an_expression_is_compiled_unless_it_is_taken_back() {
+fn a_regex_is_compiled_unless_it_is_cleared() {
     let ask = |regex: Option<&'static str>| {
         let regex = regex.map(StrBytes::from_static_str);
         let request = ConsumerGroupHeartbeatRequest::default().with_subscribed_topic_regex(regex);
-        let compiles = |text: &str| text != "(";
+        let compiles = |regex: &str| regex != "(";
         with_consumer_heartbeat(&request, 1, CLIENT, compiles, |heartbeat| {
             heartbeat.expression.map(|it| it.compiles)
         })
@@ -137,13 +137,13 @@ fn a_refused_heartbeat_has_a_message_and_nothing_else() {
     assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());
     assert_eq!(response.error_message.as_deref(), Some("the member is not in the group"));
     assert_eq!((response.member_id, response.assignment), (None, None));
-    // That of the coordinator itself says nothing to a person.
+    // The coordinator's own error has no useful message.
     let response = consumer_heartbeat_response("m-1", Err(ConsumerGroupError::Failed));
     assert_eq!((response.error_code, response.error_message), (-1, None));
 }
 
 #[test]
-fn a_member_hears_the_id_that_it_was_given() {
+fn a_member_receives_its_generated_id() {
     let RequestKind::ConsumerGroupHeartbeat(request) = kafka_request(68, 0) else { panic!() };
     let request = request.with_member_id(StrBytes::default());
     let mut host = Host::new();
@@ -165,7 +165,7 @@ fn a_group_is_described_once() {
 }
 
 #[test]
-fn a_group_of_the_other_type_is_told_from_a_missing_one() {
+fn a_group_of_the_other_type_is_distinguished_from_a_missing_one() {
     let mut host = Host::new();
     let join = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(GroupId("next".into()))

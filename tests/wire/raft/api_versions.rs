@@ -13,8 +13,8 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::protocol::Decodable;
 
 #[test]
-fn apis_and_levels_are_told_as_kafka_tells_them() {
-    for (version, expected) in kafka::API_VERSIONS_TOLD {
+fn apis_and_levels_are_advertised_as_kafka_does() {
+    for (version, expected) in kafka::API_VERSIONS_RESPONSE {
         let apis = [(1, 4..=17), (18, 0..=5), (52, 0..=1)];
         let response = api_versions_response(apis, SupportedVersions::ALL, *version);
         let encoded = ReplyTo::new(preamble(18, *version)).encode(&response).unwrap();
@@ -23,7 +23,7 @@ fn apis_and_levels_are_told_as_kafka_tells_them() {
 }
 
 #[test]
-fn levels_from_1_on_are_told_from_version_3() {
+fn levels_from_1_on_are_advertised_from_version_3() {
     let levels = SupportedVersions::new(1, 1).unwrap();
     for version in 0..=4 {
         let response = api_versions_response([], levels, version);
@@ -33,8 +33,8 @@ fn levels_from_1_on_are_told_from_version_3() {
 
 #[test]
 fn the_latest_version_in_common_is_the_one_to_send_at() {
-    for (version, answer) in kafka::API_VERSIONS_TOLD {
-        let (error, peer) = PeerVersions::decode(preamble(18, *version), bytes(answer)).unwrap();
+    for (version, response) in kafka::API_VERSIONS_RESPONSE {
+        let (error, peer) = PeerVersions::decode(preamble(18, *version), bytes(response)).unwrap();
         assert_eq!(error, ErrorCode::None);
         // Kafka 4.4 has a later version of `ApiVersions` than this crate sends.
         let versions = [1, 18, 52, 53, 55].map(|api_key| peer.version(api_key));
@@ -47,9 +47,9 @@ fn the_latest_version_in_common_is_the_one_to_send_at() {
 }
 
 #[test]
-fn a_voter_tells_which_levels_it_supports() {
-    for (version, answer) in kafka::API_VERSIONS_TOLD {
-        let decoded = decode_answer(preamble(18, *version), bytes(answer), &listener());
+fn a_voter_advertises_the_levels_that_it_supports() {
+    for (version, response) in kafka::API_VERSIONS_RESPONSE {
+        let decoded = decode_answer(preamble(18, *version), bytes(response), &listener());
         let supported_versions = (*version == 4).then_some(SupportedVersions::ALL);
         let expected = Response::ApiVersions { error: ErrorCode::None, supported_versions };
         assert_eq!(decoded, Ok(expected), "version {version}");
@@ -59,26 +59,26 @@ fn a_voter_tells_which_levels_it_supports() {
 #[test]
 fn a_broker_is_not_taken_for_a_voter() {
     let sent = preamble(18, 4);
-    let answer = |apis: &[i16]| {
+    let result = |apis: &[i16]| {
         let apis = apis.iter().map(|api_key| (*api_key, 0..=0));
         let response = api_versions_response(apis, SupportedVersions::ALL, 4);
         decode_answer(sent, ReplyTo::new(sent).encode(&response).unwrap(), &listener()).unwrap()
     };
     // `Produce`, `Fetch`, `Metadata`, `ApiVersions`, `DescribeQuorum`, `AddRaftVoter`.
-    assert_eq!(answer(&[0, 1, 3, 18, 55, 80]), Response::Broker);
+    assert_eq!(result(&[0, 1, 3, 18, 55, 80]), Response::Broker);
     let supported_versions = Some(SupportedVersions::ALL);
     let controller = Response::ApiVersions { error: ErrorCode::None, supported_versions };
-    assert_eq!(answer(&[1, 18, 52, 53, 54, 55, 59, 80]), controller);
+    assert_eq!(result(&[1, 18, 52, 53, 54, 55, 59, 80]), controller);
 }
 
 /// KIP-511.
 #[test]
-fn a_version_that_is_not_known_is_answered_in_the_form_of_version_0() {
+fn an_unknown_version_gets_a_response_of_version_0() {
     let (_, expected) = kafka::API_VERSIONS_UNSUPPORTED[0];
     let sent = preamble(18, 5);
     assert_eq!(unsupported_api_versions(sent).unwrap(), bytes(expected));
 
-    // Who asked reads it so, and asks again.
+    // The client decodes it as version 0, and retries.
     let (error, peer) = PeerVersions::decode(preamble(18, 4), bytes(expected)).unwrap();
     assert_eq!(error, ErrorCode::UnsupportedVersion);
     assert_eq!((peer.version(18), peer.version(1)), (Some(4), None));
@@ -88,7 +88,7 @@ fn a_version_that_is_not_known_is_answered_in_the_form_of_version_0() {
 }
 
 #[test]
-fn what_is_served_is_in_order_and_told_whole() {
+fn all_served_apis_are_advertised_in_order() {
     let keys: Vec<_> = served_versions().map(|(api_key, _)| api_key).collect();
     assert_eq!(keys, [1, 18, 52, 53, 54, 55, 59, 80, 81, 82]);
     let response = api_versions_response(served_versions(), SupportedVersions::ALL, 4);

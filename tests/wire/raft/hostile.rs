@@ -1,4 +1,4 @@
-//! A peer that lies: it is refused, and cannot choose how much memory that takes.
+//! A malicious peer: its messages are rejected, with bounded memory.
 
 use super::{bytes, kafka, listener, preamble};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ fn bounded(length: usize, decode: impl FnOnce()) {
     assert!(memory.bytes_max <= bound, "{memory:?} for {length} bytes");
 }
 
-/// Kafka's requests and answers of all versions, each with its key.
+/// Kafka's requests and responses of all versions, each with its key.
 fn messages() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let requests = [
         kafka::VOTE,
@@ -31,7 +31,7 @@ fn messages() -> impl Iterator<Item = (i16, i16, Bytes)> {
 }
 
 fn answers() -> impl Iterator<Item = (i16, i16, Bytes)> {
-    let answers = [
+    let responses = [
         (52, kafka::VOTE_FENCED),
         (53, kafka::BEGUN),
         (54, kafka::ENDED),
@@ -41,9 +41,9 @@ fn answers() -> impl Iterator<Item = (i16, i16, Bytes)> {
         (80, kafka::ADD_DUPLICATE),
         (81, kafka::REMOVED),
         (82, kafka::UPDATED),
-        (18, kafka::API_VERSIONS_TOLD),
+        (18, kafka::API_VERSIONS_RESPONSE),
     ];
-    answers.into_iter().flat_map(|(api_key, versions)| {
+    responses.into_iter().flat_map(|(api_key, versions)| {
         versions.iter().map(move |(version, hex)| (api_key, *version, bytes(hex)))
     })
 }
@@ -58,21 +58,22 @@ fn messages_that_are_cut_are_refused_and_what_follows_is_left_unread() {
         let expected = Received::decode(message).unwrap();
         assert_eq!(Received::decode(longer.into()), Ok(expected), "version {version}");
     }
-    for (api_key, version, answer) in answers() {
+    for (api_key, version, response) in answers() {
         let sent = preamble(api_key, version);
-        for end in 0..answer.len() {
-            let cut = decode_answer(sent, answer.slice(..end), &listener());
-            // Kafka reads an answer to ApiVersions as one of version 0 if it does not read it at its own.
+        for end in 0..response.len() {
+            let cut = decode_answer(sent, response.slice(..end), &listener());
+            // Kafka reads a response to ApiVersions as one of version 0 if it does not read it at
+            // its own.
             let is_read_at_0 =
-                api_key == 18 && (1..=2).contains(&version) && end >= answer.len() - 4;
+                api_key == 18 && (1..=2).contains(&version) && end >= response.len() - 4;
             assert_eq!(
                 cut.is_ok(),
                 is_read_at_0,
                 "api {api_key} version {version}, {end}: {cut:?}"
             );
         }
-        let longer = [&answer[..], &[0]].concat();
-        let expected = decode_answer(sent, answer, &listener()).unwrap();
+        let longer = [&response[..], &[0]].concat();
+        let expected = decode_answer(sent, response, &listener()).unwrap();
         assert_eq!(decode_answer(sent, longer.into(), &listener()), Ok(expected), "api {api_key}");
     }
 }
@@ -93,25 +94,25 @@ fn no_byte_makes_decoding_take_more_than_the_bound() {
             }
         }
     }
-    for (api_key, version, answer) in answers() {
+    for (api_key, version, response) in answers() {
         let sent = preamble(api_key, version);
-        for at in 4..answer.len() {
+        for at in 4..response.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
-                let mut answer = answer.to_vec();
-                answer[at] = byte;
-                let answer = Bytes::from(answer);
-                bounded(answer.len(), || drop(decode_answer(sent, answer, &listener())));
+                let mut response = response.to_vec();
+                response[at] = byte;
+                let response = Bytes::from(response);
+                bounded(response.len(), || drop(decode_answer(sent, response, &listener())));
             }
         }
     }
 }
 
-/// A leader claims more endpoints than its answer can hold.
+/// A leader claims more endpoints than its response can hold.
 #[test]
-fn a_count_that_lies_is_refused_before_it_is_believed() {
+fn a_false_count_is_refused_before_any_allocation() {
     // Error 0, no topics; one tagged field: 2147483647 node endpoints.
-    let answer = bytes("00000007000000010100058080808008");
-    let refused = decode_answer(preamble(52, 1), answer, &listener());
+    let response = bytes("00000007000000010100058080808008");
+    let refused = decode_answer(preamble(52, 1), response, &listener());
     assert!(
         matches!(refused, Err(WireError::CountTooLarge { field: "node_endpoints", .. })),
         "{refused:?}"

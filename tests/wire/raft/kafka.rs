@@ -1,6 +1,8 @@
-//! Written by the message classes of kafka-clients 4.4.0, headers included: of each message its bytes by version.
+//! Written by the message classes of kafka-clients 4.4.0, headers included: of each message its
+//! bytes by version.
 //!
-//! Correlation id 7, client id `raft-client-1`, cluster `cluster`. Replica 1 has the directory id A, replica 2 has B.
+//! Correlation id 7, client id `raft-client-1`, cluster `cluster`. Replica 1 has the directory id
+//! A, replica 2 has B.
 
 /// The bytes of a message, by version.
 pub(super) type Versions = &'static [(i16, &'static str)];
@@ -333,7 +335,7 @@ pub(super) const API_VERSIONS: Versions = &[
         "0012000400000007000d726166742d636c69656e742d3100136b61666b612d636f6f7264696e6174696f6e06302e312e3000",
     ),
 ];
-pub(super) const API_VERSIONS_TOLD: Versions = &[
+pub(super) const API_VERSIONS_RESPONSE: Versions = &[
     (0, "00000007000000000003000100040011001200000005003400000001"),
     (1, "0000000700000000000300010004001100120000000500340000000100000000"),
     (2, "0000000700000000000300010004001100120000000500340000000100000000"),

@@ -1,12 +1,12 @@
-//! What replicas of the quorum say to each other, against the bytes that Kafka writes.
+//! The messages between replicas of the quorum, against the bytes that Kafka writes.
 
-mod answers;
 mod api_versions;
 mod hostile;
 mod kafka;
 mod log;
 mod received;
 mod replies;
+mod responses;
 mod round_trips;
 mod sent;
 
@@ -45,13 +45,13 @@ fn preamble(api_key: i16, version: i16) -> Preamble {
     Preamble::read(&start).unwrap()
 }
 
-/// An answer for the partition: epoch 5, and, where the version tells of it, where the leader is.
-fn answer<T>(error: ErrorCode, leader_id: Option<i32>, body: T, tells: bool) -> Answer<T> {
+/// A response for the partition: epoch 5 and, where the version has it, the leader's endpoint.
+fn answer<T>(error: ErrorCode, leader_id: Option<i32>, body: T, has_endpoints: bool) -> Answer<T> {
     let node = leader_id.map(|id| Node { id, host: "c".into(), port: u16::MAX });
     Answer {
         error: ErrorCode::None,
         partition: Some(PartitionAnswer { error, leader_id, epoch: 5, body }),
-        nodes: node.filter(|_| tells).into_iter().collect(),
+        nodes: node.filter(|_| has_endpoints).into_iter().collect(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests of every version, as Kafka writes them: what they ask for.
+//! Decoding of Kafka's requests at every version.
 
 use super::kafka::{self, Versions};
 use super::{A, B, bytes, endpoints, listener};
@@ -33,7 +33,7 @@ fn header(version: i16) -> RequestHeader<'static> {
 
 #[test]
 fn votes_name_directories_from_version_1_and_are_pre_votes_in_version_2() {
-    each(kafka::VOTE, |version, asked| {
+    each(kafka::VOTE, |version, requested| {
         let is_keyed = version >= 1;
         let request = VoteRequest {
             voter: is_keyed.then_some(B),
@@ -42,26 +42,26 @@ fn votes_name_directories_from_version_1_and_are_pre_votes_in_version_2() {
             log_end: OffsetAndEpoch::new(10, 4),
             is_pre_vote: version == 2,
         };
-        assert_eq!(asked, Asked::Vote(header(version), request));
+        assert_eq!(requested, Asked::Vote(header(version), request));
     });
 }
 
 #[test]
 fn leaders_name_their_endpoints_from_version_1() {
-    each(kafka::BEGIN, |version, asked| {
+    each(kafka::BEGIN, |version, requested| {
         let request = BeginQuorumEpochRequest {
             voter: (version == 1).then_some(B),
             leader_id: 1,
             epoch: 5,
             leader_endpoints: if version == 1 { endpoints() } else { Endpoints::empty() },
         };
-        assert_eq!(asked, Asked::BeginQuorumEpoch(header(version), request));
+        assert_eq!(requested, Asked::BeginQuorumEpoch(header(version), request));
     });
 }
 
 #[test]
 fn preferred_candidates_have_directories_from_version_1() {
-    each(kafka::END, |version, asked| {
+    each(kafka::END, |version, requested| {
         let second = if version == 1 { B } else { ReplicaKey::without_directory(2) };
         let request = EndQuorumEpochRequest {
             leader_id: 1,
@@ -69,7 +69,7 @@ fn preferred_candidates_have_directories_from_version_1() {
             preferred_candidates: vec![second, ReplicaKey::without_directory(3)],
             leader_endpoints: if version == 1 { endpoints() } else { Endpoints::empty() },
         };
-        assert_eq!(asked, Asked::EndQuorumEpoch(header(version), request));
+        assert_eq!(requested, Asked::EndQuorumEpoch(header(version), request));
     });
 }
 
@@ -86,32 +86,32 @@ fn fetch(version: i16, high_watermark: KnownHighWatermark) -> Asked<'static> {
 }
 
 #[test]
-fn fetches_name_the_replica_at_three_places_and_the_high_watermark_from_version_18() {
-    each(kafka::FETCH, |version, asked| {
+fn fetches_name_the_replica_in_three_fields_and_the_high_watermark_from_version_18() {
+    each(kafka::FETCH, |version, requested| {
         let known =
             if version == 18 { KnownHighWatermark::At(9) } else { KnownHighWatermark::Unsupported };
-        assert_eq!(asked, fetch(version, known), "version {version}");
+        assert_eq!(requested, fetch(version, known), "version {version}");
     });
-    each(kafka::FETCH_UNKNOWN, |version, asked| {
-        assert_eq!(asked, fetch(version, KnownHighWatermark::Unknown));
+    each(kafka::FETCH_UNKNOWN, |version, requested| {
+        assert_eq!(requested, fetch(version, KnownHighWatermark::Unknown));
     });
-    each(kafka::FETCH_UNSUPPORTED, |version, asked| {
-        assert_eq!(asked, fetch(version, KnownHighWatermark::Unsupported));
+    each(kafka::FETCH_UNSUPPORTED, |version, requested| {
+        assert_eq!(requested, fetch(version, KnownHighWatermark::Unsupported));
     });
 }
 
 #[test]
 fn a_fetch_by_name_is_not_for_the_metadata_partition() {
-    each(kafka::FETCH_BY_NAME, |version, asked| {
-        let Asked::Fetch(header, _) = asked else { panic!("{asked:?}") };
+    each(kafka::FETCH_BY_NAME, |version, requested| {
+        let Asked::Fetch(header, _) = requested else { panic!("{requested:?}") };
         assert!(!header.is_metadata_partition, "version {version}");
         assert_eq!(header.cluster_id, (version >= 12).then_some("cluster"), "version {version}");
     });
 }
 
 #[test]
-fn parts_of_snapshots_are_asked_for_with_a_directory_from_version_1() {
-    each(kafka::SNAPSHOT, |version, asked| {
+fn snapshot_fetches_have_a_directory_from_version_1() {
+    each(kafka::SNAPSHOT, |version, requested| {
         let request = FetchSnapshotRequest {
             replica: if version == 1 { A } else { ReplicaKey::without_directory(1) },
             leader_epoch: 5,
@@ -119,10 +119,10 @@ fn parts_of_snapshots_are_asked_for_with_a_directory_from_version_1() {
             position: 77,
             max_bytes: 1_000,
         };
-        assert_eq!(asked, Asked::FetchSnapshot(header(version), request));
+        assert_eq!(requested, Asked::FetchSnapshot(header(version), request));
     });
-    each(kafka::SNAPSHOT_OTHER_PARTITION, |_, asked| {
-        let Asked::FetchSnapshot(header, _) = asked else { panic!("{asked:?}") };
+    each(kafka::SNAPSHOT_OTHER_PARTITION, |_, requested| {
+        let Asked::FetchSnapshot(header, _) = requested else { panic!("{requested:?}") };
         assert!(!header.is_metadata_partition);
     });
 }
@@ -130,15 +130,15 @@ fn parts_of_snapshots_are_asked_for_with_a_directory_from_version_1() {
 #[test]
 fn requests_on_voters_are_what_their_handlers_take() {
     let cluster_id = Some("cluster");
-    each(kafka::ADD, |version, asked| {
+    each(kafka::ADD, |version, requested| {
         let acknowledge = if version == 1 { Acknowledge::Appended } else { Acknowledge::Committed };
         let add = AddVoter { cluster_id, voter: A, endpoints: endpoints(), acknowledge };
-        assert_eq!(asked, Asked::AddVoter(add));
+        assert_eq!(requested, Asked::AddVoter(add));
     });
-    each(kafka::REMOVE, |_, asked| {
-        assert_eq!(asked, Asked::RemoveVoter(RemoveVoter { cluster_id, voter: B }));
+    each(kafka::REMOVE, |_, requested| {
+        assert_eq!(requested, Asked::RemoveVoter(RemoveVoter { cluster_id, voter: B }));
     });
-    each(kafka::UPDATE, |_, asked| {
+    each(kafka::UPDATE, |_, requested| {
         let update = UpdateVoter {
             cluster_id,
             leader_epoch: 5,
@@ -148,26 +148,26 @@ fn requests_on_voters_are_what_their_handlers_take() {
             max_version: 1,
             listener: listener(),
         };
-        assert_eq!(asked, Asked::UpdateVoter(update));
+        assert_eq!(requested, Asked::UpdateVoter(update));
     });
 }
 
 #[test]
-fn a_quorum_is_described_to_who_asks() {
+fn describe_quorum_is_decoded() {
     for version in 0..=2 {
         let (header, body) = filled::request(ApiKey::DescribeQuorum, version);
         let received = Received::decode(filled::encode(&header, &body)).unwrap();
-        let asked = received.asked(&listener());
-        assert_eq!(asked, Ok(Asked::DescribeQuorum(&quorum::describe())), "version {version}");
+        let requested = received.asked(&listener());
+        assert_eq!(requested, Ok(Asked::DescribeQuorum(&quorum::describe())), "version {version}");
     }
 }
 
 #[test]
-fn versions_are_asked_for_without_a_body_that_matters() {
-    each(kafka::API_VERSIONS, |_, asked| assert_eq!(asked, Asked::ApiVersions));
+fn the_body_of_api_versions_is_ignored() {
+    each(kafka::API_VERSIONS, |_, requested| assert_eq!(requested, Asked::ApiVersions));
 }
 
-/// `BeginQuorumEpoch` that says this.
+/// A `BeginQuorumEpoch` request with these fields.
 fn begin(message: &Message) -> Received {
     let mut out = Vec::new();
     let header = Header::default().with_request_api_key(53).with_request_api_version(1);

@@ -18,8 +18,8 @@ const FETCH_SNAPSHOT: i16 = 59;
 const ADD: i16 = 80;
 const REMOVE: i16 = 81;
 
-/// The first version of `Fetch` that is answered with endpoints.
-const FETCH_TELLS: i16 = 17;
+/// The first version of `Fetch` whose response has endpoints.
+const FIRST_FETCH_WITH_ENDPOINTS: i16 = 17;
 
 fn each(api_key: i16, expected: Versions, carried: &Bytes, reply: impl Fn(i16) -> Reply) {
     for (version, expected) in expected {
@@ -37,7 +37,7 @@ fn each_error(api_key: i16, expected: Versions, error: ErrorCode) {
 }
 
 #[test]
-fn votes_are_granted_refused_and_not_looked_at() {
+fn votes_are_granted_rejected_or_fail_at_the_top_level() {
     let none = Bytes::new();
     each(VOTE, kafka::VOTE_GRANTED, &none, |_| {
         Reply::Vote(answer(ErrorCode::None, None, true, true))
@@ -53,7 +53,7 @@ fn votes_are_granted_refused_and_not_looked_at() {
 }
 
 #[test]
-fn leaders_messages_are_answered_for_the_partition_or_at_the_top() {
+fn quorum_epoch_responses_have_a_partition_or_a_top_level_error() {
     let none = Bytes::new();
     each(BEGIN, kafka::BEGUN, &none, |_| {
         Reply::BeginQuorumEpoch(answer(ErrorCode::InvalidVoterKey, Some(3), (), true))
@@ -76,11 +76,11 @@ fn fetched() -> FetchedRecords<Option<ReadRecords>> {
 }
 
 fn served(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply {
-    Reply::Fetch(answer(ErrorCode::None, Some(3), body, version >= FETCH_TELLS))
+    Reply::Fetch(answer(ErrorCode::None, Some(3), body, version >= FIRST_FETCH_WITH_ENDPOINTS))
 }
 
 #[test]
-fn fetches_are_answered_with_what_their_version_has() {
+fn fetch_responses_have_the_fields_of_their_version() {
     let none = Bytes::new();
     each(FETCH, kafka::FETCHED_NOTHING, &none, |version| served(version, fetched()));
     each(FETCH, kafka::FETCH_DIVERGING, &none, |version| {
@@ -102,7 +102,7 @@ fn fetches_are_answered_with_what_their_version_has() {
 }
 
 #[test]
-fn a_fetch_that_is_not_looked_at_fails_at_the_top_where_the_version_has_one() {
+fn a_rejected_fetch_has_a_top_level_error_where_the_version_has_one() {
     each_error(FETCH, kafka::FETCH_INVALID, ErrorCode::InvalidRequest);
 }
 
@@ -111,7 +111,7 @@ fn part(position: i64) -> FetchedSnapshot<Option<ReadSnapshot>> {
 }
 
 #[test]
-fn parts_of_snapshots_are_told_about_unless_there_is_none() {
+fn snapshot_responses_describe_the_chunk_unless_there_is_none() {
     let part_of_it = Bytes::from_static(&[1, 2, 3]);
     each(FETCH_SNAPSHOT, kafka::SNAPSHOT_PART, &part_of_it, |_| {
         Reply::FetchSnapshot(answer(ErrorCode::None, Some(3), part(77), true))
@@ -130,7 +130,7 @@ fn another_partition_than_the_metadata_log_has_no_snapshot() {
         let refused = Reply::FetchSnapshot(Answer::failed(ErrorCode::InvalidRequest));
         let encoded = reply_to.encode_reply(&refused, Bytes::new()).unwrap();
         assert_eq!(encoded, bytes(expected), "version {version}");
-        // Who means another cluster is told that first.
+        // A wrong cluster id takes precedence over other errors.
         let refused = Reply::FetchSnapshot(Answer::failed(ErrorCode::InconsistentClusterId));
         let encoded = reply_to.encode_reply(&refused, Bytes::new()).unwrap();
         assert_eq!(encoded, bytes("00000007000000000000680100"));
@@ -138,7 +138,7 @@ fn another_partition_than_the_metadata_log_has_no_snapshot() {
 }
 
 #[test]
-fn changes_of_voters_are_answered_by_api() {
+fn each_voter_change_has_the_response_of_its_api() {
     let done = |_| Reply::VoterChange { result: Ok(()), leader: None };
     each(ADD, kafka::ADDED, &Bytes::new(), done);
     each(REMOVE, kafka::REMOVED, &Bytes::new(), done);
@@ -159,7 +159,7 @@ fn a_reply_of_another_api_is_refused() {
     assert_eq!(refused, Err(WireError::UnsupportedApi { api_key: END }));
     let refused = ReplyTo::new(preamble(3, 1)).encode_error(ErrorCode::InvalidRequest);
     assert_eq!(refused, Err(WireError::UnsupportedApi { api_key: 3 }));
-    // Every API of the quorum can say that something went wrong.
+    // Every API of the quorum has a top-level error.
     for (api_key, versions) in served_versions() {
         for version in versions {
             let reply_to = ReplyTo::new(preamble(api_key, version));

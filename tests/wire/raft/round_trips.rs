@@ -1,4 +1,4 @@
-//! What is sent comes in as it was, but for what its version does not carry.
+//! Messages survive a round trip, except for the fields that their version lacks.
 
 use super::{CORRELATION_ID, listener};
 use bytes::Bytes;
@@ -165,7 +165,7 @@ fn answer<T: core::fmt::Debug>(body: impl Strategy<Value = T>) -> impl Strategy<
     })
 }
 
-/// A reply and the answer that it comes in as, at the latest version.
+/// A reply and the response that it decodes to, at the latest version.
 fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
     let end = || {
         option::of(
@@ -214,7 +214,7 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
                 position,
                 bytes: Bytes::from_static(b"part"),
             });
-            // What failed says nothing of the snapshot.
+            // A failed response has no snapshot fields.
             for failed in response.partition.iter_mut().filter(|it| !it.error.is_none()) {
                 let snapshot = OffsetAndEpoch::new(0, 0);
                 failed.body =
@@ -225,8 +225,8 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
     ]
 }
 
-fn map<T, U>(answer: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
-    let Answer { error, partition, nodes } = answer;
+fn map<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
+    let Answer { error, partition, nodes } = response;
     let partition = partition.map(|it| {
         let PartitionAnswer { error, leader_id, epoch, body: old } = it;
         PartitionAnswer { error, leader_id, epoch, body: body(old) }

@@ -46,7 +46,7 @@ fn votes() {
 }
 
 #[test]
-fn a_pre_vote_cannot_be_asked_of_who_does_not_know_it() {
+fn a_pre_vote_cannot_be_sent_to_a_peer_that_lacks_it() {
     for (version, common) in [(0, 0), (1, 1), (-1, -1)] {
         let refused = encode_request(&vote(true), &SENDER, &peer(52, version), 1).unwrap_err();
         let expected =
@@ -92,7 +92,7 @@ fn fetches() {
     each(1, kafka::FETCH, |_| fetch(KnownHighWatermark::At(9)));
     each(1, kafka::FETCH_UNKNOWN, |_| fetch(KnownHighWatermark::Unknown));
     each(1, kafka::FETCH_UNSUPPORTED, |_| fetch(KnownHighWatermark::Unsupported));
-    // Who knows topics by name alone is not asked.
+    // No fetch is sent to a peer that lacks topic ids.
     let refused = encode_request(&fetch(KnownHighWatermark::Unknown), &SENDER, &peer(1, 12), 1);
     assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::UnsupportedVersion));
 }
@@ -115,7 +115,7 @@ fn changes_of_voters() {
     let add =
         Request::AddVoter(AddVoterRequest { timeout_ms: 2_000, voter: A, endpoints: endpoints() });
     each(80, &kafka::ADD[1..], |_| add.clone());
-    // Version 0 would be answered when the voter is committed, for which it waits in vain.
+    // At version 0 the response waits until the new voter is committed, which would never happen.
     let refused = encode_request(&add, &SENDER, &peer(80, 0), 1).map_err(|error| error.code());
     assert_eq!(refused, Err(ErrorCode::UnsupportedVersion));
 
@@ -131,7 +131,7 @@ fn changes_of_voters() {
 }
 
 #[test]
-fn a_new_connection_is_asked_for_its_versions_and_nothing_else() {
+fn only_api_versions_is_sent_on_a_new_connection() {
     each(18, kafka::API_VERSIONS, |_| Request::ApiVersions);
     let unknown = PeerVersions::default();
     let (sent, _) = encode_request(&Request::ApiVersions, &SENDER, &unknown, 1).unwrap();
@@ -141,7 +141,7 @@ fn a_new_connection_is_asked_for_its_versions_and_nothing_else() {
 }
 
 #[test]
-fn text_that_a_version_cannot_count_is_refused() {
+fn a_string_too_long_for_its_version_is_refused() {
     let end = Request::EndQuorumEpoch(EndQuorumEpochRequest {
         leader_id: 1,
         epoch: 5,

@@ -61,7 +61,7 @@ public final class Transactions {
                     ApiKeys.ALLOCATE_PRODUCER_IDS)) {
                 for (short version = key.oldestVersion(); version <= key.latestVersion(false); version++) {
                     AbstractRequest request = transactions.request(key, version);
-                    transactions.tell("request", request.serializeWithHeader(new RequestHeader(key, version, "c", 7)), key, version);
+                    transactions.emit("request", request.serializeWithHeader(new RequestHeader(key, version, "c", 7)), key, version);
                     transactions.respond(key, version, transactions.response(request, version));
                 }
             }
@@ -76,10 +76,10 @@ public final class Transactions {
         ByteBufferAccessor bytes = new ByteBufferAccessor(ByteBuffer.allocate(size));
         header.write(bytes, cache, headerVersion);
         body.write(bytes, cache, version);
-        tell("response", bytes.buffer().flip(), key, version);
+        emit("response", bytes.buffer().flip(), key, version);
     }
 
-    private void tell(String side, ByteBuffer bytes, ApiKeys key, short version) {
+    private void emit(String side, ByteBuffer bytes, ApiKeys key, short version) {
         byte[] array = new byte[bytes.remaining()];
         bytes.get(array);
         out.println(side + " " + key.id + " " + version + " " + HexFormat.of().formatHex(array));
@@ -126,7 +126,7 @@ public final class Transactions {
         };
     }
 
-    /** What a partition's leader asks: to add two partitions to one transaction, and whether another has one. */
+    /** A leader's request: add two partitions to one transaction, and verify that another has one. */
     private static AddPartitionsToTxnTransactionCollection batch() {
         AddPartitionsToTxnTransactionCollection batch = new AddPartitionsToTxnTransactionCollection();
         batch.add(transaction(ID, PRODUCER, false, List.of(0, 1)));

@@ -1,7 +1,8 @@
 //! The messages of transactions, from and to bytes that Apache Kafka 4.4.0 has written.
 //!
-//! `kafka.txt` has a request and a response of each API at each version: the side, API key, version, and the bytes from the header on.
-//! `Transactions.java` writes it, as `../altered/README.md` says for its neighbour.
+//! `kafka.txt` has a request and a response of each API at each version: the side, API key,
+//! version, and the bytes from the header on. `Transactions.java` writes it, as
+//! `../altered/README.md` says for its neighbour.
 
 use bytes::BytesMut;
 use kafka_coordination::producer::ProducerIdBlock;
@@ -46,7 +47,7 @@ fn orders() -> TopicName {
     TopicName::from("orders")
 }
 
-/// Markers as a coordinator asks for them when it has loaded a transaction whose end is decided.
+/// The markers that a coordinator sends after it has loaded a prepared transaction.
 fn marks(
     producer: ProducerKey,
     state: TransactionState,
@@ -96,7 +97,7 @@ fn batch() -> MarkerBatch<&'static str> {
 }
 
 #[test]
-fn requests_of_clients_ask_what_kafka_has_written() {
+fn client_requests_decode_to_what_kafka_has_written() {
     for version in 0..=5 {
         let RequestKind::InitProducerId(request) = kafka_request(22, version) else { panic!() };
         let init = InitProducerId {
@@ -296,7 +297,7 @@ fn responses_are_what_kafka_has_written() {
 }
 
 #[test]
-fn old_clients_hear_of_an_invalid_epoch() {
+fn old_clients_receive_invalid_producer_epoch() {
     let fenced = ErrorCode::ProducerFenced;
     let (old, new) = (ErrorCode::InvalidProducerEpoch.code(), fenced.code());
     for version in 0..=5 {
@@ -366,9 +367,9 @@ fn a_partitions_leader_finds_the_markers_of_a_request() {
     for version in [1, 2] {
         let RequestKind::WriteTxnMarkers(request) = kafka_request(27, version) else { panic!() };
         let found: Vec<_> = markers(&request).collect();
-        let places: Vec<_> =
+        let indexes: Vec<_> =
             found.iter().map(|&(_, topic, partition)| (topic, partition)).collect();
-        assert_eq!(places, [("orders", 0), ("orders", 1), ("orders", 1)]);
+        assert_eq!(indexes, [("orders", 0), ("orders", 1), ("orders", 1)]);
         let (commit, abort) = (found[0].0, found[2].0);
         assert_eq!((commit.producer, commit.commit, commit.coordinator_epoch), (PRODUCER, true, 3));
         assert_eq!((abort.producer, abort.commit, abort.coordinator_epoch), (OTHER, false, 9));
@@ -388,14 +389,14 @@ fn outcomes(
 }
 
 #[test]
-fn each_marker_is_judged_by_its_own_partitions() {
-    let answered = MarkOutcome::Answered;
+fn each_marker_gets_the_results_of_its_own_partitions() {
+    let responded = MarkOutcome::Answered;
     let ResponseKind::WriteTxnMarkers(response) = kafka_response(27, 2) else { panic!() };
     // Kafka's response leaves out orders-1 of the first producer.
     let (moved, missing) = (ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownServerError);
     let expected = [
-        ("one", vec![(0, answered(moved)), (1, answered(missing))]),
-        ("other", vec![(1, answered(ErrorCode::None))]),
+        ("one", vec![(0, responded(moved)), (1, responded(missing))]),
+        ("other", vec![(1, responded(ErrorCode::None))]),
     ];
     assert_eq!(outcomes(&batch(), Some(&response)), expected);
 
@@ -418,12 +419,12 @@ fn each_marker_is_judged_by_its_own_partitions() {
     let response =
         markers_response([(4_000, "orders", 0, Ok(())), (4_000, "orders", 1, Err(moved))]);
     let expected =
-        [("one", vec![(0, answered(ErrorCode::None))]), ("other", vec![(1, answered(moved))])];
+        [("one", vec![(0, responded(ErrorCode::None))]), ("other", vec![(1, responded(moved))])];
     assert_eq!(outcomes(&batch, Some(&response)), expected);
 }
 
 #[test]
-fn a_block_of_producer_ids_is_taken_only_if_it_is_one() {
+fn only_a_valid_block_of_producer_ids_is_accepted() {
     let ResponseKind::AllocateProducerIds(response) = kafka_response(67, 0) else { panic!() };
     let block = allocated_producer_ids(&response).unwrap();
     assert_eq!((block.first(), block.end()), (5_000, 6_000));

@@ -3,10 +3,11 @@
 pub(super) mod alter;
 pub(super) mod describe;
 
-use crate::batch::Refusal;
-use crate::broker::NODE_ID;
-use crate::settings::Source;
+use crate::broker::Broker;
+use crate::refusal::Refusal;
+use crate::settings::{ConfigOverrides, Source, given_in};
 use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::ConfigResourceType;
 use kafka_protocol::protocol::StrBytes;
 use std::borrow::Cow;
 
@@ -19,6 +20,8 @@ const GROUP: i8 = 32;
 pub(super) const fn source_id(source: Source) -> i8 {
     match source {
         Source::Topic => 1,
+        Source::DynamicBroker => 2,
+        Source::DynamicDefault => 3,
         Source::Broker => 4,
         Source::Default => 5,
         Source::Group => 8,
@@ -32,14 +35,19 @@ pub(super) fn text(text: impl Into<Cow<'static, str>>) -> StrBytes {
     }
 }
 
+fn group_configs(broker: &Broker, group_id: &str) -> ConfigOverrides {
+    given_in(broker.topics().image(), ConfigResourceType::GROUP, group_id)
+}
+
 /// Whether a resource of the type `BROKER` is this one, or stands for all.
-fn check_broker(name: &str) -> Result<(), Refusal> {
+fn check_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
+    let own = broker.node.id;
     let refuse = |why: String| Err(Refusal::of(ErrorCode::InvalidRequest, &why));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(()),
-        Ok(NODE_ID) => Ok(()),
+        Ok(id) if id == own => Ok(()),
         Ok(_) => refuse(format!(
-            "Unexpected broker id, expected {NODE_ID} or empty string, but received {name}"
+            "Unexpected broker id, expected {own} or empty string, but received {name}"
         )),
         Err(_) => refuse(format!("Broker id must be an integer, but it is: {name}")),
     }

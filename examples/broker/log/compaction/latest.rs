@@ -57,7 +57,7 @@ impl Latest {
         ControlFlow::Continue(())
     }
 
-    /// Whether a record with this key has a later one behind it.
+    /// Whether a record with this key has a later one after it.
     pub(super) fn is_replaced(&self, key: &[u8], offset: i64) -> bool {
         self.offsets.get(key).is_some_and(|latest| *latest > offset)
     }

@@ -2,7 +2,7 @@
 //! Apache Kafka's log cleaner decides.
 //!
 //! 1. [`Log::plan`] decides under the log's lock whether enough is new, and takes the batches that
-//!    may be compacted: whole segments, but neither the last one nor any behind the last stable
+//!    may be compacted: whole segments, but neither the last one nor any after the last stable
 //!    offset.
 //! 2. One group of segments after the other is rewritten without the lock, while the log is in use.
 //! 3. [`Log::replace`] puts each result in place, under the lock again. So the copy takes no more
@@ -19,7 +19,6 @@ mod rewrite;
 mod tests;
 mod transactions;
 
-use super::aborted::Aborted;
 use super::batches::Batches;
 use super::files::Files;
 use super::{Log, replacement};
@@ -28,6 +27,7 @@ use crate::storage::Priority;
 use bytes::Bytes;
 use cleaner::{Cleaner, Last};
 use kafka_coordination::Timestamp;
+use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
 use latest::Latest;
 use plan::{Group, Plan};
@@ -47,7 +47,7 @@ enum Cause {
     Schedule,
     /// The last pass had no memory for all keys.
     Continuation,
-    /// Space is needed, so tombstones and markers do not wait for `delete.retention.ms`.
+    /// Space is needed, so on a single node tombstones and markers go at once.
     Shortage,
 }
 
@@ -66,7 +66,7 @@ struct Pass {
 struct Rewritten {
     group: Group,
     batches: Batches,
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTransaction>,
 }
 
 /// Compacts a log if enough of it is new. Returns whether it was.
@@ -76,15 +76,10 @@ pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
 
 /// Compacts all of a coordinator's log that is stable, to free memory and disk space.
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
-    let mut locked = lock(log);
-    if locked.is_deleted || locked.size() == 0 {
-        return Ok(());
-    }
-    locked.roll(Priority::Release, now)?;
-    // Tombstones may be left from earlier passes.
-    locked.compacted_until = locked.compacted_until.min(locked.end() - 1);
-    drop(locked);
-    run(log, now, Cause::Shortage).map(drop)
+    let rolled = lock(log).begin_reclaim(now);
+    let reclaimed = rolled.and_then(|()| run(log, now, Cause::Shortage));
+    // After an error the next scheduled check tries again.
+    reclaimed.map(drop).inspect_err(|_| lock(log).local.backlog.bytes += 1)
 }
 
 fn run(log: &Mutex<Log>, now: Timestamp, mut cause: Cause) -> io::Result<bool> {
@@ -106,13 +101,15 @@ impl Pass {
         let plan = lock(log).plan(now, cause)?;
         let latest = Latest::read(&plan);
         let last = last_of_producers(log, &plan);
-        let Plan { until, mut groups, aborted, rules, files, codec_bytes, .. } = plan;
+        let Plan {
+            until, mut groups, aborted, config, keeps_tombstones, files, codec_bytes, ..
+        } = plan;
         groups.retain(|group| group.base() < latest.until);
         let cleaner = Cleaner {
             latest,
             transactions: Transactions::new(&aborted),
             last,
-            delete_retention_ms: (cause != Cause::Shortage).then_some(rules.delete_retention_ms),
+            delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
             now: now.as_millis(),
             codec_bytes,
         };
@@ -155,7 +152,7 @@ impl Pass {
     fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
         let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked = lock(log);
-        while !locked.is_deleted
+        while !locked.local.is_closed
             && let Some(Ok(rewritten)) = next.take_if(|next| next.is_ok())
         {
             locked.replace(rewritten);
@@ -163,15 +160,16 @@ impl Pass {
             next = self.rewrite_next().transpose();
             locked = lock(log);
         }
-        locked.is_compacting = false;
-        if locked.is_deleted {
+        let local = &mut locked.local;
+        local.compacting_until = None;
+        if local.is_closed {
             return Ok(i64::MAX);
         }
         // What retention has dropped meanwhile. The next retention check tries again.
-        let _ = locked.delete_segments();
+        let _ = local.delete_old_segments();
         next.transpose()?;
-        locked.compacted_until = self.cleaner.latest.until;
-        Ok(locked.compacted_until)
+        local.compacted_until = self.cleaner.latest.until;
+        Ok(local.compacted_until)
     }
 }
 
@@ -186,7 +184,7 @@ fn last_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last> {
         }
         let log = lock(log);
         last.extend(ids.into_iter().filter_map(|id| {
-            let entry = log.producers.producer(id)?;
+            let entry = log.state.producers().producer(id)?;
             let data = entry.window().newest().map(|batch| batch.last_offset);
             Some((id, Last { data, epoch: entry.epoch() }))
         }));
@@ -194,15 +192,30 @@ fn last_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last> {
 }
 
 impl Log {
-    /// Puts compacted batches in the place of those of a group. O(batches behind the group).
+    /// Makes all batches compactable, by rolling the active segment.
+    fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<()> {
+        let local = &mut self.local;
+        local.clear_backlog();
+        if !local.is_closed && local.batches.size() > 0 {
+            local.roll(&self.state, Priority::Release, now)?;
+            // Tombstones may be left from earlier passes.
+            local.compacted_until = local.compacted_until.min(local.end() - 1);
+        }
+        Ok(())
+    }
+
+    /// Puts compacted batches in the place of those of a group. O(batches after the group).
     fn replace(&mut self, rewritten: Rewritten) {
         let Rewritten { group, batches, aborted } = rewritten;
-        self.batches.splice(group.base()..group.end, batches);
-        self.aborted.splice(group.base()..group.end, aborted);
-        self.aborted.forget_before(self.start());
-        self.segments.merge(group.base()..group.end);
+        let (local, offsets) = (&mut self.local, group.base()..group.end);
+        local.segments.merge(offsets.clone(), batches.size());
+        local.batches.splice(offsets.clone(), batches);
         // Their files are deleted.
-        drop(self.producers.forget_snapshots_before(group.end));
+        local.snapshots.retain(|offset| *offset >= group.end);
+        self.state.retain_aborted(|it| {
+            !offsets.contains(&it.last_offset)
+                || aborted.binary_search_by_key(&it.last_offset, |kept| kept.last_offset).is_ok()
+        });
         self.account();
     }
 }

@@ -1,12 +1,12 @@
 //! Whether a log is due for compaction, and which part of it.
 
 use super::Cause;
-use crate::log::aborted::Aborted;
 use crate::log::batches::Slice;
 use crate::log::files::Files;
-use crate::log::{Compaction, Log};
+use crate::log::{Compaction, LocalLog, Log};
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
+use kafka_coordination::broker::{AbortedTransaction, IsolationLevel};
 use kafka_coordination::producer::RecordBatch;
 
 /// What is to be compacted.
@@ -17,20 +17,22 @@ pub(super) struct Plan {
     /// Below this offset every key was looked at before.
     pub(super) dirty_from: i64,
     pub(super) groups: Vec<Group>,
-    /// The aborted transactions among the batches, also those whose markers are behind them.
-    pub(super) aborted: Vec<Aborted>,
-    pub(super) rules: Compaction,
+    /// The aborted transactions among the batches, also those whose markers are after them.
+    pub(super) aborted: Vec<AbortedTransaction>,
+    pub(super) config: Compaction,
+    /// Whether tombstones and markers stay for `delete.retention.ms`.
+    pub(super) keeps_tombstones: bool,
     pub(super) files: Option<Files>,
     /// The memory for keys, and the limit for compressed batches.
     pub(super) key_bytes: usize,
     pub(super) codec_bytes: usize,
 }
 
-/// Segments of which one becomes.
+/// Segments that are merged into one.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) segments: Vec<i64>,
-    /// The offset behind the last one.
+    /// The offset after the last one.
     pub(super) end: i64,
     bytes: usize,
     /// The batches, shared with the log.
@@ -63,36 +65,49 @@ pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 impl Log {
     /// Begins a compaction, if enough is new.
     pub(super) fn plan(&mut self, now: Timestamp, cause: Cause) -> Option<Plan> {
-        let rules = self.rules.compaction.filter(|_| !self.is_deleted && !self.is_compacting)?;
-        let (start, end) = (self.start(), self.end());
-        let dirty_from = self.compacted_until.clamp(start, end);
-        let until = self.compactable_until(rules, dirty_from, now)?;
-        let is_due = cause != Cause::Schedule || self.is_due(rules, start, dirty_from, until, now);
+        let local = &mut self.local;
+        let is_idle = !local.is_closed && local.compacting_until.is_none();
+        let config = local.config.compaction.filter(|_| is_idle)?;
+        let (start, end) = (local.start(), local.end());
+        let dirty_from = local.compacted_until.clamp(start, end);
+        let stable = self.state.latest_offset(IsolationLevel::ReadCommitted);
+        let until = local.compactable_until(config, dirty_from, stable, now)?;
+        let is_due =
+            cause != Cause::Schedule || local.is_due(config, start, dirty_from, until, now);
         if until <= dirty_from || !is_due {
             return None;
         }
-        self.is_compacting = true;
+        local.compacting_until = Some(until);
         Some(Plan {
             until,
             dirty_from,
-            groups: self.groups(until),
-            aborted: self.aborted.within(start, until),
-            rules,
-            files: self.files.clone(),
-            key_bytes: self.space.compaction_bytes,
-            codec_bytes: self.space.codec_bytes,
+            groups: local.groups(until),
+            aborted: self.state.aborted_between(start, until),
+            config,
+            // A replica that is behind must still find the tombstones and markers.
+            keeps_tombstones: cause != Cause::Shortage || local.space.is_replicated,
+            files: local.files.clone(),
+            key_bytes: local.space.compaction_bytes,
+            codec_bytes: local.space.codec_bytes,
         })
     }
+}
 
-    /// Where the first segment begins that must stay as it is: the last one, one behind the last stable offset, or one with
-    /// a record that is too young.
-    fn compactable_until(&self, rules: Compaction, dirty_from: i64, now: Timestamp) -> Option<i64> {
-        let stable = self.segments.of(self.last_stable_offset())?;
-        let until = self.segments.last()?.min(stable);
-        if rules.min_lag_ms <= 0 {
+impl LocalLog {
+    /// The base offset of the first segment that must stay as it is: the active one, the one with
+    /// the last stable offset, or one with a record younger than `min.compaction.lag.ms`.
+    fn compactable_until(
+        &self,
+        config: Compaction,
+        dirty_from: i64,
+        last_stable_offset: i64,
+        now: Timestamp,
+    ) -> Option<i64> {
+        let until = self.segments.of(last_stable_offset)?;
+        if config.min_lag_ms <= 0 {
             return Some(until);
         }
-        let young = now.as_millis().saturating_sub(rules.min_lag_ms);
+        let young = now.as_millis().saturating_sub(config.min_lag_ms);
         let first_young = self.segments.within(until).find(|(segment, end)| {
             let new = dirty_from.max(*segment)..*end;
             !new.is_empty() && self.batches.max_timestamp_within(new) > young
@@ -101,12 +116,19 @@ impl Log {
     }
 
     #[allow(clippy::cast_precision_loss, reason = "a ratio")]
-    fn is_due(&self, rules: Compaction, start: i64, from: i64, until: i64, now: Timestamp) -> bool {
+    fn is_due(
+        &self,
+        config: Compaction,
+        start: i64,
+        from: i64,
+        until: i64,
+        now: Timestamp,
+    ) -> bool {
         let dirty = self.batches.size_within(from..until) as f64;
         let all = self.batches.size_within(start..until) as f64;
         let first = self.batches.timestamp_at(from).filter(|first| *first > 0);
         let age = first.map_or(0, |first| now.as_millis().saturating_sub(first));
-        dirty > 0.0 && (dirty / all > rules.min_dirty_ratio || age > rules.max_lag_ms)
+        dirty > 0.0 && (dirty / all > config.min_dirty_ratio || age > config.max_lag_ms)
     }
 
     /// Puts segments together that are no larger than one.

@@ -1,15 +1,14 @@
-//! The bytes of batches from which records have gone. Offsets and sequences are those of the header, which stay.
+//! Encoding batches from which records were removed. The header keeps its offsets and sequences.
 
 use crate::{fields, records};
 use kafka_coordination::producer::{Record, RecordBatch, TimestampType};
 use std::io;
 
-/// The bit of the attributes that says that the base timestamp is the time from which on keys without a value and markers
-/// may go.
+/// The attribute that marks the base timestamp as the delete horizon of tombstones and markers.
 const HAS_HORIZON: i16 = 1 << 6;
 const NO_TIMESTAMP: i64 = -1;
 
-/// The time from which on what ends something may go, if it is set.
+/// The time after which tombstones and markers may be removed, if it is set.
 pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
     let attributes = i16::from_be_bytes(fields::ATTRIBUTES.get(batch));
     let is_set = attributes & HAS_HORIZON != 0;

@@ -1,15 +1,13 @@
-//! Logs that are compacted, against a list of all records that were ever stored. Whatever happens, a reader from the start
-//! sees the last value of each key, and no record has another offset than before.
+//! Compacted logs, against a list of all records that were ever stored. A reader from the start
+//! always gets the last value of each key, and no record changes its offset.
 
 mod world;
 
 use super::compact;
-use crate::batch::Batch;
 use crate::broker::lock;
-use crate::log::{Compaction, Rules, Space};
+use crate::log::{Compaction, LogConfig, Space};
 use crate::self_test::client;
 use crate::storage::disk::injection;
-use kafka_coordination::producer::Origin;
 use proptest::prelude::*;
 use std::sync::Arc;
 use world::{
@@ -128,6 +126,21 @@ fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
     }
 }
 
+#[test]
+fn a_deletion_below_a_start_that_only_the_memory_has_is_stored() {
+    for changes in 0..12 {
+        let mut world = World::new(config(true), true, "producer");
+        write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
+        world.now += RETENTION_MS + 1;
+        world.step(Step::Fail(changes, 3));
+        world.step(Step::DeleteOld);
+        world.step(Step::DeleteRecords(0));
+        injection::clear();
+        world.step(Step::Restart);
+        world.check();
+    }
+}
+
 /// The process goes on, so an append that is acknowledged counts, and one that is refused does not.
 #[test]
 fn any_change_of_a_file_may_fail() {
@@ -152,12 +165,12 @@ fn any_change_of_a_file_may_fail() {
 }
 
 /// A log in files, with segments of one batch each.
-fn world(rules: impl FnOnce(&mut Rules, &mut Compaction)) -> World {
+fn world(rules: impl FnOnce(&mut LogConfig, &mut Compaction)) -> World {
     let mut config = config(false);
-    config.rules.segment_bytes = 1;
-    let mut compaction = config.rules.compaction.unwrap();
-    rules(&mut config.rules, &mut compaction);
-    config.rules.compaction = Some(compaction);
+    config.config.segment_bytes = 1;
+    let mut compaction = config.config.compaction.unwrap();
+    rules(&mut config.config, &mut compaction);
+    config.config.compaction = Some(compaction);
     World::new(config, true, "producer")
 }
 
@@ -298,8 +311,7 @@ fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
 #[test]
 fn records_without_timestamps_expire_with_the_time_of_their_segment() {
     let mut world = World::new(config(true), false, "producer");
-    let batch = Batch::parse(&client::batch(&[-1], 1).unwrap(), 12).unwrap();
-    lock(&world.log).append(batch, Origin::Client, None, world.time()).unwrap();
+    lock(&world.log).produce(&client::batch(&[-1], 1).unwrap(), world.time()).unwrap();
     for (wait, start) in [(RETENTION_MS, 0), (1, 1)] {
         world.now += wait;
         lock(&world.log).enforce_retention(world.time()).unwrap();

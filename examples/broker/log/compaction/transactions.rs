@@ -1,6 +1,6 @@
 //! Which batches belong to aborted transactions, and when a marker has nothing left to end.
 
-use crate::log::aborted::Aborted;
+use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::{Content, MarkerKind, RecordBatch};
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -8,17 +8,17 @@ use std::collections::{HashMap, HashSet, VecDeque};
 #[derive(Debug)]
 pub(super) struct Transactions {
     /// The aborted ones that are still to come, by their first offsets.
-    aborted: VecDeque<Aborted>,
+    aborted: VecDeque<AbortedTransaction>,
     /// The aborted one that a producer is in, and whether there was a batch of it.
-    in_aborted: HashMap<i64, (Aborted, bool)>,
+    in_aborted: HashMap<i64, (AbortedTransaction, bool)>,
     /// The producers with a batch in one that was committed.
     in_committed: HashSet<i64>,
     /// The aborted ones that readers have to know of.
-    kept: Vec<Aborted>,
+    kept: Vec<AbortedTransaction>,
 }
 
 impl Transactions {
-    pub(super) fn new(aborted: &[Aborted]) -> Self {
+    pub(super) fn new(aborted: &[AbortedTransaction]) -> Self {
         let mut aborted = aborted.to_vec();
         aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
         Self {
@@ -29,8 +29,8 @@ impl Transactions {
         }
     }
 
-    /// Takes note of the next batch. Whether its records say nothing: they were aborted, or they end a transaction without
-    /// batches.
+    /// Takes the next batch. Returns whether it may be discarded: it was aborted, or it is the
+    /// marker of a transaction that has no batches left.
     pub(super) fn may_discard(&mut self, batch: &RecordBatch<'_>) -> bool {
         let header = batch.header();
         while let Some(aborted) = self.aborted.front().copied()
@@ -74,7 +74,7 @@ impl Transactions {
     }
 
     /// The aborted transactions since the last call whose markers stay.
-    pub(super) fn take_kept(&mut self) -> Vec<Aborted> {
+    pub(super) fn take_kept(&mut self) -> Vec<AbortedTransaction> {
         std::mem::take(&mut self.kept)
     }
 }

@@ -31,7 +31,7 @@ impl Model {
         self.random.below(bound) as usize
     }
 
-    /// A batch of some records behind the others.
+    /// A batch of some records after the others.
     fn next(&mut self) -> (Bytes, BatchHeader) {
         let timestamp = i64::try_from(self.below(1_000)).unwrap();
         let records = i32::try_from(self.below(5)).unwrap();
@@ -57,17 +57,17 @@ impl Model {
         self.known.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// What a reader gets: bytes, the offset behind them, and whether there is more.
-    fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64, bool) {
+    /// What a reader gets: bytes, and the offset after them.
+    fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
         for batch in self.known.iter().filter(|batch| batch.next > offset && batch.next <= until) {
             if bytes.len() + batch.bytes.len() > max && !(one && bytes.is_empty()) {
-                return (bytes, end, true);
+                break;
             }
             bytes.extend_from_slice(&batch.bytes);
             end = batch.next;
         }
-        (bytes, end, false)
+        (bytes, end)
     }
 }
 
@@ -84,9 +84,9 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     let until = if ends.is_empty() { model.end } else { ends[model.below(ends.len())] };
     let (max, one) = (model.below(200_000), model.below(2) == 0);
     let slice = batches.read(offset, until, max, one);
-    let (bytes, end, has_more) = model.read(offset, until, max, one);
+    let (bytes, end) = model.read(offset, until, max, one);
     assert_eq!(slice.pieces.concat(), bytes, "from {offset} until {until}, {max} bytes");
-    assert_eq!((slice.size, slice.end, slice.has_more), (bytes.len(), end, has_more));
+    assert_eq!((slice.size, slice.end), (bytes.len(), end));
     assert!(slice.pieces.iter().all(|piece| !piece.is_empty()));
 
     let timestamp = i64::try_from(model.below(1_100)).unwrap();
@@ -113,10 +113,17 @@ fn what_is_read_is_what_was_appended() {
                 0 => batches.end_piece(),
                 1 => {
                     let most = model.below(400_000);
-                    batches.retain(most);
+                    batches.begin_at(batches.start_within(most));
                     while model.size() > most && model.known.len() > 1 {
                         model.known.remove(0);
                     }
+                }
+                2 if model.known.len() > 3 => {
+                    let kept = model.known.len() - model.below(3) - 1;
+                    let first_removed = model.known.drain(kept..).next().unwrap();
+                    model.end = batches.end_below(first_removed.next - 1);
+                    assert_eq!(model.end, first_removed.base);
+                    batches.truncate(model.end);
                 }
                 _ => {
                     let (bytes, header) = model.next();
@@ -144,7 +151,7 @@ fn small_batches_come_in_large_pieces() {
     }
     let slice = batches.read(0, batches.end(), usize::MAX, true);
     let expected = count * 100 / (64 << 10) + 1;
-    // Behind the large pieces are those that are too few for another.
+    // After the large pieces are those that are too few for another.
     let large = slice.pieces.iter().filter(|piece| piece.len() > 100).count();
     assert!((expected - 1..=expected).contains(&large), "{large} pieces");
     assert!(slice.pieces.len() - large < (64 << 10) / 100 + 1);

@@ -1,30 +1,26 @@
-//! A log that is opened from what a crash has left, after every append and with the last segment cut anywhere, is the log
-//! that was.
+//! A log is recovered as it was: after every append, and with its last segment cut anywhere.
 
-use crate::batch::Batch;
-use crate::log::{Aborted, Log, LogConfig, Recovered, Rules};
+use super::leader::marker;
+use crate::log::{Log, LogConfig, LogContext, Recovered};
 use crate::self_test::client::{Writer, batch_of};
-use crate::self_test::crash::Directory;
-use kafka_coordination::producer::{
-    BatchHeader, CachedBatch, EndMarker, MarkerKind, OngoingTransaction, Origin, ProducerConfig,
-    RecordBatch, TransactionVersion, Verify,
-};
-use kafka_coordination::{Random, Timestamp};
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::AbortedTransaction;
+use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction, RecordBatch};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{Random, Timestamp, TransactionVersion};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::num::NonZeroU32;
-use std::sync::Arc;
 
 const PRODUCERS: u32 = 3;
 const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// Segments of a few batches, all of which stay.
-pub(super) fn config(retention_bytes: Option<usize>) -> LogConfig {
-    let producers = ProducerConfig::default().with_verification(Verify::Off);
-    let rules = Rules { retention_bytes, segment_bytes: 600, ..Rules::default() };
-    LogConfig { rules, space: Arc::default(), producers }
+pub(super) fn config(retention_bytes: Option<usize>) -> LogContext {
+    let rules = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
+    LogContext { config: rules, ..LogContext::default() }
 }
 
 /// Producers that write to a log by chance.
@@ -41,22 +37,21 @@ impl Writers {
     /// Appends a batch or ends a transaction.
     pub(super) fn step(&mut self, log: &mut Log) {
         let id = i64::from(self.below(PRODUCERS));
-        let is_open = log.producers.has_ongoing_transaction(id, 0);
+        let is_open = log.state.producers().has_ongoing_transaction(id, 0);
         // The last of them writes outside of transactions.
         let transactional = id + 1 < i64::from(PRODUCERS);
-        let (batch, origin) = if is_open && self.below(3) == 0 {
-            let kind = if self.below(2) == 0 { MarkerKind::Abort } else { MarkerKind::Commit };
-            let marker = EndMarker { kind, coordinator_epoch: 0, timestamp: NOW };
-            (Batch::marker(id, 0, marker, TransactionVersion::V0).unwrap(), Origin::Coordinator)
+        if is_open && self.below(3) == 0 {
+            let marker =
+                marker(ProducerKey::new(id, 0), self.below(2) != 0, TransactionVersion::V0);
+            log.end_transaction(&marker, NOW).unwrap();
         } else {
             let count = usize::try_from(self.below(3)).unwrap() + 1;
             let sequence = self.sequences.entry(id).or_default();
             let writer = Writer { id, epoch: 0, sequence: *sequence, transactional };
             let records = batch_of(writer, &vec![NOW.as_millis(); count], 10).unwrap();
             *sequence += i32::try_from(count).unwrap();
-            (Batch::parse(&records, 12).unwrap(), Origin::Client)
-        };
-        log.append(batch, origin, None, NOW).unwrap();
+            log.produce(&records, NOW).unwrap();
+        }
     }
 }
 
@@ -66,14 +61,14 @@ pub(super) struct Noticed {
     start: i64,
     end: i64,
     last_stable_offset: i64,
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTransaction>,
     ongoing: Vec<OngoingTransaction>,
     /// Id, coordinator epoch, open transaction and newest batch.
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
 pub(super) fn noticed(log: &Log) -> Noticed {
-    let producers = log.producers.producers().map(|(id, entry)| {
+    let producers = log.state.producers().producers().map(|(id, entry)| {
         let newest = entry.window().newest();
         (id, entry.coordinator_epoch(), entry.current_transaction(), newest)
     });
@@ -81,63 +76,76 @@ pub(super) fn noticed(log: &Log) -> Noticed {
         start: log.start(),
         end: log.end(),
         last_stable_offset: log.last_stable_offset(),
-        aborted: log.aborted.within(log.start(), log.end()),
-        ongoing: log.producers.ongoing_transactions().copied().collect(),
+        aborted: log.state.aborted_between(log.start(), log.end()),
+        ongoing: log.state.producers().ongoing_transactions().copied().collect(),
         producers: producers.collect(),
     }
 }
 
 /// Of a producer's last batches those are known that no snapshot has swallowed.
 fn assert_windows(opened: &Log, kept: &Log) {
-    for (id, entry) in kept.producers.producers() {
+    for (id, entry) in kept.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
-        let known = opened.producers.producer(id).unwrap();
+        let known = opened.state.producers().producer(id).unwrap();
         let known: Vec<_> = known.window().iter().collect();
         assert!(all.ends_with(&known) && known.is_empty() == all.is_empty(), "producer {id}");
     }
 }
 
-fn open(directory: &Directory, config: &LogConfig) -> (Log, Recovered) {
-    Log::open(config, directory.path().to_owned(), NOW).unwrap()
+fn open(directory: &Directory, config: &LogContext) -> (Log, Recovered) {
+    Log::open(config, directory.path(), NOW).unwrap()
 }
 
 pub(super) fn writers(seed: u64) -> Writers {
     Writers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
+/// How far back recovery may go. That depends on the fifth last batch of the slowest producer, so
+/// no fixed share of the log bounds it for every seed.
+fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
+    let snapshots = &log.local.snapshots;
+    let windows = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());
+    let before_latest = *snapshots.iter().nth_back(1)?;
+    let needed = windows.map(|batch| batch.first_offset()).fold(before_latest, i64::min);
+    snapshots.range(..=needed).next_back().copied()
+}
+
 #[test]
 fn after_every_append_the_log_is_opened_as_it_was() {
+    let mut bounded = 0;
     for seed in super::seed::seeds(4) {
         let directory = Directory::new(&format!("appends-{seed}")).unwrap();
         let config = config(None);
         let (mut log, _) = open(&directory, &config);
         let mut writers = writers(seed);
-        let (mut loaded, mut replayed) = (0, 0);
         for step in 0..STEPS {
             writers.step(&mut log);
             let image = directory.crash(&format!("image-{seed}")).unwrap();
             let (opened, recovered) = open(&image, &config);
             assert_eq!(noticed(&opened), noticed(&log), "seed {seed}, step {step}");
             assert_windows(&opened, &log);
-            loaded += recovered.snapshots_loaded;
-            replayed += recovered.batches_replayed;
+            if let Some(snapshot) = oldest_snapshot_needed(&log) {
+                let after = log.local.batches.len() - log.local.batches.first_from(snapshot);
+                assert_eq!(recovered.snapshots_loaded, 1, "seed {seed}, step {step}");
+                assert!(recovered.batches_replayed <= after, "seed {seed}, step {step}");
+                bounded += 1;
+            }
             assert_eq!(recovered.bytes_cut, 0);
         }
-        assert!(loaded > STEPS / 2 && replayed < STEPS * STEPS / 3, "{loaded} {replayed}");
     }
+    assert!(bounded > 0);
 }
 
-/// However small the segments are, a client that has five batches in flight may send all of them again.
+/// However small the segments are, a client may retry all five batches that it has in flight.
 #[test]
 fn of_those_that_wrote_last_five_batches_are_known() {
     let mut config = config(None);
-    config.rules.segment_bytes = 1;
+    config.config.segment_bytes = 1;
     let directory = Directory::new("windows").unwrap();
     let (mut log, _) = open(&directory, &config);
     let mut append = |id: i64, sequence: i32| {
         let writer = Writer { id, epoch: 0, sequence, transactional: false };
-        let batch = Batch::parse(&batch_of(writer, &[NOW.as_millis()], 10).unwrap(), 12).unwrap();
-        log.append(batch, Origin::Client, None, NOW).unwrap();
+        log.produce(&batch_of(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
     };
     // One is silent, one slow, one new.
     (0..9).for_each(|sequence| append(0, sequence));
@@ -148,7 +156,7 @@ fn of_those_that_wrote_last_five_batches_are_known() {
     append(1, 9);
     append(3, 0);
     let (opened, recovered) = open(&directory, &config);
-    let batches = |log: &Log, id| log.producers.producer(id).unwrap().window().len();
+    let batches = |log: &Log, id| log.state.producers().producer(id).unwrap().window().len();
     assert_eq!([0, 1, 2, 3].map(|id| batches(&opened, id)), [1, 5, 5, 1]);
     assert_eq!((recovered.snapshots_loaded, recovered.batches_replayed), (1, 4 * 5 + 2));
 }
@@ -184,8 +192,8 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
 /// The offsets of the batches that readers of committed records leave out. Where a transaction
 /// began is not known after a restart if that segment is deleted, and makes no difference.
 fn aborted_batches(log: &Log) -> Vec<i64> {
-    let aborted = log.aborted.within(log.start(), log.end());
-    let batches = (0..log.batches.len()).map(|number| log.batches.get(number).unwrap());
+    let aborted = log.state.aborted_between(log.start(), log.end());
+    let batches = (0..log.local.batches.len()).map(|number| log.local.batches.get(number).unwrap());
     let headers = batches.map(|batch| *RecordBatch::read(&batch).unwrap().header());
     let is_aborted = |header: &BatchHeader| {
         let mut own = aborted.iter().filter(|it| it.producer_id == header.producer_id);

@@ -1,8 +1,9 @@
 //! Recovery removes only a torn write. Other damage is named, and no record is lost to it.
 
 use super::crash::{NOW, config, noticed, writers};
-use crate::log::{Log, LogConfig, Recovered};
-use crate::self_test::crash::Directory;
+use crate::log::{Log, LogContext, Recovered, index};
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// A log with several segments, snapshots and aborted transactions, and its files.
 struct Subject {
     directory: Directory,
-    config: LogConfig,
+    config: LogContext,
     log: Log,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -19,10 +20,10 @@ struct Subject {
 impl Subject {
     fn new(name: &str, start: i64) -> Self {
         let (directory, config) = (Directory::new(name).unwrap(), config(None));
-        let (mut log, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
+        let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
         let mut writers = writers(1);
-        while log.segments.bases().len() < 3
-            || log.segments.last_bytes() < 250
+        while log.local.segments.bases().len() < 3
+            || log.local.segments.last_bytes() < 250
             || directory.files("txnindex").unwrap().is_empty()
         {
             writers.step(&mut log);
@@ -32,7 +33,7 @@ impl Subject {
     }
 
     fn open(&self) -> io::Result<(Log, Recovered)> {
-        Log::open(&self.config, self.directory.path().to_owned(), NOW)
+        Log::open(&self.config, self.directory.path(), NOW)
     }
 
     fn restore(&self) {
@@ -56,7 +57,8 @@ impl Subject {
 
     fn assert_whole(&self, opened: &Log, what: &str) {
         assert_eq!(noticed(opened), noticed(&self.log), "{what}");
-        let bytes = |log: &Log| log.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
+        let bytes =
+            |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
         assert!(bytes(opened) == bytes(&self.log), "{what}");
     }
 }
@@ -119,6 +121,18 @@ fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
 }
 
 #[test]
+fn an_index_entry_has_the_bytes_of_kafkas() {
+    let entry = AbortedTransaction {
+        producer_id: 1,
+        first_offset: 2,
+        last_offset: 3,
+        last_stable_offset: 4,
+    };
+    let fields = [1_i64, 2, 3, 4].map(i64::to_be_bytes).concat();
+    assert_eq!(index::encode([&entry]), [&[0, 0][..], &fields].concat());
+}
+
+#[test]
 fn aborted_records_stay_aborted_without_their_index() {
     let subject = Subject::new("no-index", 0);
     let indexes = subject.directory.files("txnindex").unwrap();
@@ -149,7 +163,7 @@ fn a_torn_write_is_removed_with_the_zeros_behind_it() {
     let subject = Subject::new("torn", 0);
     let path = subject.last_segment();
     let whole = &subject.files[&path];
-    let last = subject.log.batches.get(subject.log.batches.len() - 1).unwrap();
+    let last = subject.log.local.batches.get(subject.log.local.batches.len() - 1).unwrap();
     for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
         fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
         let (opened, recovered) = subject.open().unwrap();
@@ -200,7 +214,7 @@ fn the_start_may_have_whitespace_but_no_other_value() {
 #[test]
 fn a_damaged_list_of_compacted_segments_deletes_none() {
     let subject = Subject::new("list", 0);
-    let bases = subject.log.segments.bases();
+    let bases = subject.log.local.segments.bases();
     let (list, first) = (subject.directory.path().join("cleaned"), subject.files.keys().nth(1));
     for text in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
         fs::write(&list, &text).unwrap();

@@ -1,55 +1,49 @@
 //! A log whose disk is full for a while.
 
-use crate::batch::Batch;
-use crate::log::{Log, LogConfig, Rules};
+use crate::log::{Log, LogConfig, LogContext};
 use crate::self_test::client::batch;
-use crate::self_test::crash::Directory;
-use kafka_coordination::producer::Origin;
+use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs;
 use std::os::unix::fs::symlink;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
-fn config(segment_bytes: u64) -> LogConfig {
-    let rules = Rules { segment_bytes, ..Rules::default() };
-    LogConfig { rules, ..LogConfig::default() }
+fn config(segment_bytes: u64) -> LogContext {
+    let rules = LogConfig { segment_bytes, ..LogConfig::default() };
+    LogContext { config: rules, ..LogContext::default() }
 }
 
 #[test]
 fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
     let config = config(200);
     let directory = Directory::new("disk").unwrap();
-    let (mut log, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
-    let mut append = || {
-        let batch = Batch::parse(&batch(&[1], 100).unwrap(), 12).unwrap();
-        log.append(batch, Origin::Client, None, NOW).map_err(|refusal| refusal.code)
-    };
-    assert_eq!(append().map(|it| it.base_offset), Ok(0));
-    // The second segment is where the system says that there is no space.
+    let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
+    let mut append = || log.produce(&batch(&[1], 100).unwrap(), NOW);
+    assert_eq!(append().map(|it| it.offsets.start), Ok(0));
+    // The second segment is where the system reports ENOSPC.
     let full = directory.path().join("00000000000000000001.log");
     symlink("/dev/full", &full).unwrap();
     for _ in 0..3 {
-        assert_eq!(append().map(|it| it.base_offset), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(append().map(|it| it.offsets.start), Err(ErrorCode::KafkaStorageError));
     }
     fs::remove_file(full).unwrap();
-    assert_eq!(append().map(|it| it.base_offset), Ok(1));
-    assert_eq!(append().map(|it| it.base_offset), Ok(2));
-    let (opened, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
+    assert_eq!(append().map(|it| it.offsets.start), Ok(1));
+    assert_eq!(append().map(|it| it.offsets.start), Ok(2));
+    let (opened, _) = Log::open(&config, directory.path(), NOW).unwrap();
     assert_eq!((opened.start(), opened.end()), (0, 3));
 }
 
-/// As a failure leaves it that did not let the log take back what it had written.
+/// As a failure leaves it that did not let the log roll back what it had written.
 #[test]
 fn a_part_of_a_batch_goes_with_the_next_one() {
     let config = config(1_000);
     let directory = Directory::new("part").unwrap();
-    let (mut log, _) = Log::open(&config, directory.path().to_owned(), NOW).unwrap();
+    let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
     for end in 1..4 {
-        let batch = Batch::parse(&batch(&[1], 100).unwrap(), 12).unwrap();
-        log.append(batch, Origin::Client, None, NOW).unwrap();
+        log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
         let image = directory.crash("part-image").unwrap();
-        let (opened, recovered) = Log::open(&config, image.path().to_owned(), NOW).unwrap();
+        let (opened, recovered) = Log::open(&config, image.path(), NOW).unwrap();
         assert_eq!((opened.end(), recovered.bytes_cut), (end, 0));
         let file = directory.files("log").unwrap().pop().unwrap();
         let mut bytes = fs::read(&file).unwrap();

@@ -1,10 +1,11 @@
-//! Logs by themselves: the batches in memory, the transaction index, and what is opened after a crash.
+//! Logs by themselves: the batches in memory, and what is opened after a crash.
 
-mod aborted;
 mod batches;
 mod crash;
 mod damage;
 #[cfg(target_os = "linux")]
 mod disk;
+pub(crate) mod leader;
+mod replica;
 #[path = "../../../../tests/support/seed.rs"]
 mod seed;

@@ -1,21 +1,21 @@
 //! Changes of offsets that are not replicated.
 //!
-//! Each change leaves an undo entry, until the log has replicated it. A place points to the last
+//! Each change leaves an undo entry, until the log has replicated it. A slot points to the last
 //! entry of its partition, and that to the one before, so that what is replicated can be read at
 //! any time.
 
 use super::{Key, OffsetStore, SOON};
 use crate::group::heap;
-use crate::group::journal::UndoLog;
 use crate::group::offsets::pages::Slot;
+use crate::group::runtime::UndoLog;
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeKind {
     Committed,
     Removed,
-    /// The offset that this producer has staged.
-    Staged(i64),
+    /// The pending offset of this producer.
+    Pending(i64),
     /// Whether the group was known.
     Known(bool),
 }
@@ -63,7 +63,7 @@ impl UndoLog for OffsetStore {
             let (key, before) = (change.key(), change.before);
             match change.kind {
                 ChangeKind::Committed | ChangeKind::Removed => self.put_back(key, before),
-                ChangeKind::Staged(producer_id) => {
+                ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
                     self.offset_metadata.release(after.detail);
                     self.release(key);
@@ -116,7 +116,7 @@ impl OffsetStore {
         match kind {
             ChangeKind::Committed => {}
             ChangeKind::Removed => self.clear_slot(key, position),
-            ChangeKind::Staged(_) => self.release(key),
+            ChangeKind::Pending(_) => self.release(key),
             ChangeKind::Known(_) => {
                 if let Some(group) = self.groups.get_mut(key.group) {
                     group.references -= 1;
@@ -126,7 +126,7 @@ impl OffsetStore {
         }
     }
 
-    /// Gives up the place of an offset that is gone for good.
+    /// Gives up the slot of an offset that is gone for good.
     fn clear_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let place = group.pages.get(key.topic, key.partition);
@@ -154,7 +154,7 @@ impl OffsetStore {
         is_it.then_some(index)
     }
 
-    /// What of a place is replicated. O(changes of the partition that are not).
+    /// What of a slot is replicated. O(changes of the partition that are not).
     pub(in crate::group::offsets) fn replicated<'a>(
         &'a self,
         key: Key,

@@ -1,4 +1,4 @@
-//! The offsets of one partition of `__consumer_offsets`: committed, and staged by open
+//! The offsets of one partition of `__consumer_offsets`: committed, and pending in open
 //! transactions.
 //!
 //! Records and markers change the store when they are decided, and when they are read from the log.
@@ -15,13 +15,13 @@ use super::config::OffsetsConfig;
 use super::metadata::MetadataTable;
 use super::pages::{Pages, Slot, live_in};
 use crate::group::heap::{self, HeapSize};
-use crate::group::journal::UndoLog;
-use crate::group::limits::Usage;
+use crate::group::runtime::UndoLog;
+use crate::group::runtime::Usage;
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
 
-/// A partition of a group, by the numbers of its names.
+/// A partition of a group, by the keys of its names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) group: u32,
@@ -37,15 +37,15 @@ impl Key {
 pub(super) struct Group {
     name: Box<[u8]>,
     pub(super) pages: Pages,
-    /// No part of it has to be looked at by a sweep before this time.
+    /// No part of it has to be looked at by an expiration before this time.
     due: i64,
     /// How many committed offsets it has.
     pub(super) offsets: u32,
-    /// How many staged offsets, and changes that may be rolled back, name it by its number.
+    /// How many pending offsets, and changes that may be rolled back, name it by its key.
     references: u32,
     /// A group of this name exists, even if it has no offsets.
     is_known: bool,
-    /// The next sweep has to look at it, although it has no offsets.
+    /// The next expiration has to look at it, although it has no offsets.
     is_watched: bool,
 }
 
@@ -64,7 +64,7 @@ impl Named<[u8]> for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: Box<[u8]>,
-    /// How many pages, staged offsets and changes name it by its number.
+    /// How many pages, pending offsets and changes name it by its key.
     references: u64,
     /// The groups that have pages or pending offsets of it.
     groups: BTreeSet<u32>,
@@ -98,7 +98,7 @@ pub(in crate::group) struct DueCursor((i64, u32));
 /// No time at which anything is due.
 const NEVER: i64 = i64::MAX;
 
-/// The next sweep.
+/// The next expiration.
 const SOON: i64 = i64::MIN;
 
 /// The offsets of one partition of `__consumer_offsets`.
@@ -114,7 +114,8 @@ pub(in crate::group) struct OffsetStore {
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The same by partition.
     pub(super) open: BTreeSet<(Key, i64)>,
-    /// Groups by the time at which a sweep has to look at them, and the earliest of these times.
+    /// Groups by the time at which an expiration has to look at them, and the earliest of these
+    /// times.
     due: BTreeSet<(i64, u32)>,
     first_due: i64,
     /// What may be rolled back, and the number of the first. Numbers start again at 0 some time.
@@ -195,7 +196,7 @@ impl OffsetStore {
         self.keep_all();
     }
 
-    /// A tombstone also forgets what transactions have staged.
+    /// A tombstone also deletes pending offsets.
     fn apply(
         &mut self,
         key: &OffsetCommitKey<'_>,
@@ -216,7 +217,7 @@ impl OffsetStore {
         }
     }
 
-    /// Applies the end of a producer's transaction: what it has staged counts from now on, or
+    /// Applies the end of a producer's transaction: its pending offsets count from now on, or
     /// never. O(s log n).
     pub(in crate::group) fn end_transaction(&mut self, producer_id: i64, is_committed: bool) {
         while let Some((&(_, key), &slot)) = self
@@ -234,25 +235,25 @@ impl OffsetStore {
         }
     }
 
-    /// The number of a group, which is known from now on.
+    /// The key of a group, which is known from now on.
     fn group(&mut self, name: Text<'_>) -> u32 {
-        let number = self.entry(name);
-        self.set_known(number, true);
-        number
+        let index = self.entry(name);
+        self.set_known(index, true);
+        index
     }
 
-    /// The number of a group of which something is kept.
+    /// The key of a group of which something is kept.
     #[inline]
     pub(in crate::group) fn find(&self, name: Text<'_>) -> Option<u32> {
         self.groups.find(name.as_bytes())
     }
 
-    /// Whether there is a group with this number, according to its offsets.
-    pub(super) fn exists(&self, number: u32) -> bool {
-        self.groups.get(number).is_some_and(Group::exists)
+    /// Whether there is a group with this key, according to its offsets.
+    pub(super) fn exists(&self, index: u32) -> bool {
+        self.groups.get(index).is_some_and(Group::exists)
     }
 
-    /// The number of a group of which something is to be kept.
+    /// The key of a group of which something is to be kept.
     pub(super) fn entry(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
         self.groups.find_or_insert(name, || {
@@ -303,12 +304,12 @@ impl OffsetStore {
 
     /// Whether there is a group of this name, according to its offsets.
     pub(in crate::group) fn knows(&self, group_id: Text<'_>) -> bool {
-        self.find(group_id).is_some_and(|number| self.exists(number))
+        self.find(group_id).is_some_and(|index| self.exists(index))
     }
 
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
     pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
-        let group = self.find(group_id).and_then(|number| self.groups.get(number));
+        let group = self.find(group_id).and_then(|index| self.groups.get(index));
         group.is_some_and(|group| group.offsets > 0 || group.references > 0)
     }
 
@@ -318,14 +319,14 @@ impl OffsetStore {
     }
 
     #[inline]
-    pub(super) fn set_known(&mut self, number: u32, is_known: bool) {
-        let Some(group) = self.groups.get_mut(number).filter(|group| group.is_known != is_known)
+    pub(super) fn set_known(&mut self, index: u32, is_known: bool) {
+        let Some(group) = self.groups.get_mut(index).filter(|group| group.is_known != is_known)
         else {
             return;
         };
         group.is_known = is_known;
         group.references += 1;
-        let key = Key { group: number, ..Key::FIRST };
+        let key = Key { group: index, ..Key::FIRST };
         self.changes.push_back(Change::new(
             key,
             ChangeKind::Known(!is_known),
@@ -343,7 +344,7 @@ impl OffsetStore {
         self.topics.get(topic).map_or(&[][..], |topic| &*topic.name).into()
     }
 
-    /// Commits or stages offsets, at least one, that differ from `value` in their numbers alone.
+    /// Writes offsets, at least one, that differ from `value` in their numbers alone.
     ///
     /// The caller [schedules](Self::expires) their expiration.
     #[inline]
@@ -418,7 +419,7 @@ impl OffsetStore {
         self.schedule_expiration(group, self.expires_at(commit_time, expire_time));
     }
 
-    /// Forgets the offset of a partition, and what transactions have staged for it.
+    /// Removes the offset of a partition, and its pending ones.
     pub(super) fn remove(&mut self, key: Key) {
         while let Some(&(_, producer_id)) =
             self.open.range((key, i64::MIN)..=(key, i64::MAX)).next()
@@ -457,14 +458,14 @@ impl OffsetStore {
     }
 
     /// Counts an offset of a group that has come or gone. A group that has none left is looked at
-    /// by the next sweep.
+    /// by the next expiration.
     #[cold]
-    fn count(&mut self, number: u32, is_gone: bool) {
-        let Some(group) = self.groups.get_mut(number) else { return };
+    fn count(&mut self, index: u32, is_gone: bool) {
+        let Some(group) = self.groups.get_mut(index) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
         if group.offsets == 0 {
-            self.schedule_expiration(number, SOON);
+            self.schedule_expiration(index, SOON);
         }
     }
 
@@ -483,38 +484,38 @@ impl OffsetStore {
 
     /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
     #[inline]
-    fn schedule_expiration(&mut self, number: u32, at: i64) {
-        if self.groups.get(number).is_some_and(|group| at < group.due) {
-            self.set_due(number, at);
+    fn schedule_expiration(&mut self, index: u32, at: i64) {
+        if self.groups.get(index).is_some_and(|group| at < group.due) {
+            self.set_due(index, at);
         }
     }
 
     /// Moves a group to its place in the order of what is due.
     #[cold]
-    fn set_due(&mut self, number: u32, at: i64) {
-        let Some(group) = self.groups.get_mut(number) else { return };
+    fn set_due(&mut self, index: u32, at: i64) {
+        let Some(group) = self.groups.get_mut(index) else { return };
         let former = core::mem::replace(&mut group.due, at);
         if former != NEVER {
-            self.due.remove(&(former, number));
+            self.due.remove(&(former, index));
         }
         if at != NEVER {
-            self.due.insert((at, number));
+            self.due.insert((at, index));
         }
         self.first_due = self.due.first().map_or(NEVER, |&(at, _)| at);
     }
 
-    /// Has sweeps look at a group that has become empty: when the retention ends that counts from
-    /// then on, or soon if it has no offsets.
+    /// Has expirations look at a group that has become empty: when the retention ends that counts
+    /// from then on, or soon if it has no offsets.
     pub(in crate::group) fn watch(&mut self, group_id: Text<'_>, since: Option<Timestamp>) {
-        let number = self.entry(group_id);
-        let Some(group) = self.groups.get_mut(number) else { return };
+        let index = self.entry(group_id);
+        let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = true;
         let is_unused = group.offsets == 0;
         match since {
-            _ if is_unused => self.schedule_expiration(number, SOON),
+            _ if is_unused => self.schedule_expiration(index, SOON),
             Some(since) => {
                 self.schedule_expiration(
-                    number,
+                    index,
                     since.as_millis().saturating_add(self.retention_ms),
                 );
             }
@@ -523,23 +524,23 @@ impl OffsetStore {
     }
 
     /// After an expiration, schedules the next one for the group's earliest offset.
-    pub(super) fn reschedule_expiration(&mut self, number: u32) {
-        let Some(group) = self.groups.get_mut(number) else { return };
+    pub(super) fn reschedule_expiration(&mut self, index: u32) {
+        let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = false;
-        let Some(group) = self.groups.get(number) else { return };
+        let Some(group) = self.groups.get(index) else { return };
         let earliest = group.pages.iter().map(|(_, slot)| self.due_at(slot)).min();
         let earliest =
             if group.offsets == 0 && group.is_known { SOON } else { earliest.unwrap_or(NEVER) };
-        self.set_due(number, earliest);
-        self.remove_if_unused(number);
+        self.set_due(index, earliest);
+        self.remove_if_unused(index);
     }
 
-    /// Whether a sweep has nothing to look at. O(1).
+    /// Whether an expiration has nothing to look at. O(1).
     pub(in crate::group) const fn is_nothing_due(&self, now: Timestamp) -> bool {
         now.as_millis() < self.first_due
     }
 
-    /// The groups that a sweep has to look at. O(1) if there is none.
+    /// The groups that an expiration has to look at. O(1) if there is none.
     pub(super) fn due(&self, now: Timestamp) -> impl Iterator<Item = u32> {
         self.due.range(..=(now.as_millis(), u32::MAX)).map(|&(_, group)| group)
     }
@@ -559,10 +560,10 @@ impl OffsetStore {
 
     /// Replaces or removes a producer's pending transactional offset.
     fn set_pending(&mut self, producer_id: i64, key: Key, slot: Slot) {
-        // The change holds the names, also if nothing is staged any more.
+        // The change holds the names, also if nothing is pending any more.
         self.hold(key);
         let before = self.put_pending(producer_id, key, slot);
-        self.changes.push_back(Change::new(key, ChangeKind::Staged(producer_id), before));
+        self.changes.push_back(Change::new(key, ChangeKind::Pending(producer_id), before));
     }
 
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
@@ -624,13 +625,13 @@ impl OffsetStore {
     }
 
     /// Removes a group without offsets and references.
-    fn remove_if_unused(&mut self, number: u32) {
+    fn remove_if_unused(&mut self, index: u32) {
         let is_unused = |group: &Group| {
             group.pages.is_empty() && group.references == 0 && !group.is_known && !group.is_watched
         };
-        if self.groups.get(number).is_some_and(is_unused) {
-            self.set_due(number, NEVER);
-            self.bytes -= self.groups.remove(number).map_or(0, |group| group_bytes(&group.name));
+        if self.groups.get(index).is_some_and(is_unused) {
+            self.set_due(index, NEVER);
+            self.bytes -= self.groups.remove(index).map_or(0, |group| group_bytes(&group.name));
         }
     }
 
@@ -640,12 +641,12 @@ impl OffsetStore {
         slot.filter(|slot| !slot.is_gone())
     }
 
-    /// Whether an open transaction has staged an offset of a partition.
+    /// Whether an open transaction has a pending offset of a partition.
     pub(super) fn is_open(&self, key: Key) -> bool {
         !self.open.is_empty() && self.open.range((key, i64::MIN)..=(key, i64::MAX)).next().is_some()
     }
 
-    /// The partitions of a group for which open transactions have staged offsets, in order.
+    /// The partitions of a group for which open transactions have pending offsets, in order.
     pub(super) fn open_of(&self, group: u32) -> impl Iterator<Item = Key> {
         let first = Key { group, ..Key::FIRST };
         let open = self.open.range((first, i64::MIN)..).map(|&(key, _)| key);
@@ -660,7 +661,7 @@ impl OffsetStore {
     }
 }
 
-/// Whether an offset that a transaction has staged replaces the committed one when the transaction
+/// Whether an offset that is pending in a transaction replaces the committed one when the transaction
 /// is committed: if its record is the later one. When the transaction ends makes no difference.
 pub const fn wins(staged: u64, present: Option<u64>) -> bool {
     match present {

@@ -12,6 +12,7 @@ mod groups;
 mod offsets;
 mod raft;
 mod replication;
+pub(super) mod streams;
 mod transactions;
 mod voters;
 

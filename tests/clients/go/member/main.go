@@ -17,7 +17,7 @@ import (
 
 const pollTimeout = 5 * time.Millisecond
 
-// This client says what it is assigned by callbacks only, which run beside the polls.
+// This client reports its assignment only through callbacks, which run concurrently with the polls.
 type assignment struct {
 	sync.Mutex
 	partitions map[string]map[int32]bool
@@ -84,7 +84,7 @@ func newMember(group, broker string) (*member, error) {
 	return &member{consumer: consumer, assigned: assigned}, err
 }
 
-func (m *member) obey(words []string) error {
+func (m *member) execute(words []string) error {
 	switch words[0] {
 	case "subscribe":
 		m.consumer.AddConsumeTopics(words[1:]...)
@@ -133,7 +133,7 @@ func main() {
 	}
 	commands := bufio.NewScanner(os.Stdin)
 	for commands.Scan() && commands.Text() != "quit" {
-		if err := m.obey(strings.Fields(commands.Text())); err != nil {
+		if err := m.execute(strings.Fields(commands.Text())); err != nil {
 			fmt.Println("failed", err)
 		} else {
 			fmt.Println("done")

@@ -228,7 +228,7 @@ impl Model {
             }
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();
-                // What an overtaken fetch reads is of no account.
+                // The reads of a superseded fetch are ignored.
                 if session.epoch == *epoch { session.entries.clone() } else { Vec::new() }
             }
         }
@@ -282,7 +282,7 @@ impl Model {
         offered_id: i32,
         now: i64,
     ) -> Answer {
-        let mut answer = Answer {
+        let mut response = Answer {
             error: ErrorCode::None,
             session_id: 0,
             throttle_time_ms: 0,
@@ -290,44 +290,45 @@ impl Model {
             included: Self::included(context, readings, true),
         };
         match &context.body {
-            Body::Error(error) => answer.error = *error,
+            Body::Error(error) => response.error = *error,
             Body::Sessionless(_) => {}
-            Body::Full(wish) => self.create(wish, readings, offered_id, now, &mut answer),
+            Body::Full(builder) => self.create(builder, readings, offered_id, now, &mut response),
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();
-                answer.session_id = session.id;
+                response.session_id = session.id;
                 if session.epoch != *epoch {
-                    answer.error = ErrorCode::InvalidFetchSessionEpoch;
+                    response.error = ErrorCode::InvalidFetchSessionEpoch;
                 }
             }
         }
-        answer
+        response
     }
 
     fn create(
         &mut self,
-        wish: &RequestedSession,
+        builder: &RequestedSession,
         readings: &[(Key, Reading)],
         offered_id: i32,
         now: i64,
-        answer: &mut Answer,
+        response: &mut Answer,
     ) {
         // A partition that is read twice is one partition.
         let mut entries: Vec<Entry> = Vec::new();
         for (key, reading) in readings {
-            let is_it = |entry: &&Entry| entry.key.is_same(key, wish.uses_topic_ids);
-            let Some(wanted) = wish.entries.iter().find(is_it) else { continue };
+            let is_it = |entry: &&Entry| entry.key.is_same(key, builder.uses_topic_ids);
+            let Some(wanted) = builder.entries.iter().find(is_it) else { continue };
             let mut entry = wanted.clone();
             entry.high_watermark = reading.high_watermark;
             entry.log_start = reading.log_start;
-            let at = entries.iter().position(|entry| entry.key.is_same(key, wish.uses_topic_ids));
+            let at =
+                entries.iter().position(|entry| entry.key.is_same(key, builder.uses_topic_ids));
             match at {
                 Some(at) => entries[at] = entry,
                 None => entries.push(entry),
             }
         }
         let of_principal =
-            self.sessions().iter().filter(|it| it.borrow().principal == wish.principal).count();
+            self.sessions().iter().filter(|it| it.borrow().principal == builder.principal).count();
         if entries.len() > self.limits.session_partitions as usize
             || self.partitions() as u64 + entries.len() as u64 > self.limits.cached_partitions
             || of_principal >= self.limits.principal_sessions as usize
@@ -339,7 +340,7 @@ impl Model {
         self.next_shard = self.next_shard.wrapping_add(1);
         let ids = self.ids(number);
         let shard = &mut self.shards[number];
-        let is_privileged = wish.fetcher == FetcherKind::Follower;
+        let is_privileged = builder.fetcher == FetcherKind::Follower;
         let Ok(evicted) = shard.make_room(is_privileged, entries.len() as i64, now) else {
             self.counts.refused += 1;
             return;
@@ -358,11 +359,11 @@ impl Model {
         );
         let session = Rc::new(RefCell::new(Session {
             id: offered_id,
-            fetcher: wish.fetcher,
-            asked_by: wish.fetcher,
-            principal: wish.principal,
-            profile: wish.profile,
-            uses_topic_ids: wish.uses_topic_ids,
+            fetcher: builder.fetcher,
+            asked_by: builder.fetcher,
+            principal: builder.principal,
+            profile: builder.profile,
+            uses_topic_ids: builder.uses_topic_ids,
             entries,
             created: now,
             last_used: now,
@@ -372,12 +373,12 @@ impl Model {
         shard.sessions.push(Rc::clone(&session));
         shard.touch(&session, now);
         self.counts.created += 1;
-        answer.session_id = offered_id;
-        answer.evicted = evicted;
+        response.session_id = offered_id;
+        response.evicted = evicted;
     }
 
     pub(crate) fn throttle(context: &Context, throttle_time_ms: i32) -> Answer {
-        let mut answer = Answer {
+        let mut response = Answer {
             error: ErrorCode::None,
             session_id: 0,
             throttle_time_ms,
@@ -386,12 +387,12 @@ impl Model {
         };
         if let Body::Incremental(session, epoch) = &context.body {
             let session = session.borrow();
-            answer.session_id = session.id;
+            response.session_id = session.id;
             if session.epoch != *epoch {
-                answer.error = ErrorCode::InvalidFetchSessionEpoch;
+                response.error = ErrorCode::InvalidFetchSessionEpoch;
             }
         }
-        answer
+        response
     }
 
     /// Sets the epoch that a live session expects next.

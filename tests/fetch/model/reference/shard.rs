@@ -92,8 +92,8 @@ impl Shard {
         true
     }
 
-    /// Makes room for a session if that is needed and allowed: whom that costs, `Err` if there is
-    /// no room.
+    /// Evicts a session if that is needed and allowed. Returns the evicted session, or `Err` if the
+    /// shard stays full.
     pub(crate) fn make_room(
         &mut self,
         is_privileged: bool,

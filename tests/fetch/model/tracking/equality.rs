@@ -1,6 +1,6 @@
 //! A cache with change tracking gives the same responses as one that visits all partitions.
 
-use super::{FEW, TOPICS, Twins, operations};
+use super::{CachePair, FEW, TOPICS, operations};
 use crate::seed::cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -11,7 +11,7 @@ proptest! {
 
     #[test]
     fn fs_25_visiting_changes_is_visiting_everything(operations in operations(FEW, 100)) {
-        Twins::new(None).run(&operations).map_err(TestCaseError::fail)?;
+        CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
     }
 }
 
@@ -21,7 +21,7 @@ proptest! {
     /// Sessions that are big enough for an index, and shrink by enough to be compacted.
     #[test]
     fn fs_25_in_sessions_that_grow_and_shrink(operations in operations(TOPICS.len(), 100)) {
-        Twins::new(None).run(&operations).map_err(TestCaseError::fail)?;
+        CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
     }
 }
 
@@ -32,10 +32,10 @@ fn quiet_partitions_are_left_out() {
     let (mut full, mut tracked) = (0, 0);
     for _ in 0..50 {
         let operations = operations(FEW, 100).new_tree(&mut runner).unwrap().current();
-        let mut twins = Twins::new(None);
-        twins.run(&operations).unwrap();
-        full += twins.visits().0;
-        tracked += twins.visits().1;
+        let mut cache_pair = CachePair::new(None);
+        cache_pair.run(&operations).unwrap();
+        full += cache_pair.visits().0;
+        tracked += cache_pair.visits().1;
     }
     assert!(full > 1000, "{full}");
     assert!(tracked * 10 < full * 9, "{tracked} of {full}");

@@ -48,7 +48,7 @@ pub(crate) enum End {
 #[derive(Clone, Debug)]
 pub(crate) struct FetchPlan {
     pub(crate) fetcher: usize,
-    /// It is another one's to send.
+    /// Another fetcher sends it.
     pub(crate) sender: Option<usize>,
     pub(crate) restarts: bool,
     pub(crate) by_id: bool,
@@ -168,7 +168,8 @@ impl Who {
     }
 }
 
-/// The number of a topic that is never there; the one after it is what the next topic will be.
+/// The index of a topic that never exists. The next index stands for the topic that is created
+/// next.
 const NEVER: usize = TOPICS.len();
 
 /// A partition as this world's fetchers name it now.
@@ -220,8 +221,8 @@ pub(crate) fn operations(
     vec(timed_operation(topics), 1..length)
 }
 
-/// What is done to the first so many topics. Requests list some of them; if there are many, now and
-/// then nearly all of them.
+/// Operations on the first `topics` topics. Requests list some of them; if there are many,
+/// sometimes nearly all.
 pub(crate) fn timed_operation(topics: usize) -> impl Strategy<Value = TimedOperation> {
     let end = prop_oneof![8 => Just(End::Answer), 1 => Just(End::Throttle), 1 => Just(End::Drop)];
     let operation = prop_oneof![

@@ -10,14 +10,14 @@ pub(crate) const FOLLOWERS: [i32; 2] = [1, 2];
 /// The fetcher that gets no data at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Throttled {
-    Nobody,
+    NoFollower,
     /// Followers that are not in sync, as in Kafka. They are visited anyway.
     OutOfSync,
     /// All followers: a stricter host.
     Followers,
 }
 
-/// A log, its place in the cluster, and what is asked of the broker about it.
+/// A log, its replica state, and the broker's settings for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     pub(crate) topic_id: TopicId,
@@ -59,7 +59,7 @@ impl Log {
             replicas: BTreeSet::from(FOLLOWERS),
             in_sync: BTreeSet::from(FOLLOWERS),
             closer_in: None,
-            throttled: Throttled::Nobody,
+            throttled: Throttled::NoFollower,
             remote_end: 0,
             is_remote_ready: false,
         }

@@ -1,6 +1,7 @@
 //! Invariant 25: a cache with change tracking gives the same responses as one that visits all
 //! partitions.
 
+mod cache_pair;
 #[cfg(test)]
 mod equality;
 pub(crate) mod fetcher;
@@ -12,10 +13,9 @@ mod read;
 mod row;
 #[cfg(test)]
 mod rows;
-mod twins;
 mod world;
 
+pub(crate) use cache_pair::CachePair;
 #[cfg(test)]
 pub(crate) use fetcher::operations;
-pub(crate) use twins::Twins;
 pub(crate) use world::{FEW, TOPICS};

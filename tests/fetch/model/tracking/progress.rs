@@ -12,7 +12,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Takes note of a fetch.
+    /// Records a fetch.
     pub(crate) fn fetched(&mut self, offset: i64, end: i64, now: i64) {
         if offset >= end {
             self.caught_up_at = self.caught_up_at.max(now);
@@ -23,7 +23,7 @@ impl Progress {
         self.end = self.end.max(end);
     }
 
-    /// Takes note of a fetch that did not visit the partition, because there was nothing new.
+    /// Records a fetch that did not visit the partition, because there was nothing new.
     pub(crate) fn was_quiet(&mut self, end: i64, at: i64) {
         self.fetched_at = self.fetched_at.max(at);
         self.caught_up_at = self.caught_up_at.max(at);

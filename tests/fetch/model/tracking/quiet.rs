@@ -1,5 +1,5 @@
-//! What a cache knows of partitions that it does not show: since when a follower is caught up. The
-//! cases in which it was lost or reported too early, each by itself.
+//! The caught-up time of a follower for partitions that its fetches do not visit: the cases in
+//! which it was lost or reported too early.
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -109,7 +109,7 @@ fn a_partition_is_quiet_from_the_first_request_on_that_does_not_visit_it() {
 }
 
 #[test]
-fn what_a_request_lists_is_asked_for_before() {
+fn the_quiet_time_of_a_listed_partition_is_queried_before_the_request() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);
@@ -121,7 +121,7 @@ fn what_a_request_lists_is_asked_for_before() {
 }
 
 #[test]
-fn what_a_whole_visit_shows_is_asked_for_during_it() {
+fn the_quiet_time_is_queried_during_a_full_visit() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);

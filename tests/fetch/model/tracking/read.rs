@@ -158,7 +158,7 @@ impl Pass {
             return;
         }
         let is_throttled = match log.throttled {
-            Throttled::Nobody => false,
+            Throttled::NoFollower => false,
             Throttled::OutOfSync => outcome.revisit.is_out_of_sync,
             Throttled::Followers => matches!(identity, Who::Follower { .. }),
         };
@@ -174,7 +174,7 @@ impl Pass {
         outcome.revisit.is_withheld = bytes == 0;
     }
 
-    /// Whether the fetch completes now, given how many partitions it asks for.
+    /// Whether the fetch completes now, given the number of its partitions.
     pub(crate) const fn is_due(&self, partitions: usize, min_bytes: i64, waits: bool) -> bool {
         let nothing_to_read = partitions == self.refused;
         !self.is_remote_pending

@@ -23,7 +23,7 @@ pub(crate) enum Row {
     E9,
     /// The profile of the session's requests changes.
     E10,
-    /// The follower's standing changes.
+    /// The follower enters or leaves the ISR.
     E11,
     /// The inputs of the replica selector change.
     E12,

@@ -2,7 +2,7 @@
 //! comparison of the two caches would prove nothing about it.
 
 use super::row::Row;
-use super::{FEW, Twins, operations};
+use super::{CachePair, FEW, operations};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchParams, FetcherKind, PartitionRead, Reported, Retention, Slot,
@@ -19,7 +19,7 @@ fn difference_without(row: Row, lists: usize) -> Option<String> {
     let mut runner = TestRunner::deterministic();
     (0..lists).find_map(|_| {
         let operations = operations(FEW, 150).new_tree(&mut runner).unwrap().current();
-        Twins::new(Some(row)).run(&operations).err()
+        CachePair::new(Some(row)).run(&operations).err()
     })
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics; each has two partitions while it exists.
 pub(crate) const TOPICS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
-/// So many of them that things collide.
+/// So few that operations collide.
 pub(crate) const FEW: usize = 2;
 pub(crate) const PARTITIONS: i32 = 2;
 
@@ -32,11 +32,11 @@ pub(crate) struct World {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Append(usize, i32, u8),
-    /// To the log's end less so much; the last stable offset goes along or stays.
+    /// To the log end offset minus this distance; the last stable offset follows or stays.
     HighWatermark(usize, i32, u8, bool),
-    /// To the high watermark less so much.
+    /// To the high watermark minus this distance.
     LastStable(usize, i32, u8),
-    /// To the high watermark less so much; the remote tier holds so much beyond it.
+    /// To the high watermark minus this distance; the remote tier holds some offsets beyond it.
     LogStart(usize, i32, u8, u8),
     Truncate(usize, i32, u8),
     Leader(usize, i32, LeaderEvent),
@@ -118,8 +118,8 @@ impl World {
         self.logs.retain(|(name, _), _| name != topic);
     }
 
-    /// The marks that an event asks for, by the table of events. They are made before it happens,
-    /// so that the quiet times that they return are recorded against the log as it was.
+    /// The marks that an event requires, by the table of events. They are made before it happens,
+    /// so that the quiet times that they return are recorded against the previous log.
     pub(crate) fn marks(&self, event: Event) -> Vec<Mark> {
         let of_log = |topic: usize, partition: i32, row: Row, change: Change| {
             let log = self.log(topic, partition)?;
@@ -270,10 +270,10 @@ fn set<T: Ord>(set: &mut BTreeSet<T>, it: T, is_in: bool) {
     }
 }
 
-/// Events of the first so many topics, of which those that let fetches fail are undone soon.
+/// Events on the first `topics` topics. Those that make fetches fail are undone soon.
 pub(crate) fn event(topics: usize) -> impl Strategy<Value = Event> {
     let at = move || (0..topics, 0..PARTITIONS);
-    let throttled = select(&[Throttled::Nobody, Throttled::OutOfSync, Throttled::Followers]);
+    let throttled = select(&[Throttled::NoFollower, Throttled::OutOfSync, Throttled::Followers]);
     let mostly = || prop::bool::weighted(0.7);
     let leader = prop_oneof![
         1 => Just(LeaderEvent::Resign),

@@ -1,6 +1,6 @@
 //! A broker that responds to each request at once.
 
-use super::truth::Truth;
+use super::broker_state::BrokerState;
 use crate::model::driver::visit;
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -50,12 +50,12 @@ impl Broker {
     /// Responds to a request, and returns how it was classified.
     pub(crate) fn answer(
         &mut self,
-        truth: &Truth,
+        broker_state: &BrokerState,
         request: &Request,
         throttle_time_ms: i32,
     ) -> (ContextKind, Response) {
         let now = Monotonic::from_millis(self.now);
-        let names = |id| truth.name_of(id);
+        let names = |id| broker_state.name_of(id);
         let context = request.begin_with(&mut self.cache, &names, now);
         let kind = context.kind();
         let visited = visit(&mut self.cache, &context);
@@ -64,12 +64,12 @@ impl Broker {
             .into_iter()
             .map(|it| {
                 let name = it.is_named.then_some(it.key.name.as_str());
-                let reading = truth.read(it.key.id, name, it.key.partition);
+                let reading = broker_state.read(it.key.id, name, it.key.partition);
                 let slot = slots.find(it.key.id, &it.key.name, it.key.partition).unwrap();
                 ((it.key, reading), reading.at(slot))
             })
             .unzip();
-        let answer = if throttle_time_ms > 0 {
+        let result = if throttle_time_ms > 0 {
             self.cache.throttle(context, throttle_time_ms)
         } else {
             self.cache.finish(context, &mut reads, &mut self.random, now)
@@ -78,8 +78,8 @@ impl Broker {
         let response = Response {
             head: ResponseHead {
                 version: request.version,
-                error: answer.error,
-                session_id: answer.session_id,
+                error: result.error,
+                session_id: result.session_id,
                 throttle_time_ms,
             },
             partitions: included
@@ -90,8 +90,8 @@ impl Broker {
         (kind, response)
     }
 
-    /// A follower asks for a session of its own, which may cost another its place.
-    pub(crate) fn crowd(&mut self, truth: &Truth) {
+    /// A follower opens a session of its own, which may evict another.
+    pub(crate) fn crowd(&mut self, broker_state: &BrokerState) {
         let request = Request {
             version: 12,
             metadata: FetchMetadata::INITIAL,
@@ -102,6 +102,6 @@ impl Broker {
             forgotten: Vec::new(),
             names: crate::model::universe::NOTHING,
         };
-        self.answer(truth, &request, 0);
+        self.answer(broker_state, &request, 0);
     }
 }

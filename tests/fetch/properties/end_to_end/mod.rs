@@ -2,12 +2,13 @@
 //! and delivers requests again, late, while sessions are evicted.
 
 mod broker;
-mod truth;
+mod broker_state;
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
 use crate::seed::cases;
 use broker::{Broker, Response};
+use broker_state::{BrokerState, Change, PARTITIONS, TOPICS, change};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     AnsweredTopic, ContextKind, FetchParams, FetcherKind, FetcherSession, PartitionRequest,
@@ -17,9 +18,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{TestCaseError, TestCaseResult};
 use std::collections::{BTreeMap, BTreeSet};
-use truth::{Change, PARTITIONS, TOPICS, Truth, change};
 
-/// What becomes of a request and its response.
+/// The outcome of a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
     Whole,
@@ -33,9 +33,9 @@ enum Delivery {
 /// One step.
 #[derive(Clone, Debug)]
 enum Operation {
-    /// The fetcher asks for what it wants.
+    /// The fetcher sends a request for its partitions.
     Fetch(Delivery),
-    /// The fetcher wants a partition, reads it from there, or wants it no more.
+    /// The fetcher adds a partition, changes its offset, or removes it.
     Want(usize, i32, i64),
     Drop(usize, i32),
     /// The fetcher learns a topic's id, or forgets it.
@@ -74,7 +74,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
     vec(operation, 1..80)
 }
 
-/// Which of the invariants a run is held against.
+/// Which of the invariants a run is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Invariant {
     SameKeys,
@@ -83,7 +83,7 @@ enum Invariant {
 }
 
 struct Run {
-    truth: Truth,
+    broker_state: BrokerState,
     broker: Broker,
     session: FetcherSession,
     wanted: BTreeMap<(String, i32), i64>,
@@ -98,7 +98,7 @@ struct Run {
 impl Run {
     fn new(slots: u32, invariant: Invariant) -> Self {
         Self {
-            truth: Truth::new(),
+            broker_state: BrokerState::new(),
             broker: Broker::new(slots),
             session: FetcherSession::new(1),
             wanted: BTreeMap::new(),
@@ -121,19 +121,19 @@ impl Run {
                 self.wanted.remove(&(TOPICS[topic].to_owned(), partition));
             }
             Operation::Learn(topic) => {
-                if let Some(id) = self.truth.id_of(TOPICS[topic]) {
+                if let Some(id) = self.broker_state.id_of(TOPICS[topic]) {
                     self.ids.insert(TOPICS[topic].to_owned(), id);
                 }
             }
             Operation::Unlearn(topic) => drop(self.ids.remove(TOPICS[topic])),
-            Operation::Change(change) => self.truth.apply(change),
+            Operation::Change(change) => self.broker_state.apply(change),
             Operation::Again(at) => {
                 if let Some(at) = usize::from(at).checked_rem(self.sent.len()) {
                     let request = self.sent[at].clone();
-                    self.broker.answer(&self.truth, &request, 0);
+                    self.broker.answer(&self.broker_state, &request, 0);
                 }
             }
-            Operation::Crowd => self.broker.crowd(&self.truth),
+            Operation::Crowd => self.broker.crowd(&self.broker_state),
             Operation::Close => self.session.notify_close(),
         }
         Ok(())
@@ -141,7 +141,7 @@ impl Run {
 
     /// The next request, and the partitions that it lists or implies.
     fn plan(&mut self) -> (Request, BTreeSet<Key>) {
-        let mut wish = self.session.wish();
+        let mut builder = self.session.wish();
         for ((name, partition), offset) in &self.wanted {
             let id = self.ids.get(name).copied().unwrap_or(TopicId::ZERO);
             let params = FetchParams {
@@ -151,9 +151,9 @@ impl Run {
                 leader_epoch: None,
                 last_fetched_epoch: None,
             };
-            wish.add(id, name, &PartitionRequest { partition: *partition, params });
+            builder.add(id, name, &PartitionRequest { partition: *partition, params });
         }
-        let plan = wish.build();
+        let plan = builder.build();
         let version = plan.version(17);
         let key = |id, name: &str, partition| Key {
             id: if version >= 13 { id } else { TopicId::ZERO },
@@ -187,14 +187,14 @@ impl Run {
     }
 
     fn fetch(&mut self, delivery: Delivery) -> Result<Option<ResponseVerdict>, TestCaseError> {
-        let (request, asked) = self.plan();
+        let (request, requested) = self.plan();
         if delivery == Delivery::RequestLost {
             self.session.handle_error();
             return Ok(None);
         }
         self.sent.push(request.clone());
         let throttle = if delivery == Delivery::Throttled { 50 } else { 0 };
-        let (kind, response) = self.broker.answer(&self.truth, &request, throttle);
+        let (kind, response) = self.broker.answer(&self.broker_state, &request, throttle);
         if kind == ContextKind::Incremental && self.invariant == Invariant::SameKeys {
             let session = self.broker.session(request.metadata.session_id).unwrap();
             let keys = session.partitions.iter().map(|it| Key {
@@ -205,10 +205,10 @@ impl Run {
                 },
                 partition: it.partition,
             });
-            prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &asked);
+            prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &requested);
         }
         if delivery == Delivery::Twice {
-            self.broker.answer(&self.truth, &request, 0);
+            self.broker.answer(&self.broker_state, &request, 0);
         }
         if delivery == Delivery::ResponseLost {
             self.session.handle_error();
@@ -255,19 +255,19 @@ impl Run {
         for it in self.session.partitions() {
             let uses_topic_ids = self.session.topic_names().next().is_some();
             let id = if uses_topic_ids { it.id } else { TopicId::ZERO };
-            let name = match self.truth.name_of(id) {
+            let name = match self.broker_state.name_of(id) {
                 Some(name) if uses_topic_ids => Some(name.as_str().to_owned()),
                 _ if uses_topic_ids => None,
                 _ => Some(it.topic.as_str().to_owned()),
             };
-            let place = (it.topic.as_str().to_owned(), it.partition);
-            let reported = self.reported.get(&place);
-            let now = self.truth.read(id, name.as_deref(), it.partition);
-            prop_assert!(reported.is_some(), "{:?} was never told", place);
+            let index = (it.topic.as_str().to_owned(), it.partition);
+            let reported = self.reported.get(&index);
+            let now = self.broker_state.read(id, name.as_deref(), it.partition);
+            prop_assert!(reported.is_some(), "{:?} was never reported", index);
             let reported = reported.unwrap();
             // Which error it is depends on what the broker knew of the id when it first saw it.
             let state = |it: &Reading| (it.high_watermark, it.log_start, it.error.code() != 0);
-            prop_assert_eq!(state(reported), state(&now), "{:?}", place);
+            prop_assert_eq!(state(reported), state(&now), "{:?}", index);
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
-//! Clients of classic groups, a coordinator, and a log that may wait, refuse, or move to another broker.
+//! Clients of classic groups, a coordinator, and a log that may wait, refuse, or move to another
+//! broker.
 
 mod requests;
 
-use crate::classic::seen::{Call, Seen};
-use crate::classic::watch::Watch;
+use crate::classic::checker::Checker;
+use crate::classic::snapshot::{Call, Snapshot};
 use bytes::Bytes;
 use kafka_coordination::group::{
     ClassicGroupError, ClassicGroupState, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
@@ -14,50 +15,50 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A fault that the watch has to find.
+/// A planted fault that the checker has to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// Members are told apart by what their clients call themselves.
+    /// Members are identified by their client ids.
     ByClientId,
-    /// A join is answered before all have joined.
+    /// A join completes before all have joined.
     EarlyJoin,
-    /// A follower's sync is answered before its leader's.
+    /// A follower's sync completes before its leader's.
     EarlySync,
     /// The timer of an old join phase ends the next one.
     StaleTimer,
     /// A static member stays though its session has ended.
-    Immortal,
+    StaticMemberNeverExpires,
 }
 
-/// One thing that happens. Numbers are taken modulo what there is.
+/// An operation. Indexes are taken modulo the number of items.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
     /// A client does what it has to do next.
     Act(u8),
-    /// A client asks again, though it was not answered.
+    /// A client retries before it has received the response.
     Repeat(u8),
-    /// A client forgets all.
+    /// A client restarts without its member id.
     Restart(u8),
     /// A client supports other protocols from its next join on.
     Change(u8, u8),
     Leave(u8),
     /// A request that no client should send.
-    Nonsense(u8, u8),
-    /// Time passes, and each timer ends when it is due. Less than nothing turns the clock back.
+    InvalidRequest(u8, u8),
+    /// Time passes, and each timer fires when it is due. A negative value turns the clock back.
     Pass(i16),
-    /// Time passes, and the timers end too late.
+    /// Time passes, and the timers fire late.
     Late(u16),
-    /// The log has taken a write, or refuses it.
+    /// The log appends a write, or refuses it.
     Written,
     Refused(u8),
     Replicated,
     /// Another broker takes over, with what is in the log.
-    Move,
+    Failover,
     Delete(u8),
-    Sweep,
-    /// All goes well for a while.
-    Settle,
+    ExpireOffsets,
+    /// A period without faults.
+    Converge,
 }
 
 const GROUPS: [&str; 2] = ["a", "b"];
@@ -99,21 +100,21 @@ pub(crate) struct World {
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     replicated: usize,
     out: Option<GroupWrite>,
-    /// Since when something has been on its way to the log.
+    /// Since when a write has been pending.
     busy_since: Option<i64>,
-    /// Groups whose last record may not say what they are.
-    unsure: BTreeSet<String>,
+    /// Groups whose last record may differ from their live state.
+    uncertain: BTreeSet<String>,
     /// How often another broker has taken over.
     moves: u64,
     clients: Vec<Client>,
     asked: BTreeMap<u64, (usize, Asked)>,
     requests: u64,
     draws: u64,
-    /// Who was given an id.
+    /// The member ids that were handed out.
     owners: BTreeMap<String, usize>,
     /// When a join phase was to end.
     stale: Option<i64>,
-    watch: Watch,
+    checker: Checker,
     /// All that clients and the log have seen, by group.
     pub(crate) transcript: BTreeMap<&'static str, Vec<String>>,
 }
@@ -146,7 +147,7 @@ impl World {
             replicated: 0,
             out: None,
             busy_since: None,
-            unsure: BTreeSet::new(),
+            uncertain: BTreeSet::new(),
             moves: 0,
             clients: vec![Client::default(); CLIENTS],
             asked: BTreeMap::new(),
@@ -154,19 +155,19 @@ impl World {
             draws: 0,
             owners: BTreeMap::new(),
             stale: None,
-            watch: Watch::default(),
+            checker: Checker::default(),
             transcript: BTreeMap::new(),
         };
         world.call(Call::default(), GroupCoordinator::loaded);
         world
     }
 
-    fn seen(&mut self) -> BTreeMap<String, Seen> {
+    fn seen(&mut self) -> BTreeMap<String, Snapshot> {
         let groups = self.coordinator.inspect();
-        groups.classic().map(|group| (group.group_id.to_owned(), Seen::of(&group))).collect()
+        groups.classic().map(|group| (group.group_id.to_owned(), Snapshot::of(&group))).collect()
     }
 
-    /// Calls the coordinator, takes what it asks for, and looks at what has become of the groups.
+    /// Calls the coordinator, collects its effects, and checks the resulting groups.
     fn call(&mut self, mut call: Call, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = self.seen();
         (call.now, call.delay_ms, call.is_late) = (self.now, DELAY_MS.into(), self.is_late);
@@ -184,10 +185,10 @@ impl World {
                     self.out = Some(write);
                     self.busy_since.get_or_insert(self.now);
                 }
-                GroupEffect::Answer { request, answer } => {
-                    self.answered(request.0, answer, &mut call);
+                GroupEffect::Answer { request, answer: response } => {
+                    self.answered(request.0, response, &mut call);
                 }
-                GroupEffect::Resolve { .. } => panic!("a classic group has no expressions"),
+                GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
             }
         }
         let after = self.seen();
@@ -196,25 +197,26 @@ impl World {
         }
         let has_writes = self.out.is_some() || self.replicated < self.log.len();
         for (id, group) in after.iter().filter(|_| !call.is_last) {
-            Watch::state(group, self.max_size, has_writes);
+            Checker::state(group, self.max_size, has_writes);
             match before.get(id).filter(|before| before.born == group.born) {
-                Some(before) => self.watch.step(before, group, &call),
-                None => self.watch.initial(false, group, &call),
+                Some(before) => self.checker.step(before, group, &call),
+                None => self.checker.initial(false, group, &call),
             }
         }
         self.check_requests(&after, has_writes);
     }
 
-    /// GC-14: whoever asks is answered once, or a group or the log still has the request.
-    fn check_requests(&self, groups: &BTreeMap<String, Seen>, has_writes: bool) {
+    /// GC-14: each request has had exactly one response, or is still waiting in a group or for the
+    /// log.
+    fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_writes: bool) {
         let members = groups.values().flat_map(|group| &group.members);
         let parked: BTreeSet<u64> = members.filter_map(|member| member.parked).collect();
-        for (request, (_, asked)) in &self.asked {
-            let may_wait = match asked {
+        for (request, (_, requested)) in &self.asked {
+            let may_wait = match requested {
                 Asked::Join | Asked::Sync => parked.contains(request),
                 Asked::Heartbeat | Asked::Other => has_writes,
             };
-            assert!(may_wait, "GC-14: nobody answers {request} ({asked:?})");
+            assert!(may_wait, "GC-14: no response to {request} ({requested:?})");
         }
         assert!(parked.iter().all(|it| self.asked.contains_key(it)), "GC-14: {parked:?} twice");
     }
@@ -236,7 +238,7 @@ impl World {
                 client.has_synced = false;
             }
             Op::Leave(who) => self.leave(client(who)),
-            Op::Nonsense(who, kind) => self.nonsense(client(who), kind),
+            Op::InvalidRequest(who, kind) => self.invalid_request(client(who), kind),
             Op::Pass(ms) if ms < 0 => self.now += i64::from(ms),
             Op::Pass(ms) => self.pass(ms.into()),
             Op::Late(ms) => {
@@ -250,14 +252,14 @@ impl World {
                 self.written(Some(codes[usize::from(code) % 2]));
             }
             Op::Replicated => self.replicate(),
-            Op::Move => self.move_coordinator(),
+            Op::Failover => self.fail_over(),
             Op::Delete(group) => {
                 let group = usize::from(group) % 2;
                 let request = self.ask(group, Asked::Other);
                 let ids = [GROUPS[group]];
                 self.call(Call::default(), |it, env| it.delete_groups(request, &ids, env));
             }
-            Op::Settle => {
+            Op::Converge => {
                 for client in (0..5 * CLIENTS).map(|at| at % CLIENTS) {
                     self.happen(Op::Act(client as u8));
                     if client + 1 == CLIENTS {
@@ -266,7 +268,7 @@ impl World {
                     }
                 }
             }
-            Op::Sweep => self.call(Call::default(), |it, env| it.inspect().sweep(env)),
+            Op::ExpireOffsets => self.call(Call::default(), |it, env| it.inspect().sweep(env)),
         }
     }
 
@@ -281,15 +283,15 @@ impl World {
                 self.call(call, |it, env| it.inspect().end_phase(GROUPS[0], env));
             }
         }
-        if self.fault == Fault::Immortal {
-            self.speak_for_static_members();
+        if self.fault == Fault::StaticMemberNeverExpires {
+            self.heartbeat_static_members();
         }
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
             self.now = self.now.max(due.as_millis());
             let renews = self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
             if renews {
-                self.unsure.extend(GROUPS.map(str::to_owned));
+                self.uncertain.extend(GROUPS.map(str::to_owned));
             }
             let call = Call { is_timeout: true, renews, ..Call::default() };
             self.call(call, GroupCoordinator::handle_timeout);
@@ -304,7 +306,7 @@ impl World {
         self.stale = self.stale.or_else(|| joins.and_then(|it| it.phase));
     }
 
-    fn speak_for_static_members(&mut self) {
+    fn heartbeat_static_members(&mut self) {
         for group in self.seen().into_values() {
             for member in group.members.iter().filter(|it| it.instance.is_some()) {
                 let heartbeat = Heartbeat {
@@ -329,11 +331,11 @@ impl World {
             };
             let group = GROUPS.into_iter().find(|it| group_id == **it).expect("it exists");
             if refusal.is_some() {
-                self.unsure.insert(group.into());
+                self.uncertain.insert(group.into());
                 continue;
             }
             if self.busy_since.is_some_and(|since| self.now < since + COMMIT_TIMEOUT_MS) {
-                self.unsure.remove(group);
+                self.uncertain.remove(group);
             }
             self.transcript.entry(group).or_default().push(format!("{value:?}"));
             self.log.push((key.into(), value.map(Into::into)));
@@ -341,8 +343,8 @@ impl World {
         let result = refusal.map_or(Ok(first), Err);
         if refusal.is_some() {
             self.busy_since = None;
-            // What was decided meanwhile is refused with it.
-            self.unsure.extend(GROUPS.map(str::to_owned));
+            // Operations that were buffered meanwhile fail with it.
+            self.uncertain.extend(GROUPS.map(str::to_owned));
         }
         let call = Call { renews: refusal.is_some(), ..Call::default() };
         self.call(call, |it, env| it.appended(write.id(), result, env));
@@ -357,7 +359,7 @@ impl World {
         self.call(Call::default(), |it, env| it.committed(offset, env));
     }
 
-    fn move_coordinator(&mut self) {
+    fn fail_over(&mut self) {
         let before = self.seen();
         let is_idle = self.out.is_none() && self.replicated == self.log.len();
         let call = Call { is_last: true, ..Call::default() };
@@ -373,27 +375,28 @@ impl World {
         }
         self.call(Call { renews: true, ..Call::default() }, GroupCoordinator::loaded);
         let after = self.seen();
-        for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.unsure.contains(*id)) {
-            let is_resting =
+        for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.uncertain.contains(*id))
+        {
+            let is_converging =
                 matches!(before.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
             let is_small = before.members.len() <= self.max_size;
-            if is_resting && is_small {
-                let after = after.get(id).map(Seen::at_rest);
-                assert_eq!(after, Some(before.at_rest()), "GC-20: {id}");
+            if is_converging && is_small {
+                let after = after.get(id).map(Snapshot::stable_state);
+                assert_eq!(after, Some(before.stable_state()), "GC-20: {id}");
             }
         }
     }
 
-    fn answered(&mut self, request: u64, answer: GroupAnswer, call: &mut Call) {
-        let (number, asked) = self.asked.remove(&request).expect("GC-14: it is answered once");
+    fn answered(&mut self, request: u64, response: GroupAnswer, call: &mut Call) {
+        let (number, requested) = self.asked.remove(&request).expect("GC-14: exactly one response");
         let group = group_of(number);
-        self.transcript.entry(group).or_default().push(format!("{number} {answer:?}"));
+        self.transcript.entry(group).or_default().push(format!("{number} {response:?}"));
         call.answered.insert(request);
         let is_own = call.request == Some(request);
-        let error = match answer {
-            GroupAnswer::Join(answer) => self.join_answered(number, request, answer, call),
-            GroupAnswer::Sync(Ok(answer)) => {
-                self.sync_answered(number, request, &answer.assignment);
+        let error = match response {
+            GroupAnswer::Join(response) => self.on_join_response(number, request, response, call),
+            GroupAnswer::Sync(Ok(response)) => {
+                self.on_sync_response(number, request, &response.assignment);
                 None
             }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => Some(error),
@@ -409,7 +412,7 @@ impl World {
                     | ClassicGroupError::Full { .. }
                     | ClassicGroupError::Coordinator { .. }
             )
-            && !(asked == Asked::Heartbeat && error == ClassicGroupError::Rebalancing);
+            && !(requested == Asked::Heartbeat && error == ClassicGroupError::Rebalancing);
         if !is_latest {
             return;
         }
@@ -425,18 +428,18 @@ impl World {
         }
     }
 
-    fn join_answered(
+    fn on_join_response(
         &mut self,
         number: usize,
         request: u64,
-        answer: JoinAnswer,
+        response: JoinAnswer,
         call: &mut Call,
     ) -> Option<ClassicGroupError> {
         let client = &mut self.clients[number];
         let is_latest = client.waits_for == Some(request);
-        let error = answer.result.err();
+        let error = response.result.err();
         let gives_id = error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
-        if let Some(id) = answer.member_id.as_deref().filter(|_| gives_id) {
+        if let Some(id) = response.member_id.as_deref().filter(|_| gives_id) {
             let owner = *self.owners.entry(id.into()).or_insert(number);
             let is_same = owner == number
                 || instance_of(owner).is_some() && instance_of(owner) == instance_of(number);
@@ -447,16 +450,16 @@ impl World {
         }
         if error.is_none() {
             if is_latest {
-                client.generation = answer.generation;
-                let members = answer.members.iter().filter(|_| !answer.skip_assignment);
+                client.generation = response.generation;
+                let members = response.members.iter().filter(|_| !response.skip_assignment);
                 client.joined = Some(members.map(|it| it.member_id.to_string()).collect());
             }
-            call.joined.push((group_of(number).into(), answer));
+            call.joined.push((group_of(number).into(), response));
         }
         error
     }
 
-    fn sync_answered(&mut self, number: usize, request: u64, heard: &Bytes) {
+    fn on_sync_response(&mut self, number: usize, request: u64, received: &Bytes) {
         let group = group_of(number);
         let client = &mut self.clients[number];
         if client.waits_for != Some(request) {
@@ -465,9 +468,9 @@ impl World {
         (client.joined, client.has_synced) = (None, true);
         let (generation, id) = (client.generation, client.member_id.clone());
         let name = instance_of(number).unwrap_or(id);
-        let born = self.seen().get(group).map_or(0, |it| it.born);
-        let born = (self.moves, born);
-        self.watch.synced(group, born, generation, &name, heard);
+        let incarnation = self.seen().get(group).map_or(0, |it| it.born);
+        let incarnation = (self.moves, incarnation);
+        self.checker.synced(group, incarnation, generation, &name, received);
         let is_logged = self.log[..self.replicated].iter().any(|(key, value)| {
             let record = GroupRecord::decode(key, value.as_deref());
             let Ok(GroupRecord::GroupMetadata { group_id, value: Some(value) }) = record else {
@@ -478,7 +481,7 @@ impl World {
         assert!(is_logged, "GC-13: generation {generation} of {group} is not in the log");
     }
 
-    /// The log takes and replicates all that is on its way.
+    /// Appends and commits all pending writes.
     pub(crate) fn catch_up(&mut self) {
         while self.out.is_some() {
             self.written(None);
@@ -486,7 +489,7 @@ impl World {
         self.replicate();
     }
 
-    /// GC-18: nothing fails any more and nobody speaks, so every group becomes empty.
+    /// GC-18: without further faults and requests, every group becomes empty.
     pub(crate) fn fall_silent(&mut self) {
         for _ in 0..8 {
             self.catch_up();

@@ -1,8 +1,8 @@
-//! What clients ask, sense and nonsense.
+//! Valid and invalid requests of clients.
 
 use super::{Asked, CLIENTS, Client, Fault, PROTOCOLS, World, group_of, instance_of};
-use crate::classic::seen::Call;
-use crate::classic::watch::Assigned;
+use crate::classic::checker::Assigned;
+use crate::classic::snapshot::Call;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::group::{
@@ -11,9 +11,9 @@ use kafka_coordination::group::{
 };
 
 impl World {
-    pub(super) fn ask(&mut self, client: usize, asked: Asked) -> RequestId {
+    pub(super) fn ask(&mut self, client: usize, requested: Asked) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, (client, asked));
+        self.asked.insert(self.requests, (client, requested));
         self.clients[client].waits_for = Some(self.requests);
         RequestId(self.requests)
     }
@@ -33,11 +33,11 @@ impl World {
         let protocols = names.iter().zip(metadata.iter().cycle());
         let protocols: Vec<_> =
             protocols.map(|(&name, metadata)| GroupProtocol { name, metadata }).collect();
-        // Two clients of a group call themselves by one name.
+        // Two clients of a group share a client id.
         let client_id = ["one", "one", "two", "three"][client / 2];
         let request = self.ask(client, Asked::Join);
         let mut call = self.by(client, member_id);
-        // A group that is full may send a member away.
+        // A full group may reject a member.
         call.removes = self.max_size < CLIENTS;
         let joins = &mut self.clients[client].joins;
         *joins = joins.wrapping_add(1);
@@ -98,9 +98,9 @@ impl World {
                 let member = group.and_then(|it| it.members.iter().find(|it| it.id == *id));
                 member.and_then(|it| it.instance.clone()).unwrap_or_else(|| id.clone())
             };
-            let said: Assigned =
+            let sent: Assigned =
                 given.iter().map(|(id, given)| (name(id), given.clone())).collect();
-            self.watch.leader_syncs(group_of(client), generation, said);
+            self.checker.leader_syncs(group_of(client), generation, sent);
         }
         if self.fault == Fault::EarlySync && !is_leader {
             let empty = kafka_coordination::group::SyncAnswer {
@@ -146,14 +146,15 @@ impl World {
         }
     }
 
-    pub(super) fn nonsense(&mut self, client: usize, kind: u8) {
+    pub(super) fn invalid_request(&mut self, client: usize, kind: u8) {
         let own = self.clients[client].clone();
-        let or_stranger = |id: String| if id.is_empty() { "stranger".to_owned() } else { id };
-        let own_id = or_stranger(own.member_id);
-        // Whoever knows the id of a dynamic member can speak for it; a static one has its instance id as well.
+        let or_unknown = |id: String| if id.is_empty() { "stranger".to_owned() } else { id };
+        let own_id = or_unknown(own.member_id);
+        // The member id is enough to act as a dynamic member; a static one also needs its instance
+        // id.
         let other =
             instance_of(client).map(|_| self.clients[(client + 2) % CLIENTS].member_id.clone());
-        let other = or_stranger(other.unwrap_or_default());
+        let other = or_unknown(other.unwrap_or_default());
         match kind % 6 {
             0 => self.heartbeat(client, &own_id, own.generation - 1),
             1 => self.heartbeat(client, "stranger", own.generation),

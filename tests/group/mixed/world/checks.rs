@@ -1,9 +1,9 @@
-//! Invariants that need more than the groups: the log, the clock, or what a client has asked.
+//! Invariants that need more than the groups: the log, the clock, or a client's request.
 
 use super::{GROUPS, REBALANCE_MS, SESSION_MS, World, group_of};
+use crate::mixed::checker;
 use crate::mixed::client::read_assignment;
-use crate::mixed::seen::{Record, Seen, compare, deadlines, groups, offsets};
-use crate::mixed::watch;
+use crate::mixed::snapshot::{Record, Snapshot, compare, deadlines, groups, offsets};
 use kafka_coordination::group::offsets::InspectOffsets;
 use kafka_coordination::group::{ClassicGroupError, GroupAnswer, GroupCoordinator, GroupWrite};
 use std::collections::BTreeMap;
@@ -15,11 +15,11 @@ impl World {
     }
 
     /// What holds after every call.
-    pub(super) fn check(&mut self, after: &BTreeMap<String, Seen>) {
+    pub(super) fn check(&mut self, after: &BTreeMap<String, Snapshot>) {
         let has_writes = self.has_writes();
-        watch::state(&mut self.coordinator, &self.image, has_writes);
-        watch::listed(&self.coordinator, &self.image);
-        watch::types(after, self.policy);
+        checker::state(&mut self.coordinator, &self.image, has_writes);
+        checker::listed(&self.coordinator, &self.image);
+        checker::types(after, self.policy);
         let mut logged = self.logged.clone();
         let on_the_way: Vec<Record> = { self.out.iter() }
             .flat_map(GroupWrite::records)
@@ -29,7 +29,7 @@ impl World {
         for (key, value) in &on_the_way {
             logged.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
-        compare(after, &groups(&mut logged, &self.image), &self.unsure, "its log");
+        compare(after, &groups(&mut logged, &self.image), &self.uncertain, "its log");
         assert_eq!(
             offsets(&mut self.coordinator),
             offsets(&mut logged),
@@ -37,27 +37,28 @@ impl World {
         );
     }
 
-    /// After a refusal, consumer groups are what the log had before, and the time-outs of their members run.
-    pub(super) fn check_refusal(&mut self, after: &BTreeMap<String, Seen>) {
+    /// After a refusal, consumer groups are what the log had before, and the timeouts of their
+    /// members run.
+    pub(super) fn check_refusal(&mut self, after: &BTreeMap<String, Snapshot>) {
         let logged = groups(&mut self.logged, &self.image);
-        let is_consumer = |group: &&Seen| matches!(group, Seen::Consumer(..));
+        let is_consumer = |group: &&Snapshot| matches!(group, Snapshot::Consumer(..));
         for id in GROUPS {
             let [live, logged] = [after, &logged].map(|it| it.get(id).filter(is_consumer));
             assert_eq!(live, logged, "GN-3, GN-4, GM-10: {id} after a refusal");
             for member in self.coordinator.inspect().consumer_members(id) {
                 assert!(
-                    watch::has_its_timers(&member, self.has_writes()),
+                    checker::has_its_timers(&member, self.has_writes()),
                     "GN-4, GM-10: {member:?}"
                 );
             }
         }
     }
 
-    /// A move leaves offsets alone, and all time-outs after it count from the move.
-    pub(super) fn check_moves(
+    /// A migration does not change offsets, and restarts all timeouts.
+    pub(super) fn check_migrations(
         &mut self,
-        before: &BTreeMap<String, Seen>,
-        after: &BTreeMap<String, Seen>,
+        before: &BTreeMap<String, Snapshot>,
+        after: &BTreeMap<String, Snapshot>,
         offsets: &InspectOffsets,
     ) {
         for id in GROUPS {
@@ -65,7 +66,7 @@ impl World {
             if discriminant(before) == discriminant(after) {
                 continue;
             }
-            self.requests_at_move = self.requests;
+            self.requests_at_migration = self.requests;
             let left = self.coordinator.inspect().offsets();
             assert_eq!(left.committed, offsets.committed, "GM-5: {id}");
             assert_eq!(left.staged, offsets.staged, "GM-5: {id}");
@@ -78,7 +79,8 @@ impl World {
         }
     }
 
-    /// Runs the earliest deadline. Unless a write is late, a group with members changes only by a timer that it has now.
+    /// Runs the earliest deadline. Unless a write is late, a group with members changes only by a
+    /// timer that it has now.
     pub(super) fn time_out(&mut self) {
         let mut quiet = groups(&mut self.coordinator, &self.image);
         quiet.retain(|id, group| {
@@ -92,7 +94,7 @@ impl World {
         }
     }
 
-    /// Every timer that was due has ended, including those that a refusal has put back.
+    /// Every timer that was due has fired, including those that a rollback has restored.
     pub(super) fn check_nothing_is_overdue(&mut self) {
         for id in GROUPS {
             for at in deadlines(&mut self.coordinator, id) {
@@ -101,36 +103,39 @@ impl World {
         }
     }
 
-    /// What holds when a consumer group answers a classic member.
-    pub(super) fn check_answer(
+    /// What holds when a consumer group responds to a classic member.
+    pub(super) fn check_response(
         &mut self,
         number: usize,
         request: u64,
-        answer: &GroupAnswer,
+        response: &GroupAnswer,
         has_waited: bool,
     ) {
         let client = &self.clients[number];
         let members = self.coordinator.inspect().consumer_members(group_of(number));
-        // A move since the request has ended the member's timers.
+        // A migration since the request has cancelled the member's timers.
         let member = |id: &str| {
-            members.iter().find(|it| *it.member_id == *id && request > self.requests_at_move)
+            members.iter().find(|it| *it.member_id == *id && request > self.requests_at_migration)
         };
-        match answer {
-            GroupAnswer::Sync(Ok(answer)) => {
-                let told = read_assignment(&answer.assignment, &self.image);
-                assert!(told.is_disjoint(&client.others_own), "GM-14: {told:?} for {client:?}");
+        match response {
+            GroupAnswer::Sync(Ok(response)) => {
+                let received = read_assignment(&response.assignment, &self.image);
+                assert!(
+                    received.is_disjoint(&client.others_own),
+                    "GM-14: {received:?} for {client:?}"
+                );
             }
-            GroupAnswer::Join(answer) if answer.result.is_ok() => {
-                let member = answer.member_id.as_deref().and_then(member);
+            GroupAnswer::Join(response) if response.result.is_ok() => {
+                let member = response.member_id.as_deref().and_then(member);
                 assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
             }
-            // It has synced, and has nothing to do. Nothing but silence may remove it.
+            // It has synced and is reconciled. Only its session timeout may remove it.
             GroupAnswer::Heartbeat(Ok(())) if !has_waited => {
                 let member = member(&client.member_id);
                 let is_timed = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
                 assert!(!is_timed, "GM-10, GM-13: {member:?}");
             }
-            // If the answer had to wait, so may an earlier JoinGroup, which ends the timer.
+            // If the response had to wait, so may an earlier JoinGroup, which ends the timer.
             GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
             | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))
                 if !has_waited =>

@@ -1,12 +1,13 @@
-//! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another broker.
+//! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another
+//! broker.
 
 mod checks;
+mod convergence;
 mod requests;
-mod rest;
 
-use crate::mixed::client::{Client, SUBSCRIPTIONS, Speaks, matching};
-use crate::mixed::seen::{Record, Seen, compacted, compare, groups, offsets, replayed};
-use crate::mixed::watch;
+use crate::mixed::checker;
+use crate::mixed::client::{Client, RebalanceProtocol, SUBSCRIPTIONS, matching};
+use crate::mixed::snapshot::{Record, Snapshot, compacted, compare, groups, offsets, replayed};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
     GroupEnv, GroupWrite, MigrationPolicy, ResolvedExpressions,
@@ -18,65 +19,73 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A fault that the watch has to find.
+/// A planted fault that the checker has to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// A member says that it has let go, and reads on: what follows is as if its partitions were given away too early.
+    /// A member acknowledges a revocation and keeps consuming, as if its partitions were reassigned
+    /// too early.
     ReadsOn,
-    /// The coordinator takes a write for accepted that the log has refused.
+    /// A write that the log has refused is reported as appended.
     KeepsRefused,
-    /// A member is refused though only answers were lost.
-    Forgetful,
+    /// A member is fenced although only responses were lost.
+    FencesAfterLostResponse,
     /// Another broker serves the groups before it has read the log to its end.
     ShortLoad,
 }
 
-/// One thing that happens. Numbers are taken modulo what there is.
+/// An operation. Indexes are taken modulo the number of items.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
     /// A client does what it has to do next.
     Act(u8),
     /// The same, and the log catches up.
     GoOn(u8),
-    /// It says that it is alive, whatever it was told to do.
-    Beat(u8),
-    /// The answer that a client waits for is lost.
+    /// A client sends a heartbeat, whatever its next step should be.
+    Heartbeat(u8),
+    /// The response that a client waits for is lost.
     Lose(u8),
-    /// It ends without a word, and comes back, maybe with another protocol.
+    /// A client crashes and restarts, maybe with another protocol.
     Restart(u8, u8),
     Leave(u8),
-    /// The clients of a group are restarted one after the other with another protocol. The number says what goes wrong meanwhile.
+    /// A rolling restart of a group's clients with another protocol. The number selects the faults
+    /// during it.
     Roll(u8, u8, u64),
     Subscribe(u8, u8),
-    /// A client commits an offset, in a transaction or not. A transaction stays open until the next load, which finds it committed.
+    /// A client commits an offset, in a transaction or not. A transaction stays open until the next
+    /// load, which finds it committed.
     Commit(u8, bool),
     /// A request that no client should send.
-    Nonsense(u8, u8),
-    /// Time passes, and each timer ends when it is due.
+    InvalidRequest(u8, u8),
+    /// Time passes, and each timer fires when it is due.
     Pass(u16),
     /// The clock of the broker is set.
     SetClock(i16),
-    /// The log has taken a write, or refuses it.
+    /// The log appends a write, or refuses it.
     Written,
     Refused(u8),
     Replicated,
-    /// The topics of expressions are found, or not.
+    /// The resolution of regexes succeeds or fails.
     Resolve(bool),
     /// A topic is made, grows, or is deleted.
     Topic(u8),
-    /// Another broker takes over, with what is in the log. The number says what compaction has left of it; 0 is everything.
-    Move(u64),
+    /// Another broker loads the log. The number selects the records that compaction has removed; 0
+    /// removes none.
+    Failover(u64),
     Delete(u8),
-    Sweep,
-    /// All goes well for a while.
-    Settle,
+    ExpireOffsets,
+    /// A period without faults.
+    Converge,
 }
 
 pub(crate) const GROUPS: [&str; 2] = ["a", "b"];
 pub(crate) const CLIENTS: usize = 7;
-const SPEAKS: [Speaks; 4] =
-    [Speaks::Cooperative, Speaks::Eager, Speaks::Consumer, Speaks::Cooperative];
+const PROTOCOLS: [RebalanceProtocol; 4] = [
+    RebalanceProtocol::Cooperative,
+    RebalanceProtocol::Eager,
+    RebalanceProtocol::Consumer,
+    RebalanceProtocol::Cooperative,
+];
 const JOIN_VERSIONS: [i16; CLIENTS] = [9, 8, 9, 3, 9, 9, 5];
 const NAMES: [&str; 3] = ["a", "ab", "b"];
 const SESSION_MS: i32 = 12_000;
@@ -102,28 +111,28 @@ pub(crate) struct World {
     now: i64,
     skew: i64,
     log: Vec<Record>,
-    /// Where writes end that are not replicated yet.
+    /// The end offsets of the writes that are not committed yet.
     ends: Vec<usize>,
     replicated: usize,
-    /// What the log makes of its groups.
+    /// The groups as replayed from the log.
     logged: GroupCoordinator,
     out: Option<GroupWrite>,
-    /// Since when something has been on its way to the log.
+    /// Since when a write has been pending.
     busy_since: Option<i64>,
-    /// What was written is taken back.
+    /// What was written is rolled back.
     takes_back: bool,
-    /// Classic groups whose last record may not say what they are.
-    unsure: BTreeSet<String>,
+    /// Classic groups whose last record may differ from their live state.
+    uncertain: BTreeSet<String>,
     resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
     clients: Vec<Client>,
     /// The groups that have clients.
     served: &'static [&'static str],
-    /// For which state of the cluster groups were last assigned, unless something was held back.
+    /// The cluster state for which groups were last assigned, unless a partition was withheld.
     made: BTreeMap<&'static str, Option<i64>>,
     asked: BTreeMap<u64, usize>,
     requests: u64,
     /// How many requests there had been when a group last changed its type.
-    requests_at_move: u64,
+    requests_at_migration: u64,
     lives: u32,
     /// All that clients and the log have seen.
     pub(crate) transcript: Vec<String>,
@@ -158,16 +167,16 @@ impl World {
             out: None,
             busy_since: None,
             takes_back: false,
-            unsure: BTreeSet::new(),
+            uncertain: BTreeSet::new(),
             resolutions: VecDeque::new(),
             clients: (0..CLIENTS)
-                .map(|at| Client { speaks: SPEAKS[at % 4], ..Client::default() })
+                .map(|at| Client { rebalance_protocol: PROTOCOLS[at % 4], ..Client::default() })
                 .collect(),
             served,
             made: BTreeMap::new(),
             asked: BTreeMap::new(),
             requests: 0,
-            requests_at_move: 0,
+            requests_at_migration: 0,
             lives: 0,
             transcript: Vec::new(),
         };
@@ -198,10 +207,10 @@ impl World {
             }
         }
         (self.now, self.replicated) = (now, self.log.len());
-        self.move_coordinator(0);
+        self.fail_over(0);
     }
 
-    /// Calls the coordinator, does what it asks for, and looks at what has become of the groups.
+    /// Calls the coordinator, executes its effects, and checks the resulting groups.
     fn call(&mut self, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = groups(&mut self.coordinator, &self.image);
         let offsets = self.coordinator.inspect().offsets();
@@ -213,7 +222,7 @@ impl World {
             random: &mut SeededRandom::new(self.requests),
         };
         act(&mut self.coordinator, env);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
@@ -221,9 +230,11 @@ impl World {
                     self.out = Some(write);
                     self.busy_since.get_or_insert(self.now);
                 }
-                GroupEffect::Answer { request, answer } => answers.push((request.0, answer)),
-                GroupEffect::Resolve { group, expressions, .. } => {
-                    self.resolutions.push_back((group, expressions, self.image.offset(), env.time));
+                GroupEffect::Answer { request, answer: response } => {
+                    responses.push((request.0, response))
+                }
+                GroupEffect::Resolve { group, expressions: regexes, .. } => {
+                    self.resolutions.push_back((group, regexes, self.image.offset(), env.time));
                 }
             }
         }
@@ -231,37 +242,41 @@ impl World {
         if self.takes_back {
             self.check_refusal(&after);
         } else {
-            watch::step(&before, &after);
-            self.check_moves(&before, &after, &offsets);
+            checker::step(&before, &after);
+            self.check_migrations(&before, &after, &offsets);
         }
         self.check(&after);
         self.see_who_is_out(&before, &after);
         for id in GROUPS {
-            if let Some(Seen::Consumer(group, _)) = after.get(id)
-                && !matches!(before.get(id), Some(Seen::Consumer(former, _)) if former.assignment_epoch == group.assignment_epoch)
+            if let Some(Snapshot::Consumer(group, _)) = after.get(id)
+                && !matches!(before.get(id), Some(Snapshot::Consumer(former, _)) if former.assignment_epoch == group.assignment_epoch)
             {
                 self.made.insert(id, Some(self.image.offset()));
             }
         }
-        for (request, answer) in answers {
-            self.transcript.push(format!("{request} {answer:?}"));
-            let client = self.asked.remove(&request).expect("GM-11: it is answered once");
+        for (request, response) in responses {
+            self.transcript.push(format!("{request} {response:?}"));
+            let client = self.asked.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
                 let has_waited = waiting.iter().any(|(it, _)| it.0 == request);
-                self.check_answer(client, request, &answer, has_waited);
-                self.hear(client, answer, &after);
+                self.check_response(client, request, &response, has_waited);
+                self.handle_response(client, response, &after);
             }
         }
     }
 
-    /// A client does not count any more if its group has forgotten it, or has begun a generation without it.
-    fn see_who_is_out(&mut self, before: &BTreeMap<String, Seen>, after: &BTreeMap<String, Seen>) {
+    /// A client is a zombie if its group has removed it, or has begun a generation without it.
+    fn see_who_is_out(
+        &mut self,
+        before: &BTreeMap<String, Snapshot>,
+        after: &BTreeMap<String, Snapshot>,
+    ) {
         for (number, client) in self.clients.iter_mut().enumerate().filter(|(_, it)| it.epoch > 0) {
             let id = group_of(number);
             let is_member = after.get(id).is_some_and(|group| group.has(&client.member_id));
             let is_late = match (before.get(id), after.get(id)) {
-                (Some(Seen::Classic(before)), Some(Seen::Classic(after))) => {
+                (Some(Snapshot::Classic(before)), Some(Snapshot::Classic(after))) => {
                     let member = before.members.get(&client.member_id);
                     after.generation != before.generation
                         && member.is_some_and(|member| !member.awaits_join)
@@ -269,8 +284,8 @@ impl World {
                 }
                 _ => false,
             };
-            client.is_outcast |= !is_member || is_late;
-            if let Some(Seen::Consumer(_, members)) = after.get(id)
+            client.is_zombie |= !is_member || is_late;
+            if let Some(Snapshot::Consumer(_, members)) = after.get(id)
                 && let Some(member) = members.iter().find(|it| *it.member_id == *client.member_id)
                 && member.assignment.epoch != client.group_epoch
             {
@@ -280,45 +295,51 @@ impl World {
         }
     }
 
-    fn hear(&mut self, number: usize, answer: GroupAnswer, groups: &BTreeMap<String, Seen>) {
+    fn handle_response(
+        &mut self,
+        number: usize,
+        response: GroupAnswer,
+        groups: &BTreeMap<String, Snapshot>,
+    ) {
         let client = &mut self.clients[number];
-        match answer {
-            GroupAnswer::ConsumerHeartbeat(mut answer) => {
-                let has_lost = client.says_all && client.epoch > 0;
-                if self.fault == Fault::Forgetful && has_lost && answer.is_ok() {
-                    answer = Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
+        match response {
+            GroupAnswer::ConsumerHeartbeat(mut response) => {
+                let has_lost = client.sends_full_heartbeat && client.epoch > 0;
+                if self.fault == Fault::FencesAfterLostResponse && has_lost && response.is_ok() {
+                    response =
+                        Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
                 }
-                let is_fenced = matches!(answer, Err(ConsumerGroupError::Epoch { .. }));
+                let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
                 let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
                 // GN-12 covers the present epoch and the one before it, and only a client that owns
                 // nothing which a lost response has revoked. Kafka fences the others too.
                 let group = groups.get(group_of(number));
                 let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
-                    !is_fenced || client.is_outcast || !is_known || client.holds().any(keeps),
-                    "GN-12: {answer:?} {client:?}"
+                    !is_fenced || client.is_zombie || !is_known || client.holds().any(keeps),
+                    "GN-12: {response:?} {client:?}"
                 );
                 let is_member = group.is_some_and(|group| group.has(&client.member_id));
-                let is_in_use = matches!(answer, Err(ConsumerGroupError::InstanceInUse));
+                let is_in_use = matches!(response, Err(ConsumerGroupError::InstanceInUse));
                 assert!(!is_in_use || !is_member, "GN-19: {client:?}");
-                client.heartbeat_answered(answer);
+                client.on_heartbeat_response(response);
             }
-            GroupAnswer::Join(answer) => {
+            GroupAnswer::Join(response) => {
                 let made = self.made.get(group_of(number)).copied().flatten();
-                let leader = answer.leader.as_ref().zip(groups.get(group_of(number)));
+                let leader = response.leader.as_ref().zip(groups.get(group_of(number)));
                 let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
-                client.join_answered(answer, made, &self.image);
-                // Before version 9 a static leader that comes back is not told that it leads, and no real client watches the topics
-                // then (KAFKA-13435). This one does.
+                client.on_join_response(response, made, &self.image);
+                // Before version 9 a static leader that rejoins does not learn that it leads, so no
+                // real client monitors the topics (KAFKA-13435). This one does.
                 if names_former_id && JOIN_VERSIONS[number] < 9 && instance_of(number).is_some() {
                     client.leads = Some(made.unwrap_or(-1));
                 }
             }
-            GroupAnswer::Sync(Ok(answer)) => {
+            GroupAnswer::Sync(Ok(response)) => {
                 if client.completes.is_some() {
                     self.made.insert(group_of(number), client.completes);
                 }
-                client.sync_answered(&answer.assignment, &self.image);
+                client.on_sync_response(&response.assignment, &self.image);
             }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
                 assert_ne!(error, ClassicGroupError::Protocols, "GM-17: {client:?}");
@@ -332,10 +353,10 @@ impl World {
         let (id, held) = (group_of(number), self.clients[number].holds());
         for partition in held.copied().collect::<Vec<_>>() {
             for (other, client) in self.clients.iter().enumerate() {
-                let counts = other != number && group_of(other) == id && !client.is_outcast;
+                let counts = other != number && group_of(other) == id && !client.is_zombie;
                 let reads = counts && client.holds().any(|held| *held == partition);
                 assert!(
-                    !reads || self.clients[number].is_outcast,
+                    !reads || self.clients[number].is_zombie,
                     "GN-8, GM-1: {number} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
                     self.clients[number],
                     groups.get(id),
@@ -349,34 +370,36 @@ impl World {
         match op {
             Op::Act(number) => self.act(client(number)),
             Op::GoOn(number) => self.go_on(client(number)),
-            Op::Beat(number) => {
+            Op::Heartbeat(number) => {
                 let number = client(number);
                 let client = &self.clients[number];
-                let (epoch, may) = (client.epoch, client.speaks == Speaks::Consumer);
+                let (epoch, may) =
+                    (client.epoch, client.rebalance_protocol == RebalanceProtocol::Consumer);
                 if may && client.is_running && epoch > 0 && client.waits_for.is_none() {
                     self.beat(number, epoch, false);
                 }
             }
             Op::Lose(number) => {
                 let client = &mut self.clients[client(number)];
-                client.says_all |= client.waits_for.take().is_some();
+                client.sends_full_heartbeat |= client.waits_for.take().is_some();
             }
-            Op::Restart(number, speaks) => {
+            Op::Restart(number, rebalance_protocol) => {
                 let client = &mut self.clients[client(number)];
                 client.stop();
-                client.speaks = SPEAKS[usize::from(speaks) % SPEAKS.len()];
+                client.rebalance_protocol =
+                    PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()];
             }
             Op::Leave(number) => self.leave(client(number)),
-            Op::Roll(group, speaks, luck) => {
-                self.roll(GROUPS[usize::from(group) % 2], speaks, luck)
+            Op::Roll(group, rebalance_protocol, faults) => {
+                self.roll(GROUPS[usize::from(group) % 2], rebalance_protocol, faults)
             }
             Op::Subscribe(number, to) => {
                 let client = &mut self.clients[client(number)];
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
-                client.says_all = true;
+                client.sends_full_heartbeat = true;
             }
-            Op::Commit(number, is_staged) => self.commit(client(number), is_staged),
-            Op::Nonsense(number, kind) => self.nonsense(client(number), kind),
+            Op::Commit(number, is_transactional) => self.commit(client(number), is_transactional),
+            Op::InvalidRequest(number, kind) => self.invalid_request(client(number), kind),
             Op::Pass(ms) => self.pass(ms.into()),
             Op::SetClock(ms) => self.skew = i64::from(ms) * 100,
             Op::Written => self.written(None),
@@ -387,14 +410,14 @@ impl World {
             Op::Replicated => self.replicate(),
             Op::Resolve(is_found) => self.resolve(is_found),
             Op::Topic(topic) => self.change_topic(topic),
-            Op::Move(choice) => self.move_coordinator(choice),
+            Op::Failover(choice) => self.fail_over(choice),
             Op::Delete(group) => {
                 let ids = [GROUPS[usize::from(group) % 2]];
-                let request = self.ask_as_administrator();
+                let request = self.admin_request();
                 self.call(|it, env| it.delete_groups(request, &ids, env));
             }
-            Op::Sweep => self.call(|it, env| it.inspect().sweep(env)),
-            Op::Settle => self.settle(4),
+            Op::ExpireOffsets => self.call(|it, env| it.inspect().sweep(env)),
+            Op::Converge => self.settle(4),
         }
     }
 
@@ -406,7 +429,7 @@ impl World {
         {
             self.now = self.now.max(due.as_millis());
             if !self.is_prompt() {
-                self.unsure.extend(GROUPS.map(str::to_owned));
+                self.uncertain.extend(GROUPS.map(str::to_owned));
             }
             self.time_out();
         }
@@ -414,7 +437,7 @@ impl World {
         self.check_nothing_is_overdue();
     }
 
-    /// Whether nobody has waited too long for the log.
+    /// Whether no write has timed out.
     fn is_prompt(&self) -> bool {
         self.busy_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
@@ -423,7 +446,7 @@ impl World {
         let Some(write) = self.out.take() else { return };
         let first = self.log.len() as i64;
         if refusal.is_some() {
-            self.unsure.extend(GROUPS.map(str::to_owned));
+            self.uncertain.extend(GROUPS.map(str::to_owned));
             self.busy_since = None;
         }
         for (key, value) in write.records().filter(|_| refusal.is_none()) {
@@ -433,7 +456,7 @@ impl World {
             if let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
                 && self.is_prompt()
             {
-                self.unsure.retain(|id| group_id != **id);
+                self.uncertain.retain(|id| group_id != **id);
             }
         }
         self.ends.push(self.log.len());
@@ -454,7 +477,7 @@ impl World {
         self.call(|it, env| it.committed(offset, env));
     }
 
-    /// The log takes and replicates all that is on its way.
+    /// Appends and commits all pending writes.
     fn catch_up(&mut self) {
         while self.out.is_some() {
             self.written(None);
@@ -463,18 +486,18 @@ impl World {
     }
 
     fn resolve(&mut self, is_found: bool) {
-        let Some((group, expressions, image_offset, started)) = self.resolutions.pop_front() else {
+        let Some((group, regexes, image_offset, started)) = self.resolutions.pop_front() else {
             return;
         };
         if !is_found {
             return self.call(|it, env| it.resolved(&group, None, env));
         }
-        let found = expressions.iter().map(|text| (&**text, matching(text, &self.image)));
+        let found = regexes.iter().map(|string| (&**string, matching(string, &self.image)));
         let found: Vec<(&str, Vec<String>)> = found.collect();
         let names = found.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
         let names: Vec<Vec<&str>> = names.collect();
         let topics: Vec<_> =
-            found.iter().zip(&names).map(|((text, _), names)| (*text, &**names)).collect();
+            found.iter().zip(&names).map(|((string, _), names)| (*string, &**names)).collect();
         let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
         self.call(|it, env| it.resolved(&group, Some(&resolved), env));
     }
@@ -500,10 +523,10 @@ impl World {
         self.call(|it, env| it.image_changed(&changes, env));
     }
 
-    /// The log may have lost writes that were not replicated, and may have some that nobody knows of.
-    fn move_coordinator(&mut self, choice: u64) {
+    /// The log may have lost uncommitted writes, and may contain some that were never acknowledged.
+    fn fail_over(&mut self, choice: u64) {
         self.call_for_the_last_time();
-        watch::log(&self.log);
+        checker::log(&self.log);
         if choice % 2 == 0 && self.out.is_some() {
             let records = self.out.iter().flat_map(GroupWrite::records);
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
@@ -530,10 +553,10 @@ impl World {
         assert_eq!(offsets(&mut self.coordinator), offsets(&mut self.logged), "GN-3, GM-5: a load");
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
         compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its old log");
-        self.unsure.clear();
-        // A second lost answer is known to the former coordinator only.
-        for client in self.clients.iter_mut().filter(|client| client.says_all) {
-            client.is_outcast |= client.speaks == Speaks::Consumer;
+        self.uncertain.clear();
+        // A second lost response is known to the former coordinator only.
+        for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
+            client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
         }
         self.call(GroupCoordinator::loaded);
     }
@@ -546,17 +569,17 @@ impl World {
             random: &mut SeededRandom::new(0),
         };
         self.coordinator.close(env);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(effect) = self.coordinator.poll_effect() {
-            if let GroupEffect::Answer { request, answer } = effect {
-                answers.push((request.0, answer));
+            if let GroupEffect::Answer { request, answer: response } = effect {
+                responses.push((request.0, response));
             }
         }
-        for (request, answer) in answers {
-            let client = self.asked.remove(&request).expect("GM-11: it is answered once");
+        for (request, response) in responses {
+            let client = self.asked.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
-                self.hear(client, answer, &BTreeMap::new());
+                self.handle_response(client, response, &BTreeMap::new());
             }
         }
         assert!(self.asked.is_empty(), "GM-11: {:?} after the end", self.asked);
@@ -568,13 +591,19 @@ impl World {
         self.clients[number].is_retired = true;
     }
 
-    /// A client ends as its protocol says, and comes back with another.
-    pub(crate) fn change(&mut self, number: usize, speaks: Speaks) {
+    /// A client shuts down cleanly, and restarts with another protocol.
+    pub(crate) fn change(&mut self, number: usize, rebalance_protocol: RebalanceProtocol) {
         self.leave(number);
-        self.clients[number].speaks = speaks;
+        self.clients[number].rebalance_protocol = rebalance_protocol;
     }
 
-    /// The log takes and replicates all that is on its way, and the client goes one step.
+    /// Whether the client is a member of a consumer group, also by uncommitted records.
+    pub(crate) fn has_member(&mut self, number: usize) -> bool {
+        let members = self.coordinator.inspect().consumer_members(group_of(number));
+        members.iter().any(|it| *it.member_id == *self.clients[number].member_id)
+    }
+
+    /// Appends and commits all pending writes, and runs one step of the client.
     pub(crate) fn go_on(&mut self, number: usize) {
         self.act(number);
         self.catch_up();

@@ -1,11 +1,11 @@
-//! What clients and administrators ask, sense and nonsense.
+//! Valid and invalid requests of clients and administrators.
 
 use super::{
-    CLIENTS, Fault, JOIN_VERSIONS, Op, REBALANCE_MS, SESSION_MS, SPEAKS, World, group_of,
+    CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, REBALANCE_MS, SESSION_MS, World, group_of,
     instance_of,
 };
-use crate::mixed::client::{Phase, SUBSCRIPTIONS, Speaks, lead};
-use crate::mixed::seen::groups;
+use crate::mixed::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, lead};
+use crate::mixed::snapshot::groups;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, Producer};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupProtocol, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
@@ -23,29 +23,31 @@ impl World {
         RequestId(self.requests)
     }
 
-    pub(super) fn beat(&mut self, number: usize, epoch: i32, has_taken_up: bool) {
+    pub(super) fn beat(&mut self, number: usize, epoch: i32, has_started_consuming: bool) {
         let request = self.ask(number);
         let client = self.clients[number].clone();
         let joins = epoch == 0;
-        let says_all = joins || client.says_all;
+        let sends_full_heartbeat = joins || client.sends_full_heartbeat;
         let mut reads: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
-        // What it leaves out is free at once, so it names what it is about to take up too.
+        // Partitions that it omits are released immediately, so it also reports those that it is
+        // about to consume.
         for partition in client.holds().filter(|_| !joins) {
             reads.entry(partition.topic_id).or_default().push(partition.partition);
         }
         let reads: Vec<(TopicId, &[i32])> = reads.iter().map(|(id, it)| (*id, &**it)).collect();
-        let (topics, text) = SUBSCRIPTIONS[client.subscription];
+        let (topics, string) = SUBSCRIPTIONS[client.subscription];
         let heartbeat = ConsumerHeartbeat {
             group_id: group_of(number),
             member_id: &client.member_id,
             member_epoch: epoch,
             instance_id: instance_of(number),
             rack_id: None,
-            rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
-            topics: says_all.then_some(topics),
-            expression: says_all.then_some(TopicExpression { text, compiles: true }),
-            assignor: ["uniform", "range"].get(number).copied().filter(|_| says_all),
-            owned: (says_all || has_taken_up).then_some(&reads),
+            rebalance_timeout_ms: if sends_full_heartbeat { REBALANCE_MS } else { -1 },
+            topics: sends_full_heartbeat.then_some(topics),
+            expression: sends_full_heartbeat
+                .then_some(TopicExpression { text: string, compiles: true }),
+            assignor: ["uniform", "range"].get(number).copied().filter(|_| sends_full_heartbeat),
+            owned: (sends_full_heartbeat || has_started_consuming).then_some(&reads),
             client_id: "c",
             client_host: "/10.0.0.1",
             version: 1,
@@ -56,14 +58,14 @@ impl World {
     pub(super) fn join(&mut self, number: usize) {
         let request = self.ask(number);
         let client = &mut self.clients[number];
-        if client.speaks == Speaks::Eager {
+        if client.rebalance_protocol == RebalanceProtocol::Eager {
             client.reads.clear();
         }
-        client.said = client.topics(&self.image);
+        client.sent = client.topics(&self.image);
         let client = client.clone();
         let metadata = client.classic_subscription(&self.image);
         let mut protocols = [("sticky", &metadata), ("range", &metadata)];
-        if client.speaks == Speaks::Eager {
+        if client.rebalance_protocol == RebalanceProtocol::Eager {
             protocols.reverse();
         }
         let protocols = protocols.map(|(name, metadata)| GroupProtocol { name, metadata });
@@ -115,12 +117,13 @@ impl World {
         self.call(|it, env| it.sync(request, &sync, env));
     }
 
-    /// Transactions have a partition of their own, so that a staged offset is always the latest one.
-    pub(super) fn commit(&mut self, number: usize, is_staged: bool) {
+    /// Transactions have a partition of their own, so that a pending transactional offset is always
+    /// the latest one.
+    pub(super) fn commit(&mut self, number: usize, is_transactional: bool) {
         let client = self.clients[number].clone();
-        let request = self.ask_as_administrator();
+        let request = self.admin_request();
         let caller = Caller {
-            version: if is_staged { 5 } else { 9 },
+            version: if is_transactional { 5 } else { 9 },
             member_id: &client.member_id,
             instance_id: instance_of(number),
             epoch: client.epoch,
@@ -128,14 +131,14 @@ impl World {
         let offsets = &[OffsetToCommit {
             topic: "a",
             topic_id: TopicId::ZERO,
-            partition: is_staged.into(),
+            partition: is_transactional.into(),
             offset: request.0 as i64,
             leader_epoch: None,
             metadata: "",
         }];
         let commit =
             CommitOffsets { group_id: group_of(number), caller, retention_ms: None, offsets };
-        if is_staged {
+        if is_transactional {
             self.call(|it, env| {
                 it.stage_offsets(request, Producer { id: 1, epoch: 0 }, &commit, env)
             });
@@ -156,21 +159,21 @@ impl World {
             client.forget();
             self.lives += 1;
             client.member_id.clear();
-            if client.speaks == Speaks::Consumer {
+            if client.rebalance_protocol == RebalanceProtocol::Consumer {
                 client.member_id = format!("m{number}-{}", self.lives);
             }
         }
-        if client.speaks == Speaks::Consumer {
-            let has_taken_up = client.take_up();
+        if client.rebalance_protocol == RebalanceProtocol::Consumer {
+            let has_started_consuming = client.take_up();
             let epoch = client.epoch;
-            if has_taken_up && self.fault == Fault::ReadsOn {
+            if has_started_consuming && self.fault == Fault::ReadsOn {
                 return self.read_on(number, epoch);
             }
-            return self.beat(number, epoch, has_taken_up);
+            return self.beat(number, epoch, has_started_consuming);
         }
-        let has_news = client.leads.is_some_and(|offset| offset != self.image.offset())
-            || client.said != client.topics(&self.image);
-        if client.phase == Phase::Synced && has_news {
+        let metadata_changed = client.leads.is_some_and(|offset| offset != self.image.offset())
+            || client.sent != client.topics(&self.image);
+        if client.phase == Phase::Synced && metadata_changed {
             client.phase = Phase::Out;
         }
         match client.phase.clone() {
@@ -201,30 +204,30 @@ impl World {
         self.clients[number].reads.extend(all);
     }
 
-    pub(super) fn roll(&mut self, id: &str, speaks: u8, luck: u64) {
+    pub(super) fn roll(&mut self, id: &str, rebalance_protocol: u8, faults: u64) {
         let mut clients: Vec<usize> = (0..CLIENTS).filter(|&it| group_of(it) == id).collect();
-        if luck % 2 == 0 {
+        if faults % 2 == 0 {
             clients.reverse();
         }
         for (round, &number) in clients.iter().enumerate() {
-            self.change(number, SPEAKS[usize::from(speaks) % SPEAKS.len()]);
-            for (place, &client) in clients.iter().enumerate() {
+            self.change(number, PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()]);
+            for (index, &client) in clients.iter().enumerate() {
                 self.act(client);
-                match luck.rotate_right((round * 5 + place) as u32 * 3) % 16 {
+                match faults.rotate_right((round * 5 + index) as u32 * 3) % 16 {
                     0 | 1 => self.written(Some(ErrorCode::NotEnoughReplicas)),
                     2 | 3 => self.happen(Op::Lose(client as u8)),
-                    4 => self.move_coordinator(luck),
+                    4 => self.fail_over(faults),
                     5 => self.pass(3_000),
                     6 | 7 => {}
                     _ => self.catch_up(),
                 }
             }
-            self.settle(usize::from(luck % 3 > 0));
+            self.settle(usize::from(faults % 3 > 0));
         }
     }
 
-    /// A request of which no client waits for the answer.
-    pub(super) fn ask_as_administrator(&mut self) -> RequestId {
+    /// A request of which no client waits for the response.
+    pub(super) fn admin_request(&mut self) -> RequestId {
         self.requests += 1;
         self.asked.insert(self.requests, 0);
         RequestId(self.requests)
@@ -237,11 +240,13 @@ impl World {
         }
         let is_static = instance_of(number).is_some();
         self.clients[number].forget();
-        match client.speaks {
-            Speaks::Consumer => self.beat(number, if is_static { -2 } else { -1 }, false),
-            // Static members of the classic protocol go without a word.
-            Speaks::Eager | Speaks::Cooperative if is_static => {}
-            Speaks::Eager | Speaks::Cooperative => {
+        match client.rebalance_protocol {
+            RebalanceProtocol::Consumer => {
+                self.beat(number, if is_static { -2 } else { -1 }, false)
+            }
+            // Static members of the classic protocol send no `LeaveGroup`.
+            RebalanceProtocol::Eager | RebalanceProtocol::Cooperative if is_static => {}
+            RebalanceProtocol::Eager | RebalanceProtocol::Cooperative => {
                 let request = self.ask(number);
                 let members = [LeavingMember { member_id: &client.member_id, instance_id: None }];
                 let leave = LeaveGroup { group_id: group_of(number), members: &members };
@@ -252,10 +257,10 @@ impl World {
     }
 
     /// Requests with wrong numbers or of the wrong kind. They are refused, and nothing happens.
-    pub(super) fn nonsense(&mut self, number: usize, kind: u8) {
+    pub(super) fn invalid_request(&mut self, number: usize, kind: u8) {
         let before = groups(&mut self.coordinator, &self.image);
         let client = self.clients[number].clone();
-        let request = self.ask_as_administrator();
+        let request = self.admin_request();
         let group_id = group_of(number);
         let mut heartbeat = ConsumerHeartbeat {
             group_id,

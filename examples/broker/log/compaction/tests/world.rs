@@ -1,21 +1,21 @@
-//! A log, what is done to it, and what it has said that it stored.
+//! A log, what is done to it, and what it has acknowledged.
 
 use crate::args::Args;
-use crate::batch::Batch;
 use crate::broker::lock;
 use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
-use crate::log::{Aborted, Compaction, Isolation, Log, LogConfig, Rules, Wish};
+use crate::log::tests::leader::marker;
+use crate::log::{Compaction, Log, LogConfig, LogContext};
 use crate::records::Records;
-use crate::self_test::crash::Directory;
-use crate::settings::{Defaults, Given, Settings};
+use crate::settings::{ConfigOverrides, Defaults, Settings};
 use crate::storage::disk::injection;
-use kafka_coordination::producer::{
-    BatchHeader, Content, EndMarker, MarkerKind, Origin, ProducerConfig, TransactionVersion, Verify,
-};
-use kafka_coordination::{ErrorCode, Timestamp};
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::{Appended, IsolationLevel};
+use kafka_coordination::producer::{BatchHeader, Content, MarkerKind, encode_records};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, Timestamp, TransactionVersion};
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 /// Producers with an id write in sequence; of these the first ones write in transactions.
 pub(super) const TRANSACTIONAL: i64 = 2;
@@ -42,7 +42,7 @@ pub(super) enum Step {
         producer: i64,
         commits: bool,
     },
-    /// The last batch again, as after a lost answer.
+    /// The last batch again, as after a lost response.
     Retry {
         producer: i64,
     },
@@ -79,10 +79,10 @@ pub(super) enum Sent {
     Marker(i64, bool),
 }
 
-/// A log, and what it has said that it stored.
+/// A log, and what it has acknowledged.
 pub(super) struct World {
     pub(super) directory: Option<Directory>,
-    config: LogConfig,
+    config: LogContext,
     settings: Settings,
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
@@ -95,39 +95,39 @@ pub(super) struct World {
     end: i64,
     /// The epoch and the next sequence of each producer, and the last batch with its offset.
     sequences: BTreeMap<i64, (i16, i32)>,
-    last: BTreeMap<i64, (Batch, i64)>,
-    /// Records below were let go of, and need not come back.
+    last: BTreeMap<i64, (Vec<u8>, i64)>,
+    /// Records below were deleted by retention, and need not come back.
     gone_until: i64,
     /// Records below were deleted by a client, and must not.
     deleted_until: i64,
 }
 
-pub(super) fn config(deletes: bool) -> LogConfig {
+pub(super) fn config(deletes: bool) -> LogContext {
     let compaction = Compaction {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
         max_lag_ms: i64::MAX,
         delete_retention_ms: DELETE_RETENTION_MS,
     };
-    let rules = Rules {
+    let rules = LogConfig {
         retention_ms: deletes.then_some(RETENTION_MS),
         may_delete: deletes,
         segment_bytes: 400,
         compaction: Some(compaction),
-        ..Rules::default()
+        ..LogConfig::default()
     };
-    let producers = ProducerConfig::default().with_verification(Verify::Off);
-    LogConfig { rules, space: Arc::default(), producers }
+    LogContext { config: rules, ..LogContext::default() }
 }
 
 impl World {
-    pub(super) fn new(config: LogConfig, has_files: bool, compression: &str) -> Self {
+    pub(super) fn new(config: LogContext, has_files: bool, compression: &str) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("compaction-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let directory = has_files.then(|| Directory::new(&name).unwrap());
-        let given = Given::from([("compression.type".to_owned(), compression.to_owned())]);
+        let given =
+            ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
         let settings = Settings::new(&Defaults::of(&Args::default()), given).unwrap();
-        let log = Mutex::new(Log::new(&config));
+        let log = Mutex::new(Log::in_memory(&config));
         let mut world = Self {
             directory,
             config,
@@ -224,7 +224,7 @@ impl World {
     fn restart(&mut self) {
         let Some(directory) = &self.directory else { return };
         self.process += 1;
-        let open = || Log::open(&self.config, directory.path().to_owned(), self.time());
+        let open = || Log::open(&self.config, directory.path(), self.time());
         let mut opened = open();
         if injection::is_failing() || self.may_fail && opened.is_err() {
             injection::clear();
@@ -235,36 +235,32 @@ impl World {
         assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
     }
 
-    fn batch(&self, sent: &Sent) -> Batch {
-        match sent {
-            Sent::Records(producer, records) => {
-                let mut header = BatchHeader::new(self.time());
-                if *producer != NON_IDEMPOTENT {
-                    header.producer_id = *producer;
-                    (header.producer_epoch, header.base_sequence) = self.sequence(*producer);
-                    header.is_transactional = *producer < TRANSACTIONAL;
-                }
-                let records: Vec<_> = records
-                    .iter()
-                    .map(|(key, value)| ([*key], value.map(u16::to_be_bytes)))
-                    .collect();
-                let records = records
-                    .iter()
-                    .map(|(key, value)| (&key[..], value.as_ref().map(|value| &value[..])));
-                let batch = Batch::of_coordinator(header, records).unwrap();
-                self.settings.intake.admit(batch, self.time()).unwrap()
-            }
-            Sent::Marker(producer, commits) => {
-                let kind = if *commits { MarkerKind::Commit } else { MarkerKind::Abort };
-                let marker = EndMarker { kind, coordinator_epoch: 0, timestamp: self.time() };
-                let (epoch, _) = self.sequence(*producer);
-                let (epoch, version) = match *producer {
-                    EPOCH_EACH => (epoch + 1, TransactionVersion::V2),
-                    _ => (epoch, TransactionVersion::V0),
-                };
-                Batch::marker(*producer, epoch, marker, version).unwrap()
-            }
+    fn batch(&self, producer: i64, records: &[(u8, Value)]) -> Vec<u8> {
+        let mut header = BatchHeader::new(self.time());
+        if producer != NON_IDEMPOTENT {
+            header.producer_id = producer;
+            (header.producer_epoch, header.base_sequence) = self.sequence(producer);
+            header.is_transactional = producer < TRANSACTIONAL;
         }
+        let records: Vec<_> =
+            records.iter().map(|(key, value)| ([*key], value.map(u16::to_be_bytes))).collect();
+        let records =
+            records.iter().map(|(key, value)| (&key[..], value.as_ref().map(|value| &value[..])));
+        encode_records(header, records).unwrap()
+    }
+
+    fn produce(&self, batch: &[u8]) -> Result<Appended, ErrorCode> {
+        lock(&self.log).produce_with(&self.settings.validator, batch, self.time())
+    }
+
+    fn end_transaction(&self, producer: i64, commits: bool) -> Result<Appended, ErrorCode> {
+        let (epoch, _) = self.sequence(producer);
+        let (epoch, version) = match producer {
+            EPOCH_EACH => (epoch + 1, TransactionVersion::V2),
+            _ => (epoch, TransactionVersion::V0),
+        };
+        let marker = marker(ProducerKey::new(producer, epoch), commits, version);
+        lock(&self.log).end_transaction(&marker, self.time())
     }
 
     fn sequence(&self, producer: i64) -> (i16, i32) {
@@ -272,19 +268,22 @@ impl World {
     }
 
     pub(super) fn send(&mut self, sent: Sent) {
-        let batch = self.batch(&sent);
-        let origin = match sent {
-            Sent::Records(..) => Origin::Client,
-            Sent::Marker(..) => Origin::Coordinator,
+        let (appended, batch) = match &sent {
+            Sent::Records(producer, records) => {
+                let batch = self.batch(*producer, records);
+                (self.produce(&batch), batch)
+            }
+            Sent::Marker(producer, commits) => {
+                (self.end_transaction(*producer, *commits), Vec::new())
+            }
         };
-        let appended = lock(&self.log).append(batch.clone(), origin, None, self.time());
         match appended {
-            Ok(appended) => assert_eq!(appended.base_offset, self.end),
+            Ok(appended) => assert_eq!(appended.offsets.start, self.end),
             Err(_) if !self.crashes => return,
-            Err(refusal) if self.may_have_lost_sequence(&sent, refusal.code) => return,
+            Err(refusal) if self.may_have_lost_sequence(&sent, refusal) => return,
             Err(refusal) => {
                 assert!(injection::is_failing(), "{refusal:?}");
-                // Nobody was told whether it is stored, and both are right.
+                // The client has no response, so the batch may be stored or not.
                 injection::clear();
                 self.restart();
                 if lock(&self.log).end() == self.end {
@@ -304,7 +303,7 @@ impl World {
     }
 
     /// Takes note of what was stored.
-    fn note(&mut self, sent: Sent, batch: Batch) {
+    fn note(&mut self, sent: Sent, batch: Vec<u8>) {
         match sent {
             Sent::Records(producer, records) => {
                 self.last.insert(producer, (batch, self.end));
@@ -331,8 +330,8 @@ impl World {
         let Some((batch, offset)) = self.last.get(&producer).cloned() else { return };
         // Of producers without records nothing is known.
         if offset >= self.gone_until {
-            let retried = lock(&self.log).append(batch, Origin::Client, None, self.time()).unwrap();
-            assert_eq!((retried.base_offset, retried.is_duplicate), (offset, true));
+            let retried = self.produce(&batch).unwrap();
+            assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
         }
     }
 
@@ -340,11 +339,11 @@ impl World {
         let mut log = lock(&self.log);
         let before = log.start() + (log.end() - log.start()) * percent / 100;
         let start = log.start();
-        if let Ok(moved) = log.delete_records(before, self.time()) {
-            assert_eq!(moved, before);
+        if log.delete_records(before, self.time()).is_ok() {
+            assert_eq!(log.start(), before);
             self.deleted_until = before;
         } else {
-            assert!(self.has_failed() || !self.config.rules.may_delete);
+            assert!(self.has_failed() || !self.config.config.may_delete);
             assert_eq!(log.start(), start);
         }
     }
@@ -384,14 +383,12 @@ impl World {
 
 /// The committed records, as a consumer finds them: offset, key and value.
 pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
-    let wish = Wish {
-        offset: log.start(),
-        max_bytes: usize::MAX,
-        at_least_one: true,
-        isolation: Isolation::Committed,
-    };
-    let found = log.read(wish).unwrap();
-    let mut aborted: Vec<Aborted> = found.aborted.unwrap();
+    let found = log.state.fetch(log.start(), IsolationLevel::ReadCommitted, |offsets| {
+        let slice = log.read(offsets, usize::MAX, true);
+        (slice.pieces, slice.end)
+    });
+    let found = found.unwrap();
+    let mut aborted = found.aborted_transactions.unwrap();
     aborted.sort_by_key(|aborted| aborted.first_offset);
     let mut aborted = aborted.into_iter().peekable();
     let (mut in_aborted, mut records) = (HashSet::new(), Vec::new());

@@ -1,0 +1,42 @@
+//! The `broker` layer beside a host of the state machines, which is the baseline here.
+//!
+//! `cargo bench --bench broker`
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::std_instead_of_core,
+    reason = "a program that measures, and fails by panicking"
+)]
+
+#[path = "../support/ratio.rs"]
+mod ratio;
+#[path = "../../tests/support/steady.rs"]
+mod steady;
+
+use core::hint::black_box;
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use steady::{NOW, commit_on_layer, commit_on_machines, produce_on_layer, produce_on_machines};
+
+fn main() {
+    let mut criterion = ratio::criterion();
+    for records in [1, 100] {
+        let (machines, layer) = (produce_on_machines(records), produce_on_layer(records));
+        let name = format!("produce/a batch of {records}");
+        ratio::paired(&mut criterion, &name, observed(machines), observed(layer));
+    }
+    let machines = commit_on_machines(|write| {
+        black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());
+    });
+    ratio::paired(
+        &mut criterion,
+        "commit/one offset",
+        observed(machines),
+        observed(commit_on_layer()),
+    );
+    criterion.final_summary();
+}
+
+fn observed(mut step: impl FnMut() -> i64) -> impl FnMut() {
+    move || _ = black_box(step())
+}

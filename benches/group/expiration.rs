@@ -1,0 +1,47 @@
+//! An offset expiration pass that finds nothing to expire, over groups with the offsets of 20
+//! partitions each.
+//!
+//! Baseline: the first deadline of an ordered table, and that of the next pass.
+
+use criterion::Criterion;
+use kafka_coordination::RequestId;
+use kafka_coordination::group::offsets::{Caller, CommitOffsets};
+use kafka_coordination::metadata::ClusterImage;
+use std::collections::BTreeSet;
+use std::hint::black_box;
+
+use crate::classic::{Host, group_id};
+use crate::offsets::parts;
+use crate::ratio::{is_measuring, paired};
+
+const OFFSETS_A_GROUP: usize = 20;
+
+/// `offsets.retention.check.interval.ms`.
+const INTERVAL_MS: i64 = 600_000;
+
+pub(crate) fn bench(criterion: &mut Criterion) {
+    for offsets in [20_000, 400_000, 2_000_000, 20_000_000] {
+        let name = format!("sweep/{offsets}");
+        if !is_measuring(&name) && offsets > 20_000 {
+            continue;
+        }
+        let groups = offsets / OFFSETS_A_GROUP;
+        let (mut due, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
+        let offsets_of_a_group = parts(OFFSETS_A_GROUP as i32);
+        for group in 0..groups {
+            let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+            let (group_id, offsets) = (&*group_id(group), &*offsets_of_a_group);
+            let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
+            host.call(|groups, env| groups.commit_offsets(RequestId(1), &commit, env), |_| {});
+            due.insert((1, group));
+        }
+        let mut next = 0;
+        let baseline = || {
+            let is_due = |&(due, _): &(i64, usize)| due <= black_box(0);
+            assert!(!due.first().is_some_and(is_due), "nothing is due");
+            next = black_box(next + INTERVAL_MS);
+        };
+        paired(criterion, &name, baseline, || host.pass(INTERVAL_MS));
+        assert_eq!(host.time_left(), Some(INTERVAL_MS), "the expiration has run");
+    }
+}

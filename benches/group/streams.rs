@@ -1,0 +1,39 @@
+//! Heartbeats that change nothing, in a stable streams group of few members and of many.
+//!
+//! Baseline: that of a [consumer's heartbeat](crate::consumer).
+
+use criterion::Criterion;
+use std::hint::black_box;
+
+use crate::consumer::{Baseline, step};
+use crate::ratio::paired;
+use crate::streams_host::{GROUP, Host, idle};
+
+pub(crate) fn bench(criterion: &mut Criterion) {
+    for members in [10, 500] {
+        let (mut host, threads) = Host::stable(members);
+        let requests: Vec<_> =
+            threads.iter().map(|thread| idle(&thread.id, thread.epoch)).collect();
+        let epochs = threads.iter().map(|thread| (thread.id.clone(), thread.epoch));
+        let client = (requests[0].client_id, requests[0].client_host);
+        let mut baseline = Baseline::new([(GROUP.into(), epochs.collect())].into_iter(), client);
+        let (mut one, mut other) = (0, 0);
+        paired(
+            criterion,
+            &format!("streams/heartbeat/{members}"),
+            || {
+                let it = &requests[step(&mut one, members)];
+                baseline.heartbeat(
+                    it.group_id,
+                    it.member_id,
+                    it.member_epoch,
+                    (it.client_id, it.client_host),
+                );
+            },
+            || {
+                let response = black_box(host.heartbeat(&requests[step(&mut other, members)]));
+                assert!(response.is_ok_and(|response| response.tasks.is_none()));
+            },
+        );
+    }
+}

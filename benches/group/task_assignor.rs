@@ -1,0 +1,50 @@
+//! The sticky task assignor: two members in a process, four stateful tasks for each member in four
+//! subtopologies, and one standby replica.
+//!
+//! Baseline: the tasks of both roles are dealt out in turn, into a list for each member.
+
+use criterion::Criterion;
+use kafka_coordination::group::streams::assignor::{
+    StickyTaskAssignor, SubtopologySpec, TaskAssignor, TaskGroupSpec, TaskId, TaskMemberSpec,
+};
+use std::hint::black_box;
+
+use crate::ratio::paired;
+
+pub(crate) fn bench(criterion: &mut Criterion) {
+    for size in [10, 500] {
+        let subtopologies = ["0", "1", "2", "3"].map(|id| SubtopologySpec::new(id, size, true));
+        let ids = (0..size).map(|n| (format!("member-{n:05}"), format!("process-{:05}", n / 2)));
+        let ids: Vec<_> = ids.collect();
+        let new: Vec<_> =
+            ids.iter().map(|(id, process)| TaskMemberSpec::new(id, process)).collect();
+        let mut first = TaskGroupSpec::new(&subtopologies, &new);
+        first.standby_replicas = 1;
+
+        let target = StickyTaskAssignor.assign(&first).expect("there are members");
+        let mut remaining = new[..new.len() - 1].to_vec();
+        for (index, member) in remaining.iter_mut().enumerate() {
+            (member.active, member.standby) = (target.active(index), target.standby(index));
+        }
+        let mut one_left = first;
+        one_left.members = &remaining;
+
+        for (row, group) in [("first target", first), ("one left", one_left)] {
+            let baseline = || _ = black_box(deal_out(black_box(&group)));
+            let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
+            paired(criterion, &format!("sticky/{row}/{size}"), baseline, case);
+        }
+    }
+}
+
+fn deal_out(group: &TaskGroupSpec<'_>) -> Vec<[Vec<TaskId>; 2]> {
+    let mut targets = vec![[Vec::new(), Vec::new()]; group.members.len()];
+    let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
+        (0..spec.tasks as i32).map(move |partition| TaskId { subtopology, partition })
+    });
+    for (turn, task) in tasks.enumerate() {
+        targets[turn % group.members.len()][0].push(task);
+        targets[(turn + 2) % group.members.len()][1].push(task);
+    }
+    targets
+}

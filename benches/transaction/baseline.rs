@@ -1,0 +1,166 @@
+//! Transactions on a plain table: what has to be looked up, stored and written, and nothing around
+//! it.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+use kafka_coordination::TopicName;
+use std::hash::BuildHasher as _;
+use std::hint::black_box;
+
+/// The fields of a record, besides the partitions.
+#[derive(Clone, Copy, Default)]
+struct Values {
+    producer_id: i64,
+    epoch: i16,
+    timeout_ms: i32,
+    state: u8,
+    updated: i64,
+    started: i64,
+    previous_producer_id: i64,
+}
+
+#[derive(Clone, Default)]
+struct Entry {
+    id: Box<str>,
+    values: Values,
+    partitions: Vec<(TopicName, i32)>,
+}
+
+/// Entries by id, and the bytes of their records.
+#[derive(Default)]
+pub(crate) struct Baseline {
+    entries: Vec<Entry>,
+    index: HashTable<u32>,
+    hasher: FixedState,
+    out: Vec<u8>,
+    /// The pending transition: the request, the index of the entry, and its new values.
+    writes: Vec<(u64, usize, Values)>,
+    /// Completed requests, with producer id and epoch.
+    answers: Vec<(u64, i64, i16)>,
+    /// Markers in flight: the index of the entry, and the partition.
+    markers: Vec<(usize, TopicName, i32)>,
+}
+
+impl Baseline {
+    pub(crate) fn new(ids: &[String]) -> Self {
+        let mut baseline = Self::default();
+        for id in ids {
+            let index = baseline.find_or_insert(id);
+            baseline.entries[index].values.timeout_ms = 60_000;
+        }
+        baseline
+    }
+
+    fn find(&self, id: &str) -> usize {
+        let found = self
+            .index
+            .find(self.hasher.hash_one(id), |&index| *self.entries[index as usize].id == *id);
+        *found.expect("it was made") as usize
+    }
+
+    fn find_or_insert(&mut self, id: &str) -> usize {
+        let Self { entries, index, hasher, .. } = self;
+        let is_it = |&position: &u32| *entries[position as usize].id == *id;
+        let hash = |&position: &u32| hasher.hash_one(&*entries[position as usize].id);
+        let entry = index.entry(hasher.hash_one(id), is_it, hash);
+        let position = *entry.or_insert(entries.len() as u32).get() as usize;
+        if position == entries.len() {
+            entries.push(Entry { id: id.into(), ..Entry::default() });
+        }
+        position
+    }
+
+    /// Two partitions are added one after the other, the transaction is committed, both are marked,
+    /// and it is complete.
+    pub(crate) fn cycle(&mut self, id: &str, topic: &TopicName, now: i64) {
+        for partition in [0, 1] {
+            let index = self.find(id);
+            let entry = &mut self.entries[index];
+            if !entry.partitions.iter().any(|it| it.0 == *topic && it.1 == partition) {
+                entry.partitions.push((topic.clone(), partition));
+            }
+            let values = Values { state: 1, started: now, updated: now, ..entry.values };
+            self.write(1, index, values);
+            self.written();
+        }
+
+        let index = self.find(id);
+        let values = self.entries[index].values;
+        let epoch = (values.epoch + 1) & 0xfff;
+        self.write(2, index, Values { epoch, state: 2, updated: now, ..values });
+        self.written();
+        for (topic, partition) in &self.entries[index].partitions {
+            self.markers.push((index, topic.clone(), *partition));
+        }
+
+        while let Some((index, topic, partition)) = self.markers.pop() {
+            let entry = &mut self.entries[index];
+            let marked = entry.partitions.iter().position(|it| it.0 == topic && it.1 == partition);
+            entry.partitions.swap_remove(marked.expect("it was added"));
+            if entry.partitions.is_empty() {
+                let values = Values { state: 4, updated: now, ..entry.values };
+                self.write(0, index, values);
+                self.written();
+            }
+        }
+    }
+
+    /// Commits the last write and completes its request.
+    fn written(&mut self) {
+        let (request, index, values) = self.writes.pop().expect("it was written");
+        self.entries[index].values = values;
+        if request != 0 {
+            self.answers.push((request, values.producer_id, values.epoch));
+        }
+        black_box(self.answers.pop());
+    }
+
+    fn write(&mut self, request: u64, index: usize, values: Values) {
+        self.writes.push((request, index, values));
+        let Self { entries, out, .. } = self;
+        let entry = &entries[index];
+        out.clear();
+        out.extend_from_slice(&[0, 0]);
+        out.extend_from_slice(&(entry.id.len() as i16).to_be_bytes());
+        out.extend_from_slice(entry.id.as_bytes());
+        out.extend_from_slice(&[0, 1]);
+        out.extend_from_slice(&values.producer_id.to_be_bytes());
+        out.extend_from_slice(&values.epoch.to_be_bytes());
+        out.extend_from_slice(&values.timeout_ms.to_be_bytes());
+        out.push(values.state);
+        let topics = entry.partitions.chunk_by(|one, other| one.0 == other.0);
+        out.push(topics.clone().count() as u8 + 1);
+        for partitions in topics {
+            let name = &partitions[0].0;
+            out.push(name.len() as u8 + 1);
+            out.extend_from_slice(name.as_bytes());
+            out.push(partitions.len() as u8 + 1);
+            for (_, partition) in partitions {
+                out.extend_from_slice(&partition.to_be_bytes());
+            }
+            out.push(0);
+        }
+        out.extend_from_slice(&values.updated.to_be_bytes());
+        out.extend_from_slice(&values.started.to_be_bytes());
+        out.extend_from_slice(&[2, 0, 8]);
+        out.extend_from_slice(&values.previous_producer_id.to_be_bytes());
+        out.extend_from_slice(&[2, 2, 0, 2]);
+        black_box(&out);
+    }
+
+    /// Reads a record of an id without open partitions, with the fields at fixed positions.
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) {
+        let id = str::from_utf8(&key[4..]).expect("a string");
+        let index = self.find_or_insert(id);
+        let int64 = |at: usize| i64::from_be_bytes(*value[at..].first_chunk().expect("8 bytes"));
+        self.entries[index].values = Values {
+            producer_id: int64(2),
+            epoch: i16::from_be_bytes([value[10], value[11]]),
+            timeout_ms: i32::from_be_bytes(*value[12..].first_chunk().expect("4 bytes")),
+            state: value[16],
+            updated: int64(18),
+            started: int64(26),
+            previous_producer_id: int64(37),
+        };
+    }
+}

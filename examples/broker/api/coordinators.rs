@@ -1,0 +1,108 @@
+//! The APIs of groups and transactions, which the crate's dispatch turns into calls.
+
+use crate::broker::Broker;
+use crate::coordinator::{self, is_valid_regex};
+use crate::internal::GROUPS;
+use crate::pattern::{Alphabet, Pattern};
+use crate::server::Peer;
+use crate::storage::Priority;
+use crate::topics::Topics;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::CoordinatorType;
+use kafka_coordination::wire::dispatch::{Context, Exchange, IdMatcher};
+use kafka_coordination::wire::group::error_response;
+use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
+
+/// The most bytes of metadata that a member may join with. The log would refuse a larger group.
+const MAX_METADATA: usize = 1 << 20;
+
+/// The response to a request, or `None` if it is not for a coordinator.
+pub(super) async fn respond(
+    broker: &Broker,
+    peer: &Peer,
+    header: &RequestHeader,
+    request: RequestKind,
+) -> Option<ResponseKind> {
+    let topics = broker.topics();
+    if let Err(code) = check(&topics, &request) {
+        return error_response(&request, header.request_api_version, code);
+    }
+    let topics = if names_group(&request) { with_groups(broker, topics) } else { topics };
+    let priority = priority(broker, &topics, &request);
+    let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
+    // A member may wait for minutes, in which deleted topics have to be freed.
+    drop(topics);
+    coordinator::run(broker, &mut exchange, priority).await;
+    Some(exchange.into_response(&context(&broker.topics(), peer, header)))
+}
+
+/// The topics, after an attempt to create `__consumer_offsets` if they lack it: clients may skip
+/// `FindCoordinator` on a single node. A failure leaves no coordinator.
+pub(super) fn with_groups(broker: &Broker, topics: Topics) -> Topics {
+    if topics.by_name(GROUPS).is_some() {
+        return topics;
+    }
+    let _ = broker.ensure_topic(GROUPS);
+    broker.topics()
+}
+
+pub(super) fn context<'a>(
+    topics: &'a Topics,
+    peer: &Peer,
+    header: &'a RequestHeader,
+) -> Context<'a> {
+    let groups = topics.coordinator_partition_count(CoordinatorType::Group);
+    let transactions = topics.coordinator_partition_count(CoordinatorType::Transaction);
+    Context::new(header, peer.from.ip(), topics.image(), groups, transactions)
+        .with_topic_regexes(&is_valid_regex)
+        .with_id_patterns(&compile_id_pattern)
+}
+
+fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
+    let pattern = Pattern::new(pattern, Alphabet::Unicode)?;
+    Some(Box::new(move |id| pattern.matches(id)))
+}
+
+/// The refusals that are this broker's or its cluster's, and not a coordinator's.
+fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
+    match request {
+        RequestKind::JoinGroup(join)
+            if join.protocols.iter().map(|it| it.metadata.len()).sum::<usize>() > MAX_METADATA =>
+        {
+            Err(ErrorCode::UnknownServerError)
+        }
+        RequestKind::ConsumerGroupHeartbeat(_) | RequestKind::ConsumerGroupDescribe(_)
+            if topics.image().feature("group.version") < 1 =>
+        {
+            Err(ErrorCode::UnsupportedVersion)
+        }
+        _ => Ok(()),
+    }
+}
+
+const fn names_group(request: &RequestKind) -> bool {
+    !matches!(
+        request,
+        RequestKind::ListGroups(_)
+            | RequestKind::InitProducerId(_)
+            | RequestKind::AddPartitionsToTxn(_)
+            | RequestKind::EndTxn(_)
+            | RequestKind::WriteTxnMarkers(_)
+            | RequestKind::DescribeTransactions(_)
+            | RequestKind::ListTransactions(_)
+    )
+}
+
+/// Members can leave a full broker, and transactions can end on it.
+fn priority(broker: &Broker, topics: &Topics, request: &RequestKind) -> Priority {
+    let releases = match request {
+        // The deletion of a streams group writes the barrier of its description before its tombstones.
+        RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
+        RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
+        // A new producer aborts the open transaction of its predecessor.
+        RequestKind::InitProducerId(init) => { init.transactional_id.as_ref() }
+            .is_some_and(|id| broker.coordinators.has_open_transaction(topics, id)),
+        _ => false,
+    };
+    if releases { Priority::Release } else { Priority::Normal }
+}

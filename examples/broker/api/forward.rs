@@ -1,0 +1,30 @@
+//! Forwarding admin requests to the controller (KIP-590). Only those that alter configs are
+//! decoded, and no response is.
+
+use super::{RequestOutcome, close, codec, configs};
+use crate::peers::Controller;
+use crate::server::Peer;
+use crate::traffic::Frame;
+use bytes::Bytes;
+use kafka_coordination::wire::{Preamble, decode_request};
+use kafka_protocol::messages::ApiKey;
+
+pub(super) async fn handle(
+    controller: &Controller,
+    peer: &Peer,
+    preamble: Preamble,
+    request: &Bytes,
+) -> RequestOutcome {
+    let api_key = preamble.api_key;
+    if [ApiKey::AlterConfigs as i16, ApiKey::IncrementalAlterConfigs as i16].contains(&api_key)
+        && let Ok((_, decoded)) = decode_request(request.clone())
+        && let Some(response) = configs::alter::refusal(decoded)
+    {
+        return codec::encode(preamble, &response);
+    }
+    match controller.forward(request, peer.from.ip()).await {
+        Ok(response) => Frame::of([response]).map_or(RequestOutcome::Close, RequestOutcome::Reply),
+        // Clients retry after a lost connection, as they would after `REQUEST_TIMED_OUT`.
+        Err(error) => close(peer, format_args!("API key {api_key} was not forwarded: {error}")),
+    }
+}

@@ -1,0 +1,79 @@
+//! The creation of the changelog and repartition topics of streams groups, in the background.
+
+use super::topics;
+use crate::broker::{Broker, lock};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::broker::InternalTopics;
+use kafka_coordination::group::streams::StreamsHeartbeatResponse;
+use kafka_coordination::group_record::InternalTopic;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::protocol::StrBytes;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Semaphore;
+
+/// The most requests that wait for the controller. The next heartbeat is the retry of another.
+const MAX_REQUESTS: usize = 16;
+const TIMEOUT_MS: i32 = 30_000;
+
+#[derive(Debug)]
+pub(crate) struct InternalTopicCreator {
+    attempts: Mutex<InternalTopics>,
+    requests: Arc<Semaphore>,
+}
+
+impl InternalTopicCreator {
+    pub(crate) fn new() -> Self {
+        Self { attempts: Mutex::default(), requests: Arc::new(Semaphore::new(MAX_REQUESTS)) }
+    }
+
+    /// Starts to create the topics that a group misses, and adds earlier errors to the response.
+    pub(super) fn request(&self, broker: &Broker, heartbeat: &mut StreamsHeartbeatResponse) {
+        let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else { return };
+        let missing = lock(&self.attempts).to_create(heartbeat, broker.now());
+        if !missing.is_empty() {
+            broker.tasks.spawn(|broker| async move {
+                broker.internal_topics.create(&broker, missing).await;
+                drop(permit);
+            });
+        }
+    }
+
+    async fn create(&self, broker: &Broker, missing: Vec<InternalTopic>) {
+        let request = CreateTopicsRequest::default()
+            .with_topics(missing.into_iter().map(creatable).collect())
+            .with_timeout_ms(TIMEOUT_MS);
+        let response = match broker.controller() {
+            Some(controller) => controller.create_topics(&request).await,
+            None => Ok(topics::create(broker, &request)),
+        };
+        let failed =
+            |name: &str, message: &str| lock(&self.attempts).failed(name, message, broker.now());
+        match response {
+            Ok(response) => {
+                for topic in response.topics {
+                    let code = ErrorCode::from_code(topic.error_code);
+                    let code = code.unwrap_or(ErrorCode::UnknownServerError);
+                    if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+                        failed(
+                            &topic.name,
+                            topic.error_message.as_deref().unwrap_or_else(|| code.name()),
+                        );
+                    }
+                }
+            }
+            Err(code) => request.topics.iter().for_each(|topic| failed(&topic.name, code.name())),
+        }
+    }
+}
+
+fn creatable(topic: InternalTopic) -> CreatableTopic {
+    let configs = topic.configs.into_iter().map(|(name, value)| {
+        CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
+    });
+    CreatableTopic::default()
+        .with_name(StrBytes::from(topic.name).into())
+        .with_num_partitions(topic.partitions)
+        .with_replication_factor(topic.replication_factor)
+        .with_configs(configs.collect())
+}

@@ -1,0 +1,231 @@
+//! Applying an update of the metadata to logs, fetches and coordinators. Kafka:
+//! `BrokerMetadataPublisher`.
+//!
+//! The [source](crate::metadata) of the metadata applies one update at a time, in order. The crate
+//! turns it into [steps](MetadataStep). Logs are opened first, then the new topics are published,
+//! and then the steps are executed. In between, a new leader responds `NOT_LEADER_OR_FOLLOWER`.
+
+use crate::broker::{Broker, lock};
+use crate::log::Recovered;
+use crate::log_manager::Unopened;
+use crate::partition::Partition;
+use crate::settings::{Settings, given_in};
+use crate::topics::{Topic, Topics};
+use kafka_coordination::broker::{MetadataStep, ReplicaChange};
+use kafka_coordination::metadata::{
+    ClusterImage, ConfigResourceType, ImageUpdate, MetadataImage as _, TopicView,
+};
+use kafka_coordination::partition::RemovalReason;
+use kafka_coordination::{TopicId, TopicIdPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use tracing::{error, warn};
+
+/// The replicas that an update adds (`Some`) or removes, by topic and index.
+type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
+
+impl Broker {
+    /// Recovers the logs of the first image, and applies it. No file is changed unless all logs are
+    /// valid.
+    pub(crate) fn open(&self, update: &ImageUpdate) -> io::Result<()> {
+        let steps = self.replicas.update(|replication, now| replication.apply(update, now));
+        let high_watermarks = self.logs.high_watermarks()?;
+        let mut verified = Vec::new();
+        for (change, settings) in self.opened(update.image(), &steps) {
+            let log =
+                self.logs.verify(change.id, &change.topic, &settings.log, &high_watermarks)?;
+            verified.push((change.id, log));
+        }
+        let mut replicas = ReplicaChanges::new();
+        for (id, log) in verified {
+            let recovered = self.open_log(id, log, &mut replicas)?;
+            if self.store.is_some() {
+                self.stats.recovery.add(recovered);
+            }
+        }
+        self.execute(update, steps, replicas);
+        Ok(())
+    }
+
+    /// Applies an update that follows the first image.
+    pub(crate) fn apply(&self, update: &ImageUpdate) {
+        let steps = self.replicas.update(|replication, now| replication.apply(update, now));
+        let (before, mut replicas) = (self.topics(), ReplicaChanges::new());
+        for (ReplicaChange { id, topic, .. }, settings) in self.opened(update.image(), &steps) {
+            // A replica whose storage has failed is opened again from its files.
+            if let Some(failed) = before.partition_by_id(*id) {
+                failed.remove(RemovalReason::StorageFailure);
+            }
+            let log = self.logs.verify(*id, topic, &settings.log, &BTreeMap::new());
+            if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replicas)) {
+                error!(%topic, partition = id.partition, "the replica stays offline: {error}");
+                replicas.entry(id.topic_id).or_default().push((id.partition, None));
+            }
+        }
+        self.execute(update, steps, replicas);
+    }
+
+    /// Writes the checkpoint, fails the requests that wait, and forces all logs to the disk. Only
+    /// after `Ok` may the broker claim a clean shutdown.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        let checkpointed = self.logs.checkpoint(&self.replicas);
+        let topics = self.topics();
+        let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
+        let image = topics.image();
+        let mut own = image.topics().flat_map(|topic| {
+            let partitions = image.partitions(topic.id());
+            let own = partitions.filter(|(_, it)| it.replicas().contains(&self.node.id));
+            own.map(move |(index, _)| TopicIdPartition::new(topic.id(), index))
+        });
+        let has_failed_replica = !own.all(is_open);
+        self.replicas.update(|replication, _| replication.close());
+        let flushed =
+            topics.replicas().map(|partition| partition.close()).fold(Ok(()), Result::and);
+        if has_failed_replica {
+            return Err(io::Error::other("a replica is offline, and may have lost records"));
+        }
+        flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
+    }
+
+    /// The replicas that the steps open, each with the configs of its topic.
+    fn opened<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        steps: &'a [MetadataStep],
+    ) -> impl Iterator<Item = (&'a ReplicaChange, Arc<Settings>)> {
+        let mut by_topic = BTreeMap::new();
+        steps.iter().filter_map(move |step| {
+            let MetadataStep::Open(change) = step else { return None };
+            let settings = by_topic.entry(change.id.topic_id);
+            let settings = settings.or_insert_with(|| self.settings_of(image, &change.topic));
+            Some((change, Arc::clone(settings)))
+        })
+    }
+
+    fn open_log(
+        &self,
+        id: TopicIdPartition,
+        log: Unopened,
+        replicas: &mut ReplicaChanges,
+    ) -> io::Result<Recovered> {
+        let (log, recovered) = log.open(self.timestamp())?;
+        let partition = Partition::new(id, log, &self.replicas);
+        replicas.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
+        Ok(recovered)
+    }
+
+    fn execute(
+        &self,
+        update: &ImageUpdate,
+        steps: Vec<MetadataStep>,
+        mut replicas: ReplicaChanges,
+    ) {
+        let mut has_removals = false;
+        for step in &steps {
+            if let MetadataStep::Remove { id, .. } = step {
+                replicas.entry(id.topic_id).or_default().push((id.partition, None));
+                has_removals = true;
+            }
+        }
+        let before = self.topics();
+        let topics = self.next_topics(&before, update, replicas);
+        lock(&self.topic_memory).set(topics.memory.saturating_sub(self.limits.topics));
+        self.topics.set(&topics);
+        for step in steps {
+            match step {
+                MetadataStep::DeleteStrayLogs => self.set_stray_logs_aside(topics.image()),
+                MetadataStep::Remove { id, reason, .. } => {
+                    before.partition_by_id(id).inspect(|partition| partition.remove(reason));
+                    if let Some(Err(error)) = self.store.as_ref().map(|it| it.delete_log(id)) {
+                        warn!("the log of a removed replica stays until the next start: {error}");
+                    }
+                }
+                MetadataStep::Open(change) => {
+                    if let Some(partition) = topics.partition_by_id(change.id) {
+                        partition.open(change);
+                    }
+                }
+                MetadataStep::Update(change) => {
+                    if let Some(partition) = topics.partition_by_id(change.id) {
+                        partition.update(change);
+                    }
+                }
+                MetadataStep::Resign { kind, partition, leader_epoch } => {
+                    self.coordinators.resign(self, kind, partition, leader_epoch);
+                }
+                MetadataStep::Elect { kind, partition, leader_epoch } => {
+                    self.coordinators.elect(self, kind, partition, leader_epoch);
+                }
+                MetadataStep::TopicsChanged(changes) => {
+                    self.coordinators.topics_changed(self, update.image(), &changes);
+                }
+            }
+        }
+        self.coordinators.configs_changed(update);
+        for changed in update.partitions() {
+            self.replicas.sessions.metadata_changed(
+                changed.topic_id,
+                changed.topic,
+                changed.partition,
+            );
+        }
+        if has_removals {
+            // The checkpoint has names, and a new topic must not inherit a high watermark. After an
+            // error the scheduler tries again.
+            let _ = self.logs.checkpoint(&self.replicas);
+        }
+    }
+
+    /// The topics of the new image, with their configs and with these changes of their replicas.
+    fn next_topics(
+        &self,
+        before: &Topics,
+        update: &ImageUpdate,
+        mut replicas: ReplicaChanges,
+    ) -> Topics {
+        let (image, changes, mut topics) = (update.image(), update.topics(), before.clone());
+        topics.set_image(image);
+        for topic in changes.deleted() {
+            topics.remove(topic.id);
+        }
+        let touched = changes.created().iter().chain(changes.changed()).map(|topic| topic.id);
+        let mut ids: BTreeSet<_> = touched.chain(replicas.keys().copied()).collect();
+        for (kind, name) in update.configs() {
+            if kind == ConfigResourceType::TOPIC {
+                ids.extend(image.topic_by_name(name).map(TopicView::id));
+            } else if kind == ConfigResourceType::BROKER {
+                ids.extend(image.topics().map(TopicView::id));
+            }
+        }
+        for view in ids.into_iter().filter_map(|id| image.topic_by_id(id)) {
+            let (id, settings) = (view.id(), self.settings_of(image, view.name()));
+            let mut entries = topics.by_id(id).map(|it| it.replicas.clone()).unwrap_or_default();
+            for partition in entries.iter().flatten() {
+                partition.log().update_config(settings.log.clone());
+            }
+            entries.resize(usize::try_from(view.partition_count()).unwrap_or(0), None);
+            for (index, replica) in replicas.remove(&id).into_iter().flatten() {
+                if let Some(entry) = usize::try_from(index).ok().and_then(|it| entries.get_mut(it))
+                {
+                    *entry = replica;
+                }
+            }
+            topics.put(Topic { id, name: view.name().into(), settings, replicas: entries });
+        }
+        topics
+    }
+
+    fn settings_of(&self, image: &ClusterImage, topic: &str) -> Arc<Settings> {
+        let given = given_in(image, ConfigResourceType::TOPIC, topic);
+        Arc::new(Settings::restore(&self.defaults.at(image, self.node.id), given))
+    }
+
+    fn set_stray_logs_aside(&self, image: &ClusterImage) {
+        let is_stray = |id| self.replicas.inspect(|replication| replication.is_stray(image, id));
+        if let Some(Err(error)) = self.store.as_ref().map(|it| it.set_stray_logs_aside(is_stray)) {
+            // If the replica returns to this broker, its leader's epochs decide what stays.
+            warn!("logs of other brokers' replicas stay: {error}");
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The static configs of the coordinators.
+
+use crate::args::Args;
+use crate::settings::group::heartbeat_bounds;
+use kafka_coordination::group::{GroupConfig, GroupConfigError};
+use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
+use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
+
+/// The most transactional ids of one coordinator. Clients choose them.
+const MAX_IDS: usize = 100_000;
+
+/// How long a call that `--stall-plugin` has stopped blocks its group.
+const PLUGIN_TIMEOUT_MS: u32 = 600_000;
+
+/// The least memory that a coordinator may use, however many partitions share a limit.
+const MIN_SHARE: usize = 1 << 20;
+
+/// What each of so many coordinators gets of a limit on memory.
+pub(super) fn share(limit: usize, partitions: u32) -> usize {
+    (limit / partitions.max(1) as usize).max(MIN_SHARE)
+}
+
+pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
+    let heartbeat_ms = args.heartbeat_ms;
+    let config = args
+        .statics()
+        .groups(GroupConfig::default())
+        .with_initial_rebalance_delay_ms(args.rebalance_delay_ms)
+        .with_consumer_heartbeat_interval_ms(heartbeat_ms, heartbeat_bounds(heartbeat_ms));
+    config.validate().map(|()| config)
+}
+
+/// The plugin's calls end before their shard is unlocked, so a new shard need not wait for any.
+pub(super) fn topology(args: &Args) -> TopologyConfig {
+    let config = TopologyConfig::default()
+        .with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms: 0 }))
+        .with_call_timeout_ms(PLUGIN_TIMEOUT_MS);
+    let name = "offsets.retention.check.interval.ms";
+    args.statics().with(config, name, TopologyConfig::with_cleanup_interval_ms)
+}
+
+pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, TransactionConfigError> {
+    let config = args.statics().transactions(TransactionConfig::default()).with_ids_max(MAX_IDS);
+    config.validate().map(|()| config)
+}

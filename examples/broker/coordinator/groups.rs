@@ -1,0 +1,138 @@
+//! A group coordinator: the metadata that it sees, and the outputs that are not responses.
+
+use super::configs::share;
+use super::host::{Coordinator, Host, Hosted};
+use super::regexes;
+use crate::broker::Broker;
+use crate::random::HostRandom;
+use crate::settings::{given_in, group};
+use crate::storage::Priority;
+use kafka_coordination::RequestId;
+use kafka_coordination::broker::GroupShard;
+use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupStats};
+use kafka_coordination::metadata::{
+    ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges,
+};
+use kafka_coordination::topology::TopologyConfig;
+use kafka_coordination::wire::dispatch::Reply;
+use tracing::error;
+
+/// The groups of one partition of `__consumer_offsets`.
+#[derive(Debug)]
+pub(super) struct Groups {
+    shard: GroupShard,
+    /// The image after the last change that the shard has received.
+    image: ClusterImage,
+    random: HostRandom,
+}
+
+impl Groups {
+    /// Follows a change of the topics. The shard has to get each, in their order.
+    pub(super) fn set_image(
+        &mut self,
+        broker: &Broker,
+        image: &ClusterImage,
+        changes: &ImageChanges,
+    ) {
+        self.image = image.clone();
+        self.with_env(broker, |shard, env| shard.coordinator().image_changed(changes, env));
+    }
+
+    /// Applies the configs of the groups among these resources. Members get a new heartbeat
+    /// interval and session timeout with their next heartbeat.
+    ///
+    /// As in Kafka, these configs are cluster metadata: a group need not exist to have configs, and
+    /// they outlive its deletion.
+    pub(super) fn configure<'a>(
+        &mut self,
+        image: &ClusterImage,
+        resources: impl Iterator<Item = (ConfigResourceType, &'a str)>,
+    ) {
+        for (kind, group_id) in resources.filter(|it| it.0 == ConfigResourceType::GROUP) {
+            let (given, coordinator) = (given_in(image, kind, group_id), self.shard.coordinator());
+            coordinator.configure(group_id, group::for_coordinator(&given));
+            coordinator.configure_streams(group_id, group::for_streams(&given));
+        }
+    }
+
+    pub(super) fn stats(&mut self) -> GroupStats {
+        self.shard.coordinator().stats()
+    }
+}
+
+impl Coordinator for Groups {
+    type Shard = GroupShard;
+    type Config = (GroupConfig, TopologyConfig);
+    const TYPE: CoordinatorType = CoordinatorType::Group;
+
+    fn new(
+        broker: &Broker,
+        (config, topology): &Self::Config,
+        image: &ClusterImage,
+        partitions: u32,
+        epoch: i32,
+    ) -> Self {
+        let mut random = HostRandom::new();
+        let config = config.clone().with_hash_seed(random.draw());
+        let config = config.with_bytes_max(share(broker.limits.groups, partitions));
+        let topology = topology.clone().with_hash_seed(random.draw());
+        let shard = GroupShard::with_topology(config, topology, epoch);
+        let mut groups = Self { shard, image: image.clone(), random };
+        groups.configure(image, image.config_resources());
+        // The first image decides whether regular expressions are resolved again.
+        groups.set_image(broker, image, &ImageChanges::default());
+        groups
+    }
+
+    fn host(broker: &Broker) -> &Host<Self> {
+        &broker.coordinators.groups
+    }
+
+    fn shard(&mut self) -> &mut GroupShard {
+        &mut self.shard
+    }
+
+    fn with_env<T>(
+        &mut self,
+        broker: &Broker,
+        call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>) -> T,
+    ) -> T {
+        let Self { shard, image, random } = self;
+        call(shard, &mut GroupEnv { now: broker.now(), time: broker.timestamp(), image, random })
+    }
+
+    fn call_plugin(broker: &Broker, shard: &mut GroupShard, env: &mut GroupEnv<'_>) -> bool {
+        let call = shard.poll_plugin_call();
+        call.map(|call| broker.coordinators.plugin.call(call, shard, env)).is_some()
+    }
+
+    fn into_reply(output: GroupOutput) -> Result<(RequestId, Reply), GroupOutput> {
+        match output {
+            GroupOutput::Respond { request, response } => Ok((request, response.into())),
+            other => Err(other),
+        }
+    }
+
+    fn execute(
+        broker: &Broker,
+        hosted: &Hosted<Self>,
+        outputs: Vec<GroupOutput>,
+    ) -> Vec<GroupOutput> {
+        let mut next = Vec::new();
+        for output in outputs {
+            let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {
+                error!(?output, "the group coordinator's output is not executed");
+                continue;
+            };
+            let Some(image) = hosted.inspect(|groups| groups.image.clone()) else { break };
+            regexes::resolve(&group_id, &regexes, &image, broker.timestamp(), |resolved| {
+                next.extend(hosted.poll_after(broker, Priority::Normal, |groups| {
+                    groups.with_env(broker, |it, env| {
+                        it.coordinator().resolved(&group_id, resolved, env);
+                    });
+                }));
+            });
+        }
+        next
+    }
+}

@@ -1,0 +1,346 @@
+//! The life of a coordinator of either kind: election, load, calls, timers and resignation.
+//!
+//! A coordinator runs under a mutex, on the task that has something for it: a request, a metadata
+//! update, or its own task for deadlines and for the high watermark. Each of them then polls it. So
+//! a write that needs no follower is committed, and its response ready, when the call returns.
+//!
+//! The mutex is taken before the partition's, and never together with another coordinator's.
+
+use crate::broker::{Broker, lock};
+use crate::partition::Partition;
+use crate::storage::Priority;
+use kafka_coordination::broker::{LogError, Shard};
+use kafka_coordination::metadata::{ClusterImage, CoordinatorType};
+use kafka_coordination::wire::dispatch::{Reply, ShardCall};
+use kafka_coordination::{Coordinators, ErrorCode, Monotonic, RequestId};
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::sync::oneshot::{self, Receiver, Sender};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{debug, error};
+
+pub(super) type Env<'a, C> = <<C as Coordinator>::Shard as Shard>::Env<'a>;
+pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
+
+/// A shard, with what this broker keeps for its kind.
+pub(super) trait Coordinator: Debug + Send + Sized + 'static {
+    type Shard: Shard;
+    type Config: Debug;
+    const TYPE: CoordinatorType;
+
+    /// The coordinator of one of so many partitions, before it is loaded.
+    fn new(
+        broker: &Broker,
+        config: &Self::Config,
+        image: &ClusterImage,
+        partitions: u32,
+        epoch: i32,
+    ) -> Self;
+
+    fn host(broker: &Broker) -> &Host<Self>;
+
+    fn shard(&mut self) -> &mut Self::Shard;
+
+    /// Calls the shard, with the time and whatever else it needs.
+    fn with_env<T>(
+        &mut self,
+        broker: &Broker,
+        call: impl FnOnce(&mut Self::Shard, &mut Env<'_, Self>) -> T,
+    ) -> T;
+
+    /// Gets ready for a request or a timeout.
+    fn prepare(&mut self, _broker: &Broker) {}
+
+    /// Executes the shard's next plugin call, under the lock. Returns whether there was one.
+    fn call_plugin(_broker: &Broker, _shard: &mut Self::Shard, _env: &mut Env<'_, Self>) -> bool {
+        false
+    }
+
+    /// The reply that an output is, or else the output.
+    fn into_reply(output: Output<Self>) -> Result<(RequestId, Reply), Output<Self>>;
+
+    /// Executes the other outputs, without the lock. Returns those that
+    /// [reporting](Hosted::poll_after) their results has produced.
+    fn execute(
+        broker: &Broker,
+        hosted: &Hosted<Self>,
+        outputs: Vec<Output<Self>>,
+    ) -> Vec<Output<Self>>;
+}
+
+/// The coordinators of one kind.
+#[derive(Debug)]
+pub(super) struct Host<C: Coordinator> {
+    config: C::Config,
+    coordinators: Mutex<Coordinators<Arc<Hosted<C>>>>,
+}
+
+/// The coordinator of one partition in one leader epoch.
+#[derive(Debug)]
+pub(super) struct Hosted<C> {
+    pub(super) index: u32,
+    pub(super) epoch: i32,
+    partition: Arc<Partition>,
+    /// `None` once it has resigned.
+    state: Mutex<Option<State<C>>>,
+    /// Wakes its task: a deadline is earlier than the one it sleeps for, or it has resigned.
+    alarm: Notify,
+}
+
+#[derive(Debug)]
+struct State<C> {
+    coordinator: C,
+    is_replayed: bool,
+    last_request: RequestId,
+    waiting: HashMap<RequestId, Sender<Reply>>,
+    /// When its task wakes up.
+    wakes_at: Option<Monotonic>,
+}
+
+impl<C: Coordinator> Host<C> {
+    pub(super) const fn new(config: C::Config) -> Self {
+        // Calls name their partition, so the number of partitions is not needed here.
+        Self { config, coordinators: Mutex::new(Coordinators::new(0)) }
+    }
+
+    /// Replaces the coordinator of a partition by a new one, which loads in its own task.
+    pub(super) fn elect(&self, broker: &Broker, index: u32, epoch: i32) {
+        let topics = broker.topics();
+        let Ok(partition) = topics.partition(C::Shard::TOPIC, index.cast_signed()) else { return };
+        let count = topics.coordinator_partition_count(C::TYPE);
+        let is_empty = partition.with_log(|log| log.start_offset() == log.end_offset());
+        let state = State {
+            coordinator: C::new(broker, &self.config, topics.image(), count, epoch),
+            is_replayed: false,
+            last_request: RequestId(0),
+            waiting: HashMap::new(),
+            wakes_at: None,
+        };
+        let (partition, state) = (Arc::clone(partition), Mutex::new(Some(state)));
+        let hosted = Arc::new(Hosted { index, epoch, partition, state, alarm: Notify::new() });
+        let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&hosted));
+        if let Some(previous) = previous {
+            previous.close(broker);
+        }
+        if is_empty {
+            // The request that has created the topic can be served at once.
+            hosted.finish_load(broker);
+        }
+        broker.tasks.spawn(|broker| hosted.run(broker));
+    }
+
+    pub(super) fn resign(&self, broker: &Broker, index: u32, epoch: Option<i32>) {
+        let resigned = lock(&self.coordinators).resigned(index, epoch);
+        if let Some(hosted) = resigned {
+            hosted.close(broker);
+        }
+    }
+
+    /// Loads the coordinators on this thread, before their tasks run.
+    pub(super) fn load_all(&self, broker: &Broker) -> io::Result<()> {
+        self.all()
+            .iter()
+            .filter(|hosted| hosted.needs_load())
+            .try_for_each(|hosted| hosted.load(broker))
+    }
+
+    /// All of them, including those that are loading.
+    pub(super) fn all(&self) -> Vec<Arc<Hosted<C>>> {
+        lock(&self.coordinators).all().map(|hosted| Arc::clone(hosted)).collect()
+    }
+
+    pub(super) fn get(&self, index: u32) -> Result<Arc<Hosted<C>>, ErrorCode> {
+        lock(&self.coordinators).get(index).map(|it| Arc::clone(it)).map_err(|error| error.code())
+    }
+
+    pub(super) fn at(&self, index: u32, epoch: i32) -> Option<Arc<Hosted<C>>> {
+        lock(&self.coordinators).at(index, epoch).cloned()
+    }
+
+    /// Passes a call to the coordinator of its partition. Its writes have this priority.
+    pub(super) fn start(
+        &self,
+        broker: &Broker,
+        call: ShardCall<C::Shard>,
+        priority: Priority,
+    ) -> Result<Receiver<Reply>, ErrorCode> {
+        let hosted = self.get(call.partition())?;
+        let (sender, receiver) = oneshot::channel();
+        let outputs = hosted.poll_with(broker, priority, |state| {
+            let request = RequestId(state.last_request.0 + 1);
+            state.last_request = request;
+            state.coordinator.prepare(broker);
+            let reply = state.coordinator.with_env(broker, |shard, env| {
+                hosted.partition.with_log(|log| call.start(shard, log, request, env))
+            });
+            match reply {
+                Some(reply) => drop(sender.send(reply)),
+                None => drop(state.waiting.insert(request, sender)),
+            }
+        });
+        hosted.execute(broker, outputs);
+        Ok(receiver)
+    }
+}
+
+/// Waits for the reply to a call that has [started](Host::start).
+pub(super) async fn reply(receiver: Receiver<Reply>) -> Reply {
+    receiver.await.unwrap_or_else(|_resigned| ErrorCode::NotCoordinator.into())
+}
+
+impl<C: Coordinator> Hosted<C> {
+    /// The coordinator's task: loads it, and drives it until it resigns.
+    async fn run(self: Arc<Self>, broker: Arc<Broker>) {
+        if self.needs_load() {
+            let (hosted, owner) = (Arc::clone(&self), Arc::clone(&broker));
+            if let Err(error) = spawn_blocking(move || hosted.load(&owner))
+                .await
+                .unwrap_or_else(|it| Err(it.into()))
+            {
+                error!(topic = C::Shard::TOPIC, partition = self.index, "not loaded: {error}");
+            }
+        }
+        while let Some(delay) = self.next_delay(&broker) {
+            tokio::select! {
+                () = self.alarm.notified() => {}
+                () = self.partition.changed() => self.update(&broker, Priority::Release, |_| {}),
+                // One deadline a turn, so that requests are not kept waiting by many. Timeouts end
+                // sessions and transactions, also on a full broker.
+                () = wait(delay) => self.update(&broker, Priority::Release, |coordinator| {
+                    coordinator.prepare(&broker);
+                    coordinator.with_env(&broker, Shard::handle_timeout);
+                }),
+            }
+        }
+        // This task may have consumed a change that was meant for its successor.
+        if let Ok(successor) = C::host(&broker).get(self.index) {
+            successor.update(&broker, Priority::Release, |_| {});
+        }
+    }
+
+    /// The time until the next deadline, or `None` if it has resigned.
+    fn next_delay(&self, broker: &Broker) -> Option<Duration> {
+        let mut state = lock(&self.state);
+        let state = state.as_mut()?;
+        state.wakes_at = state.coordinator.shard().next_deadline();
+        let ms = state.wakes_at.map(|at| at.millis_since(broker.now()).max(0).unsigned_abs());
+        Some(ms.map_or(Duration::MAX, Duration::from_millis))
+    }
+
+    fn needs_load(&self) -> bool {
+        lock(&self.state).as_ref().is_some_and(|state| !state.is_replayed)
+    }
+
+    /// Replays the log to its end. The lock is released between batches, for metadata updates.
+    fn load(&self, broker: &Broker) -> io::Result<()> {
+        let started = Instant::now();
+        let end_offset = self.partition.log().state.end_offset();
+        let loaded = self.partition.load(|batch, decompress| {
+            let replayed = self.inspect(|it| it.shard().replay(batch, decompress));
+            replayed.unwrap_or(Err(LogError::NotLeader))
+        });
+        if lock(&self.state).is_none() {
+            return Ok(());
+        }
+        loaded?;
+        self.inspect(|it| it.shard().end_replay(end_offset));
+        let (topic, partition, elapsed) = (C::Shard::TOPIC, self.index, started.elapsed());
+        debug!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
+        self.finish_load(broker);
+        Ok(())
+    }
+
+    /// From now on the shard gets requests. It serves them once its log is committed.
+    fn finish_load(&self, broker: &Broker) {
+        let outputs = self.poll_with(broker, Priority::Release, |state| {
+            state.is_replayed = true;
+            lock(&C::host(broker).coordinators).loaded(self.index, self.epoch);
+        });
+        self.execute(broker, outputs);
+    }
+
+    /// Ends the coordinator. The requests that wait for it get `NOT_COORDINATOR`.
+    fn close(&self, broker: &Broker) {
+        drop(self.poll_after(broker, Priority::Release, |_| {}));
+        *lock(&self.state) = None;
+        self.alarm.notify_one();
+    }
+
+    /// Makes a call that has no outputs. `None` if the coordinator has resigned.
+    pub(super) fn inspect<T>(&self, call: impl FnOnce(&mut C) -> T) -> Option<T> {
+        lock(&self.state).as_mut().map(|state| call(&mut state.coordinator))
+    }
+
+    /// Makes a call, unless the coordinator has resigned, and executes all that follows from it.
+    pub(super) fn update(&self, broker: &Broker, priority: Priority, call: impl FnOnce(&mut C)) {
+        self.execute(broker, self.poll_after(broker, priority, call));
+    }
+
+    pub(super) fn execute(&self, broker: &Broker, mut outputs: Vec<Output<C>>) {
+        while !outputs.is_empty() {
+            outputs = C::execute(broker, self, outputs);
+        }
+    }
+
+    /// Makes a call, appends the writes, and sends the responses. Returns the other outputs.
+    #[must_use]
+    pub(super) fn poll_after(
+        &self,
+        broker: &Broker,
+        priority: Priority,
+        call: impl FnOnce(&mut C),
+    ) -> Vec<Output<C>> {
+        self.poll_with(broker, priority, |state| call(&mut state.coordinator))
+    }
+
+    fn poll_with(
+        &self,
+        broker: &Broker,
+        priority: Priority,
+        call: impl FnOnce(&mut State<C>),
+    ) -> Vec<Output<C>> {
+        let (mut state, mut outputs) = (lock(&self.state), Vec::new());
+        let Some(state) = state.as_mut() else { return outputs };
+        call(state);
+        if !state.is_replayed {
+            return outputs;
+        }
+        let State { coordinator, waiting, .. } = state;
+        coordinator.with_env(broker, |shard, env| {
+            loop {
+                while let Some(output) =
+                    self.partition.poll(priority, |log, store| shard.poll(log, env, store))
+                {
+                    match C::into_reply(output) {
+                        Ok((request, reply)) => {
+                            if let Some(sender) = waiting.remove(&request) {
+                                // A client that has gone misses its reply.
+                                let _ = sender.send(reply);
+                            }
+                        }
+                        Err(output) => outputs.push(output),
+                    }
+                }
+                if !C::call_plugin(broker, shard, env) {
+                    break;
+                }
+            }
+        });
+        let deadline = coordinator.shard().next_deadline();
+        if deadline.is_some_and(|deadline| state.wakes_at.is_none_or(|at| deadline < at)) {
+            state.wakes_at = deadline;
+            self.alarm.notify_one();
+        }
+        outputs
+    }
+}
+
+/// Sleeps, and only yields if there is no delay: the timer would take a millisecond.
+async fn wait(delay: Duration) {
+    if delay.is_zero() { tokio::task::yield_now().await } else { sleep(delay).await }
+}

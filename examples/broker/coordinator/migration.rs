@@ -1,0 +1,80 @@
+//! Imports the journal of version 0.1.0, which had no `__transaction_state`, into that topic.
+//!
+//! The transactions are served only when all of them are in the log and the journal is deleted. A
+//! broker that is killed earlier imports them again: the last record of an id counts.
+
+use crate::broker::Broker;
+use crate::internal::TRANSACTIONS;
+use crate::topics::Topics;
+use kafka_coordination::metadata::CoordinatorType;
+use kafka_coordination::transaction::{
+    EntryChange, PartitionChange, TransactionEntry, TransactionState, encode_transaction_key,
+    encode_transaction_value,
+};
+use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::io;
+
+/// Writes the transactions in the journal to the log, and deletes the journal.
+pub(super) fn import_transactions(broker: &Broker) -> io::Result<()> {
+    let Some(store) = &broker.store else { return Ok(()) };
+    let Some(records) = store.old_transactions()? else { return Ok(()) };
+    let (topics, now) = (broker.topics(), broker.timestamp());
+    let mut transactions = BTreeMap::new();
+    for record in &records {
+        let (id, entry) = read(record, &topics, now).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("no transaction: {record}"))
+        })?;
+        transactions.insert(id, entry);
+    }
+    if !transactions.is_empty() {
+        let refused = |error| io::Error::other(format!("{TRANSACTIONS}: {error}"));
+        broker.ensure_topic(TRANSACTIONS).map_err(refused)?;
+        let topics = broker.topics();
+        // A directory of that version has one partition for each internal topic.
+        let partition = topics.partition(TRANSACTIONS, 0).map_err(refused)?;
+        for (id, entry) in transactions {
+            let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            encode_transaction_key(id, &mut key);
+            encode_transaction_value(
+                &entry,
+                &change,
+                topics.image().transaction_version(),
+                &mut value,
+            );
+            partition.append_unchecked(&[(&key, &value)]).map_err(refused)?;
+        }
+        // The coordinator of the empty log has not seen these records.
+        let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();
+        broker.coordinators.elect(broker, CoordinatorType::Transaction, 0, epoch);
+    }
+    store.delete_old_transactions()
+}
+
+/// The transactional id of a record, and what is known of it.
+fn read<'r>(
+    record: &'r Value,
+    topics: &Topics,
+    now: Timestamp,
+) -> Option<(&'r str, TransactionEntry)> {
+    let number = |name: &str| record.get(name)?.as_i64();
+    let (producer, previous) = (record.get("producer")?, record.get("previous")?);
+    let timeout_ms = number("timeout_ms")?.try_into().ok()?;
+    let mut entry = TransactionEntry::new(producer.get(0)?.as_i64()?, timeout_ms, now);
+    entry.values.producer_epoch = producer.get(1)?.as_i64()?.try_into().ok()?;
+    entry.values.previous_producer_id = previous.get(0)?.as_i64()?;
+    entry.values.state = TransactionState::from_name(record.get("state")?.as_str()?)?;
+    entry.values.started = Timestamp::from_millis(number("started_ms")?);
+    for partition in record.get("partitions")?.as_array()? {
+        let topic: TopicId = partition.get(0)?.as_str()?.parse().ok()?;
+        let number = partition.get(1)?.as_i64()?.try_into().ok()?;
+        // A topic that was deleted needs no marker.
+        if let Some(topic) = topics.by_id(topic) {
+            entry.partitions.push(TopicPartition::new(topic.name.clone(), number));
+        }
+    }
+    entry.partitions.sort_unstable();
+    Some((record.get("transactional_id")?.as_str()?, entry))
+}

@@ -1,0 +1,259 @@
+//! The plugin that stores the topology descriptions of streams groups (KIP-1331): in memory, and on
+//! a single node with `--data-dir` in files too.
+//!
+//! A call runs under the lock of its shard, so none can take effect after the shard has resigned,
+//! and the plugin needs no fencing tokens.
+//!
+//! In a cluster each broker has its own plugin, which forgets the groups of a partition whose leader
+//! changes. The first `StreamsGroupDescribe` on the new leader then finds nothing, and makes the
+//! coordinator request the description again.
+
+use crate::broker::lock;
+use crate::storage::disk;
+use clap::ValueEnum;
+use kafka_coordination::broker::{GroupShard, PluginCall};
+use kafka_coordination::group::GroupEnv;
+use kafka_coordination::group::streams::TopologyDescription;
+use kafka_coordination::topology::{Ending, TopologyEpoch};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::{fs, io};
+use tracing::warn;
+
+/// The most bytes of one description with its group id, and of all of them.
+const MAX_BYTES: usize = 1 << 20;
+const MAX_TOTAL_BYTES: usize = 32 << 20;
+/// What is counted for each description beside its bytes.
+const OVERHEAD: usize = 256;
+
+/// Where `--stall-plugin` stops a call that stores or deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Stall {
+    Before,
+    After,
+}
+
+#[derive(Debug)]
+pub(crate) struct Plugin {
+    /// Has a file for each description, which is named by a number: group ids are too long.
+    directory: Option<PathBuf>,
+    stall: Option<Stall>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    groups: HashMap<String, Stored>,
+    bytes: usize,
+    next_file: u64,
+}
+
+#[derive(Debug)]
+struct Stored {
+    file: u64,
+    epoch: i32,
+    description: Vec<u8>,
+}
+
+impl Stored {
+    const fn size(&self, group_id: &str) -> usize {
+        OVERHEAD + group_id.len() + self.description.len()
+    }
+
+    /// The topology epoch, the group id behind its length, the description, and their CRC-32C.
+    fn encode(&self, group_id: &str) -> Vec<u8> {
+        let (epoch, length) = (self.epoch.to_be_bytes(), (group_id.len() as u64).to_be_bytes());
+        let mut bytes = [&epoch[..], &length, group_id.as_bytes(), &self.description].concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        bytes
+    }
+
+    fn decode(file: u64, bytes: &[u8]) -> Option<(String, Self)> {
+        let (bytes, checksum) = bytes.split_last_chunk()?;
+        let (epoch, rest) = bytes.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (id, description) =
+            rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
+        let stored =
+            Self { file, epoch: i32::from_be_bytes(*epoch), description: description.into() };
+        let is_intact = crc32c::crc32c(bytes) == u32::from_be_bytes(*checksum);
+        is_intact.then_some((str::from_utf8(id).ok()?.to_owned(), stored))
+    }
+}
+
+impl Plugin {
+    /// Reads the descriptions in the directory, if there is one. A damaged file is skipped: a member
+    /// pushes its description again.
+    pub(crate) fn open(directory: Option<PathBuf>, stall: Option<Stall>) -> io::Result<Self> {
+        let mut state = State::default();
+        if let Some(directory) = &directory {
+            for name in disk::names(directory)? {
+                let path = directory.join(&name);
+                if path.extension().is_some_and(|extension| extension == disk::NEW) {
+                    disk::remove(&path)?;
+                }
+                let Ok(file) = name.parse::<u64>() else { continue };
+                state.next_file = state.next_file.max(file.saturating_add(1));
+                let bytes = disk::read(&path)?.unwrap_or_default();
+                if let Some((group_id, stored)) = Stored::decode(file, &bytes) {
+                    state.groups.insert(group_id, stored);
+                } else {
+                    warn!("{} is damaged, and may be deleted", path.display());
+                }
+            }
+        }
+        state.bytes = state.groups.iter().map(|(id, stored)| stored.size(id)).sum();
+        Ok(Self { directory, stall, state: Mutex::new(state) })
+    }
+
+    /// Executes a call of the shard, and reports its end.
+    pub(super) fn call(&self, call: PluginCall, shard: &mut GroupShard, env: &mut GroupEnv<'_>) {
+        match call {
+            PluginCall::Set(call, description) => {
+                let set = || self.set(call.group_id(), call.epoch(), &description);
+                if let Some(ending) = self.unless_stalled(set) {
+                    shard.set_ended(&call, ending, env);
+                }
+            }
+            PluginCall::Delete(call) => {
+                if let Some(ending) = self.unless_stalled(|| self.delete(call.group_id())) {
+                    shard.delete_ended(&call, ending, env);
+                }
+            }
+            PluginCall::Get(call) => {
+                let description = self.get(call.group_id(), call.epoch());
+                shard.get_ended(call, Ok(description), env);
+            }
+        }
+    }
+
+    /// Forgets the descriptions of these groups, which another broker may change. Only for a plugin
+    /// without files.
+    pub(super) fn forget(&self, is_forgotten: impl Fn(&str) -> bool) {
+        let State { groups, bytes, .. } = &mut *lock(&self.state);
+        for (group_id, stored) in groups.extract_if(|group_id, _| is_forgotten(group_id)) {
+            *bytes -= stored.size(&group_id);
+        }
+    }
+
+    fn unless_stalled(&self, call: impl FnOnce() -> Ending) -> Option<Ending> {
+        let ending = (self.stall != Some(Stall::Before)).then(call);
+        if let Some(stall) = self.stall {
+            warn!(?stall, "plugin call stalled");
+            return None;
+        }
+        ending
+    }
+
+    fn set(
+        &self,
+        group_id: &str,
+        epoch: TopologyEpoch,
+        description: &TopologyDescription,
+    ) -> Ending {
+        let state = &mut *lock(&self.state);
+        let previous = state.groups.get(group_id);
+        let file = previous.map_or(state.next_file, |previous| previous.file);
+        let stored = Stored { file, epoch: epoch.get(), description: description.to_bytes() };
+        let others = state.bytes - previous.map_or(0, |previous| previous.size(group_id));
+        if stored.size(group_id) > MAX_BYTES {
+            return Ending::Refused(Some("The topology description is larger than 1 MiB.".into()));
+        }
+        if others + stored.size(group_id) > MAX_TOTAL_BYTES {
+            return Ending::Failed(Some(
+                "The broker has no room for topology descriptions.".into(),
+            ));
+        }
+        if let Some(directory) = &self.directory {
+            let written = disk::change(|| fs::create_dir_all(directory)).and_then(|()| {
+                disk::replace(&directory.join(file.to_string()), &stored.encode(group_id))
+            });
+            if let Err(error) = written {
+                warn!(group = group_id, "topology description not stored: {error}");
+                return Ending::Failed(Some("The topology description was not written.".into()));
+            }
+        }
+        state.next_file = state.next_file.max(file.saturating_add(1));
+        state.bytes = others + stored.size(group_id);
+        state.groups.insert(group_id.to_owned(), stored);
+        Ending::Done
+    }
+
+    fn delete(&self, group_id: &str) -> Ending {
+        let state = &mut *lock(&self.state);
+        let Some(stored) = state.groups.get(group_id) else { return Ending::Done };
+        if let Some(directory) = &self.directory
+            && let Err(error) = disk::remove(&directory.join(stored.file.to_string()))
+        {
+            warn!(group = group_id, "topology description not deleted: {error}");
+            return Ending::Failed(None);
+        }
+        state.bytes -= stored.size(group_id);
+        state.groups.remove(group_id);
+        Ending::Done
+    }
+
+    fn get(&self, group_id: &str, epoch: TopologyEpoch) -> Option<TopologyDescription> {
+        let state = lock(&self.state);
+        let stored = state.groups.get(group_id).filter(|stored| stored.epoch == epoch.get())?;
+        TopologyDescription::from_bytes(&stored.description)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::crash::Directory;
+
+    fn epoch(number: i32) -> TopologyEpoch {
+        TopologyEpoch::new(number).unwrap()
+    }
+
+    /// A description of about so many bytes.
+    fn description(bytes: usize) -> TopologyDescription {
+        let subtopologies = vec![("0".repeat(bytes), Vec::new())];
+        TopologyDescription { subtopologies, global_stores: Vec::new() }
+    }
+
+    #[test]
+    fn files_survive_a_restart_and_a_damaged_one_costs_only_its_group() {
+        let scratch = Directory::new("plugin").unwrap();
+        let directory = scratch.path().join("descriptions");
+        let open = || Plugin::open(Some(directory.clone()), None).unwrap();
+        let (plugin, long) = (open(), "../".repeat(5_000));
+        for (group_id, bytes) in [("damaged", 1), (&long, 2), (&long, 3), ("deleted", 4)] {
+            assert_eq!(plugin.set(group_id, epoch(1), &description(bytes)), Ending::Done);
+        }
+        assert_eq!(
+            [plugin.delete("deleted"), plugin.delete("deleted")],
+            [Ending::Done, Ending::Done]
+        );
+        let mut bytes = fs::read(directory.join("0")).unwrap();
+        bytes[20] ^= 1;
+        fs::write(directory.join("0"), bytes).unwrap();
+        fs::write(directory.join("7.new"), "torn").unwrap();
+
+        let plugin = open();
+        assert_eq!(plugin.set("later", epoch(1), &description(5)), Ending::Done);
+        let found = ["damaged", &long, "deleted", "later"].map(|it| open().get(it, epoch(1)));
+        assert_eq!(found, [None, Some(description(3)), None, Some(description(5))]);
+        assert_eq!(plugin.get("later", epoch(2)), None);
+        assert_eq!(disk::names(&directory).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn descriptions_are_limited_and_free_their_room() {
+        let plugin = Plugin::open(None, None).unwrap();
+        let set = |group: u32, bytes| plugin.set(&group.to_string(), epoch(0), &description(bytes));
+        assert!(matches!(set(0, MAX_BYTES), Ending::Refused(_)));
+        let large = MAX_BYTES - 2 * OVERHEAD;
+        assert!((0..32).all(|group| set(group, large) == Ending::Done));
+        assert!(matches!(set(32, large), Ending::Failed(_)));
+        assert_eq!(set(0, large), Ending::Done, "a description replaces its predecessor");
+        plugin.delete("0");
+        plugin.forget(|group_id| group_id == "1");
+        assert_eq!([set(32, large), set(33, large)], [Ending::Done, Ending::Done]);
+        assert_eq!(plugin.get("1", epoch(0)), None);
+    }
+}

@@ -1,0 +1,102 @@
+//! Resolves the regular expressions that members subscribe to. The coordinator decides when; the
+//! broker matches them against the topics, without holding the coordinator's lock.
+
+use crate::console::RateLimitedWarning;
+use crate::pattern::{Alphabet, Pattern, literal_prefix};
+use crate::server::block_if_large;
+use kafka_coordination::Timestamp;
+use kafka_coordination::group::ResolvedExpressions;
+use kafka_coordination::metadata::{ClusterImage, MetadataImage as _, TopicView};
+
+/// The most matches of a name against an expression in one resolution.
+const MAX_MATCHES: usize = 10_000_000;
+
+static UNRESOLVED: RateLimitedWarning = RateLimitedWarning::new();
+
+/// Whether a string is a valid regular expression.
+pub(crate) fn is_valid_regex(regex: &str) -> bool {
+    Pattern::new(regex, Alphabet::Ascii).is_some()
+}
+
+/// Reports the topics that each regular expression of a group matches, or `None` if that would take
+/// too long.
+pub(super) fn resolve(
+    group_id: &str,
+    regexes: &[Box<str>],
+    image: &ClusterImage,
+    started: Timestamp,
+    report: impl FnOnce(Option<&ResolvedExpressions<'_>>),
+) {
+    let names: Vec<&str> = image.topics().map(TopicView::name).collect();
+    let work = names.len().saturating_mul(regexes.len());
+    let matched = match block_if_large(work, || match_names(regexes, &names)) {
+        Ok(matched) => matched,
+        Err(matches) => {
+            UNRESOLVED.warn(format_args!(
+                "group {group_id:?}: its {} regular expressions are not resolved, so their \
+                 subscribers get no new topics: that takes {matches} matches, and the limit is \
+                 {MAX_MATCHES}; subscribe by name, or start the expressions with a literal prefix",
+                regexes.len()
+            ));
+            return report(None);
+        }
+    };
+    let topics = regexes.iter().zip(&matched).map(|(regex, names)| (&**regex, &**names));
+    let topics: Vec<(&str, &[&str])> = topics.collect();
+    report(Some(&ResolvedExpressions { image_offset: image.offset(), started, topics: &topics }));
+}
+
+/// The names that each expression matches. `names` is sorted, so that an expression is tried only
+/// on those with its literal prefix. The error is the number of matches that this would take.
+fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'a str>>, usize> {
+    let with_prefix = |prefix: &[u8]| {
+        let (_, rest) = names.split_at(names.partition_point(|name| name.as_bytes() < prefix));
+        rest.split_at(rest.partition_point(|name| name.as_bytes().starts_with(prefix))).0
+    };
+    let candidates: Vec<_> =
+        regexes.iter().map(|regex| with_prefix(&literal_prefix(regex))).collect();
+    let total = candidates.iter().map(|names| names.len()).sum();
+    if total > MAX_MATCHES {
+        return Err(total);
+    }
+    let matched = regexes.iter().zip(candidates).map(|(regex, names)| {
+        let Some(pattern) = Pattern::new(regex, Alphabet::Ascii) else { return Vec::new() };
+        names.iter().copied().filter(|name| pattern.matches(name)).collect()
+    });
+    Ok(matched.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::match_names;
+
+    fn numbered(count: usize, text: fn(usize) -> String) -> Vec<Box<str>> {
+        (0..count).map(|number| text(number).into()).collect()
+    }
+
+    #[test]
+    fn an_expression_is_tried_on_every_name_that_it_could_match() {
+        let names = ["a", "ab", "abc", "b", "bab"];
+        for (text, expected) in [
+            ("ab.*", &["ab", "abc"][..]),
+            ("^ab?", &["a", "ab"]),
+            ("a|b", &["a", "b"]),
+            ("(?i)AB", &["ab"]),
+            (".*ab", &["ab", "bab"]),
+            ("c.*", &[]),
+            ("a(", &[]),
+        ] {
+            assert_eq!(match_names(&[text.into()], &names).unwrap(), [expected], "{text}");
+        }
+    }
+
+    #[test]
+    fn only_expressions_without_a_prefix_reach_the_limit() {
+        let names = numbered(10_000, |number| format!("topic-{number:05}"));
+        let names: Vec<&str> = names.iter().map(|name| &**name).collect();
+        let one_each = match_names(&numbered(1_100, |number| format!("topic-{number:05}")), &names);
+        assert!(one_each.unwrap().iter().eq(names[..1_100].chunks(1)));
+        let unanchored = match_names(&numbered(1_100, |number| format!(".*{number}")), &names);
+        assert_eq!(unanchored, Err(11_000_000));
+    }
+}

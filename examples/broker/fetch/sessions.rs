@@ -1,0 +1,61 @@
+//! The fetch session cache, and the fetches that wait for a change.
+
+use super::waiting::Waiting;
+use crate::broker::lock;
+use crate::random::HostRandom;
+use kafka_coordination::broker::PartitionChange;
+use kafka_coordination::fetch::{
+    CacheConfig, CacheStats, Change, ChangeTracking, ConfigError, FetchCache,
+};
+use kafka_coordination::{TopicId, TopicName};
+use std::hash::RandomState;
+use std::sync::Mutex;
+
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    /// Locked for single calls, never while the broker reads or waits.
+    pub(super) cache: Mutex<FetchCache>,
+    /// Draws session ids. Locked only while the cache is.
+    pub(super) random: Mutex<HostRandom>,
+    pub(super) waiting: Waiting,
+    /// Tells the programs apart that create sessions.
+    pub(super) principals: RandomState,
+}
+
+impl Sessions {
+    pub(crate) fn new(max_sessions: u32, max_bytes: usize) -> Result<Self, ConfigError> {
+        let mut random = HostRandom::new();
+        // One lock guards the cache, so one shard is enough. One program gets at most half of the
+        // sessions, in case it leaves them behind.
+        let config = CacheConfig::default()
+            .with_shards(1)?
+            .with_slots(max_sessions)?
+            .with_cached_bytes_max(max_bytes as u64)
+            .with_principal_sessions_max((max_sessions / 2).max(2))
+            .with_hash_seed(random.draw())
+            .with_change_tracking(ChangeTracking::On);
+        Ok(Self {
+            cache: Mutex::new(FetchCache::new(config)),
+            random: Mutex::new(random),
+            waiting: Waiting::default(),
+            principals: RandomState::new(),
+        })
+    }
+
+    pub(crate) fn stats(&self) -> CacheStats {
+        lock(&self.cache).stats()
+    }
+
+    /// Has current and later fetches read a partition that has changed.
+    pub(crate) fn partition_changed(&self, change: &PartitionChange) {
+        self.waiting.wake_partition(&change.topic, change.id.partition);
+        change.mark(&mut lock(&self.cache), |marked| self.waiting.wake_session(marked));
+    }
+
+    /// The same for a partition that was created, moved or deleted, once the topics show that.
+    pub(crate) fn metadata_changed(&self, id: TopicId, topic: &TopicName, partition: i32) {
+        self.waiting.wake_partition(topic, partition);
+        let wake = |marked| self.waiting.wake_session(marked);
+        lock(&self.cache).mark(id, topic, partition, Change::Metadata, wake);
+    }
+}

@@ -1,0 +1,57 @@
+//! The configs of a log: those of its topic, and the broker's limits.
+
+use super::Space;
+use kafka_coordination::producer::ProducerConfig;
+use std::sync::Arc;
+
+/// What a topic's configs mean for its logs. Kafka: `LogConfig`.
+#[derive(Clone, Debug)]
+pub(crate) struct LogConfig {
+    /// `retention.bytes`, if there is a limit.
+    pub(crate) retention_bytes: Option<usize>,
+    /// `retention.ms`, if there is a limit.
+    pub(crate) retention_ms: Option<i64>,
+    /// Whether `cleanup.policy` allows `DeleteRecords`.
+    pub(crate) may_delete: bool,
+    /// `segment.bytes`.
+    pub(crate) segment_bytes: u64,
+    /// `segment.ms`.
+    pub(crate) segment_ms: i64,
+    /// `Some` if `cleanup.policy` has `compact`.
+    pub(crate) compaction: Option<Compaction>,
+}
+
+/// The configs of a compacted log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Compaction {
+    /// `min.cleanable.dirty.ratio`.
+    pub(crate) min_dirty_ratio: f64,
+    /// `min.compaction.lag.ms`.
+    pub(crate) min_lag_ms: i64,
+    /// `max.compaction.lag.ms`.
+    pub(crate) max_lag_ms: i64,
+    /// `delete.retention.ms`.
+    pub(crate) delete_retention_ms: i64,
+}
+
+/// Everything with which a log is opened.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogContext {
+    pub(crate) config: LogConfig,
+    pub(crate) space: Arc<Space>,
+    pub(crate) producers: ProducerConfig,
+}
+
+impl Default for LogConfig {
+    /// Everything is kept.
+    fn default() -> Self {
+        Self {
+            retention_bytes: None,
+            retention_ms: None,
+            may_delete: true,
+            segment_bytes: 1 << 20,
+            segment_ms: i64::MAX,
+            compaction: None,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The leader epochs of the stored batches, and their file `leader-epoch-checkpoint`.
+//!
+//! The batches alone do not give the epochs, since compaction may remove the first ones of an
+//! epoch. A single node has one epoch, and no such file.
+
+use super::files::Files;
+use super::{LocalLog, Log};
+use crate::storage::Priority;
+use crate::storage::disk::{self, BLOCK};
+use kafka_coordination::LeaderEpochs;
+use kafka_coordination::partition::checkpoint::{
+    LEADER_EPOCH_FILE, decode_leader_epochs, encode_leader_epochs,
+};
+use kafka_coordination::producer::BatchHeader;
+use std::io;
+use tracing::warn;
+
+#[derive(Debug, Default)]
+pub(super) struct EpochCheckpoint {
+    epochs: LeaderEpochs,
+    /// Whether the file has exactly these. No batch is appended before it has.
+    is_stored: bool,
+}
+
+impl EpochCheckpoint {
+    /// The epochs in the file. Without a valid one they are [recovered](Self::recover) from the
+    /// batches.
+    pub(super) fn read(files: &Files) -> io::Result<Self> {
+        let path = files.named(LEADER_EPOCH_FILE);
+        let text = disk::read(&path)?.unwrap_or_default();
+        let epochs =
+            decode_leader_epochs(&String::from_utf8_lossy(&text)).unwrap_or_else(|error| {
+                warn!("{}: {error}. It is rebuilt from the log", path.display());
+                LeaderEpochs::new()
+            });
+        Ok(Self { epochs, is_stored: false })
+    }
+
+    /// Adds the epoch of a batch that is read back, if the file lacks it.
+    pub(super) fn recover(&mut self, header: &BatchHeader) {
+        if self.epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
+            let _negative = self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+        }
+    }
+
+    /// Removes the epochs that are outside a log with these offsets.
+    pub(super) fn trim(&mut self, start_offset: i64, end_offset: i64) {
+        self.is_stored &= !self.epochs.truncate_from_end(end_offset);
+        self.epochs.truncate_from_start(start_offset);
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl LocalLog {
+    /// Stores the epoch of a batch, before the batch.
+    pub(super) fn store_epoch(
+        &mut self,
+        header: &BatchHeader,
+        priority: Priority,
+    ) -> io::Result<()> {
+        let EpochCheckpoint { epochs, is_stored } = &mut self.epochs;
+        let assigned = epochs.assign(header.partition_leader_epoch, header.base_offset);
+        *is_stored &= assigned != Ok(true);
+        self.write_epochs(priority)
+    }
+
+    /// Brings the file up to date.
+    pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
+        let is_due = self.space.is_replicated && !self.epochs.is_stored;
+        if let Some(files) = self.files.as_ref().filter(|_| is_due) {
+            let (path, text) =
+                (files.named(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
+            files.reserve.write(priority, BLOCK, || disk::replace(&path, text.as_bytes()))?;
+            self.epochs.is_stored = true;
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// The leader epochs of the stored batches.
+    pub(crate) fn leader_epochs(&self) -> &LeaderEpochs {
+        &self.local.epochs.epochs
+    }
+}

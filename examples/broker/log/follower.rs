@@ -1,0 +1,175 @@
+//! The storage through which the crate appends to a follower's log, truncates it, and rebuilds its
+//! producers.
+
+use super::files::{INDEX, LOG};
+use super::recovery::set_aside;
+use super::space::storage_error;
+use super::{LocalLog, Log, Recovered, replacement};
+use crate::storage::{Priority, disk};
+use bytes::Bytes;
+use kafka_coordination::broker::{
+    AbortedTransaction, Checkpoint, FollowerUpdate, LogStorage, PartitionLog, UpdatedLog,
+};
+use kafka_coordination::partition::LogOperation;
+use kafka_coordination::producer::{RecordBatch, Snapshot};
+use kafka_coordination::{ErrorCode, Timestamp};
+use std::io;
+
+/// A [`LocalLog`] for one call of the crate.
+pub(super) struct Storage<'a> {
+    local: &'a mut LocalLog,
+    /// At startup the transaction index, from which a checkpoint takes its part.
+    aborted: Vec<AbortedTransaction>,
+    now: Timestamp,
+    /// The snapshot that was returned last.
+    loaded: Option<i64>,
+    batches_replayed: usize,
+}
+
+impl Log {
+    /// Executes the decision to append fetched batches, or to truncate.
+    pub(crate) fn update(&mut self, update: FollowerUpdate<'_>, now: Timestamp) -> UpdatedLog {
+        self.limit_producers();
+        let Self { state, local } = self;
+        let is_truncation = matches!(update.operation(), LogOperation::Truncate { .. });
+        let updated = state.update(update, &mut Storage::new(local, Vec::new(), now), now);
+        if is_truncation {
+            local.rewrite_active_index(state);
+        }
+        local.index_last_batch(state);
+        self.account();
+        updated
+    }
+}
+
+impl<'a> Storage<'a> {
+    pub(super) const fn new(
+        local: &'a mut LocalLog,
+        aborted: Vec<AbortedTransaction>,
+        now: Timestamp,
+    ) -> Self {
+        Self { local, aborted, now, loaded: None, batches_replayed: 0 }
+    }
+
+    /// What the crate has read.
+    pub(super) fn recovered(&self) -> Recovered {
+        let snapshots_loaded = usize::from(self.loaded.is_some());
+        Recovered { batches_replayed: self.batches_replayed, snapshots_loaded, bytes_cut: 0 }
+    }
+}
+
+impl LogStorage for Storage<'_> {
+    fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
+        // A copy, so that the rest of the response does not stay in memory with the log.
+        let bytes = Bytes::copy_from_slice(batch.bytes());
+        self.local.append(bytes, batch.header(), log, Priority::Normal, self.now)
+    }
+
+    fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
+        self.local.truncate(end_offset, self.now).map_err(|error| storage_error(&error))
+    }
+
+    fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode> {
+        self.local.truncate_fully(start_offset, self.now).map_err(|error| storage_error(&error))
+    }
+
+    fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
+        let files = self.local.files.clone()?;
+        // The crate asks again only if it could not load the last one.
+        if let Some(offset) = self.loaded.take() {
+            self.local.snapshots.remove(&offset);
+            let _ = set_aside(&files.snapshot(offset), "its producers are inconsistent");
+        }
+        loop {
+            let offset = self.local.snapshot_to_load(at_most)?;
+            // A compaction may have deleted it just now.
+            let bytes = disk::read(&files.snapshot(offset)).ok().flatten().unwrap_or_default();
+            if let Ok(snapshot) = Snapshot::parse(&bytes) {
+                self.loaded = Some(offset);
+                let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
+                return Some(Checkpoint { offset, producers, aborted_transactions: aborted });
+            }
+            self.local.snapshots.remove(&offset);
+        }
+    }
+
+    fn read_from(
+        &mut self,
+        offset: i64,
+        each: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> Result<(), ErrorCode> {
+        let batches = &self.local.batches;
+        for bytes in (batches.first_from(offset)..).map_while(|index| batches.get(index)) {
+            each(&RecordBatch::read(&bytes).map_err(|error| error.code())?);
+            self.batches_replayed += 1;
+        }
+        Ok(())
+    }
+}
+
+impl LocalLog {
+    /// Removes the batches that have a record at or above an offset. Files go from the end, so a
+    /// crash leaves a valid log that is only longer.
+    fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
+        let Some(segment) = self.segments.of(end_offset) else {
+            return self.truncate_fully(end_offset, now);
+        };
+        let end = self.batches.end_below(end_offset).max(segment);
+        if end < self.start() {
+            return self.truncate_fully(end_offset, now);
+        }
+        self.begin_truncation(end)?;
+        while let Some(last) = self.segments.last().filter(|last| *last > segment) {
+            self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
+            self.batches.truncate(last);
+            self.segments.remove_last();
+        }
+        let removed = self.batches.size_within(end..i64::MAX) as u64;
+        let len = self.segments.last_bytes().saturating_sub(removed);
+        if let Some(files) = &self.files {
+            disk::remove(&files.path(segment, INDEX))?;
+            disk::truncate(&files.path(segment, LOG), len)?;
+        }
+        self.batches.truncate(end);
+        self.segments.set_last_bytes(len);
+        (self.compacted_until, self.is_truncating) = (self.compacted_until.min(segment), false);
+        self.epochs.trim(self.start(), end);
+        // Otherwise it is written before the next batch.
+        let _ = self.write_epochs(Priority::Release);
+        Ok(())
+    }
+
+    /// Removes all batches. The log then starts at this offset.
+    pub(super) fn truncate_fully(&mut self, start_offset: i64, now: Timestamp) -> io::Result<()> {
+        self.begin_truncation(-1)?;
+        while let Some(last) = self.segments.last() {
+            self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
+            self.segments.remove_last();
+        }
+        self.batches.reset(start_offset);
+        (self.compacted_until, self.stored_start) = (start_offset, start_offset);
+        self.epochs.clear();
+        if let Some(files) = &self.files {
+            files.create(start_offset, Priority::Release)?;
+            files.write_start(start_offset)?;
+        }
+        self.begin_segment(start_offset, now);
+        self.is_truncating = false;
+        // Otherwise it is written before the next batch.
+        let _ = self.write_epochs(Priority::Release);
+        Ok(())
+    }
+
+    /// Deletes the snapshots above the new end, and settles what a compaction has left.
+    fn begin_truncation(&mut self, end: i64) -> io::Result<()> {
+        if self.is_closed || self.compacting_until.is_some_and(|until| end < until) {
+            return Err(io::Error::other("a log cannot be truncated while it is compacted"));
+        }
+        if let Some(files) = self.files.as_ref().filter(|_| self.compacting_until.is_none()) {
+            replacement::finish(files)?;
+        }
+        self.delete_snapshots(|offset| offset > end)?;
+        (self.unindexed_marker, self.is_truncating) = (None, true);
+        Ok(())
+    }
+}

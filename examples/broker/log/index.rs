@@ -1,0 +1,51 @@
+//! The files of the transaction index. They are written for Kafka's tools: the broker rebuilds the
+//! index from the batches.
+
+use super::LocalLog;
+use super::files::INDEX;
+use crate::storage::disk;
+use bytes::BufMut;
+use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
+
+/// The size and the version of an entry.
+const ENTRY_BYTES: usize = 34;
+const VERSION: i16 = 0;
+
+/// The bytes of a transaction index.
+pub(super) fn encode<'a>(entries: impl IntoIterator<Item = &'a AbortedTransaction>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for entry in entries {
+        bytes.put_i16(VERSION);
+        bytes.put_i64(entry.producer_id);
+        bytes.put_i64(entry.first_offset);
+        bytes.put_i64(entry.last_offset);
+        bytes.put_i64(entry.last_stable_offset);
+    }
+    bytes
+}
+
+impl LocalLog {
+    /// Adds the transaction that the last batch has aborted, if any, to the active segment's index.
+    pub(super) fn index_last_batch(&mut self, state: &PartitionLog) {
+        let Some(marker) = self.unindexed_marker.take() else { return };
+        let Some(aborted) = state.transaction_index(marker..marker + 1).next() else { return };
+        let len = self.segments.count_aborted() * ENTRY_BYTES;
+        if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
+            // After a failure the file stays incomplete until recovery rebuilds it.
+            let _ = disk::append(&files.path(segment, INDEX), len as u64, &encode([aborted]));
+        }
+    }
+
+    /// Writes the active segment's index again, after a truncation.
+    pub(super) fn rewrite_active_index(&mut self, state: &PartitionLog) {
+        let Some(segment) = self.segments.last() else { return };
+        let entries = state.transaction_index(segment..i64::MAX);
+        self.segments.set_aborted(entries.len());
+        if let Some(path) = self.files.as_ref().map(|files| files.path(segment, INDEX)) {
+            let _rebuilt_by_recovery = match entries.len() {
+                0 => disk::remove(&path),
+                _ => disk::replace(&path, &encode(entries)),
+            };
+        }
+    }
+}

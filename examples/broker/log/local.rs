@@ -1,0 +1,194 @@
+//! The stored batches of a log, and appending to them. Kafka: `LocalLog`.
+
+use super::batches::Batches;
+use super::epochs::EpochCheckpoint;
+use super::files::Files;
+use super::segments::Segments;
+use super::space::{Backlog, Usage, storage_error};
+use super::{LogConfig, LogContext, Space, replacement};
+use crate::storage::Priority;
+use bytes::Bytes;
+use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch};
+use kafka_coordination::{ErrorCode, Timestamp};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+/// The batches, segments and files of a log.
+#[derive(Debug)]
+pub(super) struct LocalLog {
+    pub(super) batches: Batches,
+    pub(super) segments: Segments,
+    pub(super) config: LogConfig,
+    pub(super) space: Arc<Space>,
+    pub(super) usage: Usage,
+    pub(super) backlog: Backlog,
+    pub(super) files: Option<Files>,
+    pub(super) epochs: EpochCheckpoint,
+    /// The log start offset below which the files have no records, or hide them.
+    pub(super) stored_start: i64,
+    /// The offsets of the producer snapshots.
+    pub(super) snapshots: BTreeSet<i64>,
+    pub(super) batches_since_snapshot: usize,
+    /// The offset of the last batch, if it is a marker that the transaction index may lack.
+    pub(super) unindexed_marker: Option<i64>,
+    /// Below this offset compaction has looked at every key.
+    pub(super) compacted_until: i64,
+    /// While a compaction runs, the end of its segments. None of them is deleted or truncated.
+    pub(super) compacting_until: Option<i64>,
+    /// Whether a truncation has failed halfway. Nothing is appended until one succeeds.
+    pub(super) is_truncating: bool,
+    pub(super) is_closed: bool,
+}
+
+impl LocalLog {
+    /// An empty log without files, at this offset.
+    pub(super) fn new(context: &LogContext, start_offset: i64) -> Self {
+        Self {
+            batches: Batches::new(start_offset, &context.space.records),
+            segments: Segments::default(),
+            config: context.config.clone(),
+            space: Arc::clone(&context.space),
+            usage: Usage::of(&context.space),
+            backlog: Backlog::default(),
+            files: None,
+            epochs: EpochCheckpoint::default(),
+            stored_start: start_offset,
+            snapshots: BTreeSet::new(),
+            batches_since_snapshot: 0,
+            unindexed_marker: None,
+            compacted_until: start_offset,
+            compacting_until: None,
+            is_truncating: false,
+            is_closed: false,
+        }
+    }
+
+    pub(super) fn start(&self) -> i64 {
+        self.batches.start()
+    }
+
+    /// The offset after the last batch. A truncation into a gap leaves it below the log end offset.
+    pub(super) fn end(&self) -> i64 {
+        self.batches.end()
+    }
+
+    /// Stores a batch, or changes nothing that readers see. `state` is the log before the batch.
+    pub(super) fn append(
+        &mut self,
+        bytes: Bytes,
+        header: &BatchHeader,
+        state: &PartitionLog,
+        priority: Priority,
+        now: Timestamp,
+    ) -> Result<(), ErrorCode> {
+        if self.is_closed {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        if self.is_truncating {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        self.index_last_batch(state);
+        let priority = self.priority(&bytes, header, state).unwrap_or(priority);
+        self.check_room(bytes.len(), priority, state)?;
+        self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
+        self.segments.grow(bytes.len(), now);
+        self.backlog.add(bytes.len(), priority);
+        self.unindexed_marker = header.is_control.then_some(header.base_offset);
+        self.batches_since_snapshot += 1;
+        self.batches.push(bytes, header);
+        Ok(())
+    }
+
+    /// The priority of a marker, or of a coordinator's tombstones.
+    fn priority(
+        &self,
+        bytes: &[u8],
+        header: &BatchHeader,
+        state: &PartitionLog,
+    ) -> Option<Priority> {
+        if header.is_control {
+            let producer = state.producers().producer(header.producer_id);
+            let is_open = producer.and_then(ProducerEntry::current_transaction).is_some();
+            return Some(if is_open { Priority::Release } else { Priority::Fence });
+        }
+        if !self.space.is_internal {
+            return None;
+        }
+        let mut records = RecordBatch::read(bytes).and_then(|batch| batch.records()).ok()?;
+        let has_tombstone = records.any(|record| record.is_ok_and(|it| it.value.is_none()));
+        has_tombstone.then_some(Priority::Release)
+    }
+
+    /// Writes a batch to the active segment, or to a new one if that is full.
+    fn write(
+        &mut self,
+        bytes: &[u8],
+        header: &BatchHeader,
+        state: &PartitionLog,
+        priority: Priority,
+        now: Timestamp,
+    ) -> io::Result<()> {
+        if self.should_roll(header, bytes.len()) {
+            self.roll(state, priority, now)?;
+        }
+        self.take_periodic_snapshot(state);
+        self.store_epoch(header, priority)?;
+        match (&self.files, self.segments.last()) {
+            (Some(files), Some(segment)) => {
+                files.append(segment, self.segments.last_bytes(), bytes, priority)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether this batch needs a new segment, for the size or the age of the active one.
+    fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
+        let Some(segment) = self.segments.last() else { return true };
+        let is_large = self.segments.last_bytes() + bytes as u64 > self.segment_bytes() as u64;
+        let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
+        let span = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
+        is_large || span > self.config.segment_ms
+    }
+
+    /// Begins the next segment, with a producer snapshot, unless the active one is empty.
+    pub(super) fn roll(
+        &mut self,
+        state: &PartitionLog,
+        priority: Priority,
+        now: Timestamp,
+    ) -> io::Result<()> {
+        let end = self.end();
+        if self.segments.last() == Some(end) {
+            return Ok(());
+        }
+        if let Some(files) = &self.files {
+            files.create(end, priority)?;
+            self.take_snapshot(state);
+        }
+        self.begin_segment(end, now);
+        Ok(())
+    }
+
+    pub(super) fn begin_segment(&mut self, base: i64, now: Timestamp) {
+        self.batches.end_piece();
+        self.segments.begin(base, now);
+    }
+
+    /// Deletes the segments below the log start offset, with their snapshots.
+    pub(super) fn delete_old_segments(&mut self) -> io::Result<()> {
+        if self.compacting_until.is_some() {
+            return Ok(());
+        }
+        while let Some(segment) = self.segments.first_below(self.start()) {
+            if let Some(files) = &self.files {
+                replacement::finish(files)?;
+                files.delete(segment)?;
+            }
+            self.segments.remove_first();
+            self.delete_snapshots(|offset| offset <= segment)?;
+        }
+        Ok(())
+    }
+}

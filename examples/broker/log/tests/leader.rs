@@ -1,0 +1,133 @@
+//! A log that is its own leader and only replica, as its partition would drive it.
+
+use crate::log::{Log, LogContext, Recovered};
+use crate::records::Codec;
+use crate::storage::Priority;
+use kafka_coordination::broker::{Appended, IsolationLevel, LogError, LogValidator};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
+use kafka_coordination::{ErrorCode, Timestamp, TopicPartition, TransactionVersion};
+use std::io;
+use std::path::Path;
+
+/// The last version of `Produce` in which a transaction needs no epoch of its own.
+const VERSION: i16 = 11;
+
+pub(crate) fn partition() -> TopicPartition {
+    TopicPartition::new("orders", 0)
+}
+
+pub(crate) const fn marker(
+    producer: ProducerKey,
+    commit: bool,
+    transaction_version: TransactionVersion,
+) -> TransactionMarker {
+    TransactionMarker::new(producer, commit, 0, transaction_version)
+}
+
+impl Log {
+    pub(crate) fn in_memory(context: &LogContext) -> Self {
+        let mut log = Self::new(partition(), context);
+        log.state.set_leader_epoch(Some(0));
+        log
+    }
+
+    pub(crate) fn open(
+        context: &LogContext,
+        directory: &Path,
+        now: Timestamp,
+    ) -> io::Result<(Self, Recovered)> {
+        let verified = Self::verify(partition(), context, directory.to_owned(), i64::MAX)?;
+        let (mut log, recovered) = verified.recover(now)?;
+        log.state.set_leader_epoch(Some(0));
+        Ok((log, recovered))
+    }
+
+    pub(crate) const fn start(&self) -> i64 {
+        self.state.start_offset()
+    }
+
+    pub(crate) const fn end(&self) -> i64 {
+        self.state.end_offset()
+    }
+
+    pub(crate) fn last_stable_offset(&self) -> i64 {
+        self.state.latest_offset(IsolationLevel::ReadCommitted)
+    }
+
+    pub(crate) fn produce(
+        &mut self,
+        records: &[u8],
+        now: Timestamp,
+    ) -> Result<Appended, ErrorCode> {
+        self.produce_with(&LogValidator::default(), records, now)
+    }
+
+    pub(crate) fn produce_with(
+        &mut self,
+        validator: &LogValidator,
+        records: &[u8],
+        now: Timestamp,
+    ) -> Result<Appended, ErrorCode> {
+        let appended = self.append_uncommitted(validator, records, now);
+        self.commit(appended, now)
+    }
+
+    /// Appends a batch, whose transaction the coordinator admits. The high watermark stays.
+    pub(crate) fn append_uncommitted(
+        &mut self,
+        validator: &LogValidator,
+        records: &[u8],
+        now: Timestamp,
+    ) -> Result<Appended, LogError> {
+        let batch = validator.validate_with(records, VERSION, now, &mut Codec(usize::MAX))?;
+        self.write(Priority::Normal, now, |state, store| {
+            // A coordinator would not admit the late retry of a transaction that has ended.
+            match state.append(&batch, None, now, &mut *store) {
+                Err(LogError::Producer(_)) if batch.header().is_transactional => {}
+                appended => return appended,
+            }
+            let admission = state.admission(&batch, now)?;
+            let admitted = admission.map(|it| state.admit(it, ErrorCode::None)).transpose()?;
+            state.append(&batch, admitted, now, store)
+        })
+    }
+
+    pub(crate) fn end_transaction(
+        &mut self,
+        marker: &TransactionMarker,
+        now: Timestamp,
+    ) -> Result<Appended, ErrorCode> {
+        let appended =
+            self.write(Priority::Normal, now, |it, store| it.append_marker(marker, now, store));
+        self.commit(appended, now)
+    }
+
+    fn commit(
+        &mut self,
+        appended: Result<Appended, LogError>,
+        now: Timestamp,
+    ) -> Result<Appended, ErrorCode> {
+        self.state.advance_high_watermark(self.end());
+        if let Some(start) = self.start_by_size() {
+            let _ = self.advance_start(start, now);
+        }
+        appended.map_err(|error| error.code())
+    }
+
+    pub(crate) fn delete_records(&mut self, offset: i64, now: Timestamp) -> Result<(), ErrorCode> {
+        self.may_delete_records().then_some(()).ok_or(ErrorCode::PolicyViolation)?;
+        self.store_start(offset)?;
+        let _ = self.advance_start(offset, now);
+        Ok(())
+    }
+
+    pub(crate) fn enforce_retention(&mut self, now: Timestamp) -> io::Result<()> {
+        let start = self.start_by_retention(now);
+        self.advance_start(start.unwrap_or(0), now)
+    }
+
+    fn advance_start(&mut self, offset: i64, now: Timestamp) -> io::Result<()> {
+        self.state.advance_start_offset(offset);
+        self.delete_below_start(now)
+    }
+}

@@ -1,0 +1,217 @@
+//! The log of a replica in a cluster: truncation, leader epochs, a lost tail, and the high
+//! watermark.
+
+use super::crash::{NOW, config, noticed, writers};
+use super::leader::partition;
+use crate::log::follower::Storage;
+use crate::log::{Compaction, Log, LogContext, Space, compact};
+use crate::records::tests::one_record;
+use crate::storage::disk::injection;
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::{LogStorage, LogValidator};
+use kafka_coordination::{ErrorCode, Timestamp};
+use std::fs::{self, OpenOptions};
+use std::sync::{Arc, Mutex};
+
+fn replicated() -> LogContext {
+    LogContext {
+        space: Arc::new(Space { is_replicated: true, ..Space::default() }),
+        ..config(None)
+    }
+}
+
+fn open(directory: &Directory) -> Log {
+    Log::open(&replicated(), directory.path(), NOW).unwrap().0
+}
+
+/// A log of so many steps, with a new leader epoch after every ten.
+fn written(directory: &Directory, seed: u64, steps: i32) -> Log {
+    let (mut log, mut writers) = (open(directory), writers(seed));
+    for step in 0..steps {
+        log.state.set_leader_epoch(Some(step / 10));
+        writers.step(&mut log);
+    }
+    log
+}
+
+fn bytes(log: &Log) -> Vec<u8> {
+    log.read(0..i64::MAX, usize::MAX, true).pieces.concat()
+}
+
+fn assert_same(found: &Log, expected: &Log, what: &str) {
+    assert_eq!(noticed(found), noticed(expected), "{what}");
+    assert_eq!(found.leader_epochs(), expected.leader_epochs(), "{what}");
+    assert!(bytes(found) == bytes(expected), "{what}");
+}
+
+/// The contents of the files with this extension that are not empty.
+fn files(directory: &Directory, extension: &str) -> Vec<Vec<u8>> {
+    let paths = directory.files(extension).unwrap();
+    paths.iter().map(|path| fs::read(path).unwrap()).filter(|it| !it.is_empty()).collect()
+}
+
+fn snapshots_end_at(directory: &Directory, end: i64) -> bool {
+    let last = directory.files("snapshot").unwrap().pop();
+    last.is_none_or(|path| path <= directory.path().join(format!("{end:020}.snapshot")))
+}
+
+fn truncate(log: &mut Log, end_offset: i64) -> Result<(), ErrorCode> {
+    Storage::new(&mut log.local, Vec::new(), NOW).truncate(end_offset)
+}
+
+#[test]
+fn a_truncated_log_is_the_log_that_never_had_the_records() {
+    for seed in super::seed::seeds(2) {
+        for kept in (0..40).step_by(3) {
+            let [short, whole] =
+                ["short", "long"].map(|it| Directory::new(&format!("truncated-{it}")).unwrap());
+            let (expected, mut log) = (written(&short, seed, kept), written(&whole, seed, 40));
+            truncate(&mut log, expected.end()).unwrap();
+            let what = format!("seed {seed}, {kept} steps");
+            assert!(bytes(&log) == bytes(&expected), "{what}");
+            assert!(snapshots_end_at(&whole, expected.end()), "{what}");
+            assert_same(&open(&whole), &expected, &what);
+            for extension in ["log", "txnindex"] {
+                assert_eq!(files(&whole, extension), files(&short, extension), "{what}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
+    let directory = Directory::new("truncation-crash").unwrap();
+    let whole = written(&directory, 1, 40);
+    let end = whole.local.batches.end_below(whole.end() / 3);
+    for changes in 0.. {
+        let image = directory.crash("truncation-crash-image").unwrap();
+        let mut log = open(&image);
+        injection::crash_after(changes);
+        let truncated = truncate(&mut log, end);
+        let has_crashed = injection::is_failing();
+        injection::clear();
+        let opened = open(&image);
+        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{changes}");
+        assert!(truncated.is_err() || opened.end() == end);
+        if !has_crashed {
+            assert!(changes > 5);
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_log_that_is_truncated_fully_starts_again_above_or_below() {
+    for start in [0, 3, 1_000] {
+        let directory = Directory::new("truncated-fully").unwrap();
+        let mut log = written(&directory, 1, 30);
+        log.delete_records(10, NOW).unwrap();
+        Storage::new(&mut log.local, Vec::new(), NOW).truncate_fully(start).unwrap();
+        let mut opened = open(&directory);
+        assert_eq!((opened.start(), opened.end()), (start, start));
+        assert!(opened.state.producers().is_empty() && opened.leader_epochs().latest().is_none());
+        assert_eq!(opened.produce(&one_record(NOW, b""), NOW).unwrap().offsets.start, start);
+    }
+}
+
+/// After a power failure any file may lack its end, whatever was written after it.
+#[test]
+fn what_is_beyond_a_lost_tail_is_dropped() {
+    let directory = Directory::new("lost-tail").unwrap();
+    written(&directory, 1, 40);
+    for kept in 0..40 {
+        let (image, short) = (
+            directory.crash("lost-tail-image").unwrap(),
+            Directory::new("lost-tail-short").unwrap(),
+        );
+        let expected = written(&short, 1, kept);
+        let (segments, lengths) = (image.files("log").unwrap(), files(&short, "log"));
+        let (cut, length) = (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
+        let file = OpenOptions::new().write(true).open(&segments[cut]).unwrap();
+        let is_whole = file.metadata().unwrap().len() == length as u64;
+        file.set_len(length as u64 + if is_whole { 0 } else { 5 }).unwrap();
+        if is_whole || kept % 2 == 0 {
+            segments[cut + 1..].iter().for_each(|path| fs::remove_file(path).unwrap());
+        }
+        for _ in 0..2 {
+            assert_same(&open(&image), &expected, &format!("{kept} steps"));
+        }
+        assert!(snapshots_end_at(&image, expected.end()));
+        assert_eq!(files(&image, "txnindex"), files(&short, "txnindex"));
+        let epochs = fs::read_to_string(image.path().join("leader-epoch-checkpoint")).unwrap();
+        assert!(
+            kept == 0 || epochs.lines().count() == 2 + expected.leader_epochs().entries().len()
+        );
+    }
+}
+
+#[test]
+fn a_log_whose_lost_tail_has_its_start_is_empty_there() {
+    let directory = Directory::new("lost-start").unwrap();
+    let mut log = written(&directory, 1, 3);
+    log.delete_records(2, NOW).unwrap();
+    fs::write(directory.files("log").unwrap().pop().unwrap(), []).unwrap();
+    let opened = open(&directory);
+    assert_eq!((opened.start(), opened.end()), (2, 2));
+}
+
+#[test]
+fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
+    let directory = Directory::new("checkpointed").unwrap();
+    let log = written(&directory, 1, 40);
+    let aborted = *log.state.transaction_index(0..i64::MAX).last().unwrap();
+    let verified =
+        Log::verify(partition(), &replicated(), directory.path().to_owned(), aborted.last_offset);
+    let (mut opened, _) = verified.unwrap().recover(NOW).unwrap();
+    assert_eq!(opened.state.high_watermark(), aborted.last_offset);
+    assert!(opened.last_stable_offset() <= aborted.first_offset);
+    opened.state.advance_high_watermark(log.end());
+    assert_same(&opened, &log, "once all is committed");
+}
+
+/// Ten uncommitted records of one key, in a segment and an epoch each.
+fn uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
+    context.config.segment_bytes = 1;
+    let (mut log, _) = Log::open(context, directory.path(), NOW).unwrap();
+    for epoch in 0..10 {
+        log.state.set_leader_epoch(Some(epoch));
+        log.append_uncommitted(&LogValidator::default(), &one_record(NOW, b"v"), NOW).unwrap();
+    }
+    log
+}
+
+#[test]
+fn retention_stops_at_the_high_watermark() {
+    for (retention_bytes, retention_ms) in [(Some(1), None), (None, Some(1))] {
+        let (directory, mut context) = (Directory::new("retained").unwrap(), replicated());
+        (context.config.retention_bytes, context.config.retention_ms) =
+            (retention_bytes, retention_ms);
+        let mut log = uncommitted(&mut context, &directory);
+        for high_watermark in [0, 4, 9] {
+            log.state.advance_high_watermark(high_watermark);
+            log.enforce_retention(Timestamp::from_millis(i64::MAX)).unwrap();
+            assert_eq!(log.start(), high_watermark);
+        }
+    }
+}
+
+#[test]
+fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
+    let (directory, mut context) = (Directory::new("compacted-replica").unwrap(), replicated());
+    context.config.compaction = Some(Compaction {
+        min_dirty_ratio: 0.0,
+        min_lag_ms: 0,
+        max_lag_ms: 1,
+        delete_retention_ms: 1,
+    });
+    let mut log = uncommitted(&mut context, &directory);
+    log.state.advance_high_watermark(6);
+    context.config.segment_bytes = 1 << 20;
+    log.update_config(context.config.clone());
+    let log = Mutex::new(log);
+    assert!(compact(&log, NOW).unwrap());
+    let log = log.into_inner().unwrap();
+    // The last committed value, and the four that a truncation may still remove.
+    assert_eq!(log.local.batches.len(), 5);
+    assert_eq!(open(&directory).leader_epochs().entries().len(), 10);
+}

@@ -1,0 +1,144 @@
+//! All logs of the broker: the limits that they share, their directories, and the checkpoint of
+//! their high watermarks. Kafka: `LogManager`.
+
+use crate::broker::lock;
+use crate::budget::Budget;
+use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::log::{Log, LogConfig, LogContext, Recovered, Space, Verified};
+use crate::memory::Limits;
+use crate::partition::Replicas;
+use crate::storage::Store;
+use kafka_coordination::partition::Partition;
+use kafka_coordination::partition::checkpoint::encode_offsets;
+use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
+use kafka_coordination::{Timestamp, TopicIdPartition, TopicName, TopicPartition};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+
+/// The most producers that a partition keeps, and the most memory that each takes. Beyond that, the
+/// one that has been idle for the longest time is removed.
+const MAX_PRODUCERS: u32 = 100_000;
+const PRODUCER_BYTES: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct LogManager {
+    producers: ProducerConfig,
+    /// What the logs of clients' topics share, and those of each kind of coordinator.
+    pub(crate) clients: Arc<Space>,
+    groups: Arc<Space>,
+    transactions: Arc<Space>,
+    store: Option<Arc<Store>>,
+    /// Whether the last checkpoint has failed. Locked while one is written.
+    checkpoint_failed: Mutex<bool>,
+}
+
+/// A log that is known to be valid, and whose files are unchanged so far.
+#[derive(Debug)]
+pub(crate) enum Unopened {
+    /// Boxed, so that each is freed as its log is opened.
+    InFiles(Box<Verified>),
+    InMemory(TopicPartition, LogContext),
+}
+
+impl Unopened {
+    pub(crate) fn open(self, now: Timestamp) -> io::Result<(Log, Recovered)> {
+        match self {
+            Self::InFiles(verified) => verified.recover(now),
+            Self::InMemory(partition, context) => {
+                Ok((Log::new(partition, &context), Recovered::default()))
+            }
+        }
+    }
+}
+
+impl LogManager {
+    /// `is_replicated` for a member of a cluster.
+    pub(crate) fn new(
+        limits: &Limits,
+        store: Option<Arc<Store>>,
+        is_replicated: bool,
+        producers: ProducerConfig,
+    ) -> Self {
+        // One partition takes at most half of the memory for producers.
+        let producers_max =
+            u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
+        let clients = Arc::new(Space {
+            records: Arc::new(Budget::new(limits.records)),
+            producers: Arc::new(Budget::new(limits.producers)),
+            producers_max: producers_max.min(MAX_PRODUCERS),
+            compaction_bytes: limits.compaction,
+            codec_bytes: limits.codec,
+            reserve: store.as_ref().map(|store| Arc::clone(&store.reserve)).unwrap_or_default(),
+            is_internal: false,
+            is_replicated,
+        });
+        let internal = |bytes| {
+            let records = Arc::new(Budget::new(bytes));
+            Arc::new(Space { records, is_internal: true, ..Space::clone(&clients) })
+        };
+        // Producers expire by the time of the append. That of the records is the client's choice,
+        // and with old ones its retries would soon be taken for new batches.
+        Self {
+            producers: producers.with_expiry_time(ExpiryTime::Append),
+            groups: internal(limits.group_log),
+            transactions: internal(limits.transaction_log),
+            clients,
+            store,
+            checkpoint_failed: Mutex::new(false),
+        }
+    }
+
+    /// Reads a partition's log, if it has one. `high_watermarks` is the stored checkpoint.
+    pub(crate) fn verify(
+        &self,
+        id: TopicIdPartition,
+        topic: &TopicName,
+        config: &LogConfig,
+        high_watermarks: &BTreeMap<TopicPartition, i64>,
+    ) -> io::Result<Unopened> {
+        let space = Arc::clone(match topic.as_str() {
+            GROUPS => &self.groups,
+            TRANSACTIONS => &self.transactions,
+            _ => &self.clients,
+        });
+        let context =
+            LogContext { config: config.clone(), space, producers: self.producers.clone() };
+        let partition = TopicPartition::new(topic.clone(), id.partition);
+        let Some(store) = &self.store else { return Ok(Unopened::InMemory(partition, context)) };
+        // All that a single node has stored is committed.
+        let unknown = if self.clients.is_replicated { 0 } else { i64::MAX };
+        let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
+        let verified = Log::verify(partition, &context, store.log_directory(id), high_watermark)?;
+        Ok(Unopened::InFiles(Box::new(verified)))
+    }
+
+    /// The store, if it has a checkpoint of the high watermarks.
+    fn checkpoint_store(&self) -> Option<&Store> {
+        self.store.as_deref().filter(|_| self.clients.is_replicated)
+    }
+
+    /// The high watermarks as of the last [checkpoint](Self::checkpoint).
+    pub(crate) fn high_watermarks(&self) -> io::Result<BTreeMap<TopicPartition, i64>> {
+        self.checkpoint_store().map_or(Ok(BTreeMap::new()), Store::read_high_watermarks)
+    }
+
+    /// Stores the high watermarks, if they have changed.
+    pub(crate) fn checkpoint(&self, replicas: &Replicas) -> io::Result<()> {
+        let Some(store) = self.checkpoint_store() else { return Ok(()) };
+        let mut has_failed = lock(&self.checkpoint_failed);
+        let offsets = replicas.update(|replication, _| {
+            let entry =
+                |it: &Partition| (it.topic().clone(), it.id().partition, it.log().high_watermark());
+            let is_due = replication.take_checkpoint_due() || *has_failed;
+            is_due.then(|| replication.manager().partitions().map(entry).collect::<Vec<_>>())
+        });
+        let Some(offsets) = offsets else { return Ok(()) };
+        let offsets =
+            offsets.iter().map(|(topic, index, offset)| (topic.as_str(), *index, *offset));
+        let text = encode_offsets(offsets).map_err(io::Error::other);
+        let written = text.and_then(|text| store.write_high_watermarks(&text));
+        *has_failed = written.is_err();
+        written
+    }
+}

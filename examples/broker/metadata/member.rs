@@ -1,0 +1,335 @@
+//! The broker as a member of a cluster, from its registration to its shutdown.
+//!
+//! 1. It follows the metadata log to its end, and [checks](super::refusal) that it fits in.
+//! 2. It registers, and sends heartbeats from then on. They never wait for an update.
+//! 3. With the first image that has its registration it opens its logs, and reports which directory
+//!    holds them. Older images would make it lead and delete replicas of the past.
+//! 4. It asks to be unfenced, and serves requests once its own image shows that it is.
+//! 5. When it is asked to stop, it keeps serving until its partitions have other leaders. Then it
+//!    flushes its logs, and only after that records a clean shutdown.
+
+use super::refusal::{Refusal, check_acls, check_cluster};
+use super::{Quorum, observer, requests};
+use crate::args::Endpoint;
+use crate::broker::{Broker, lock};
+use kafka_coordination::lifecycle::{
+    AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
+    Registration, directory_assignments,
+};
+use kafka_coordination::metadata::{BrokerRegistration, ImageUpdate, SecurityProtocol};
+use kafka_coordination::{ErrorCode, Monotonic};
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+/// How long a controlled shutdown may take, as in Kafka.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How far the process has been asked to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stop {
+    No,
+    /// After the partitions have other leaders.
+    Controlled,
+    Now,
+}
+
+struct Member<'a> {
+    broker: &'a Arc<Broker>,
+    quorum: &'a Quorum,
+    registration: Registration,
+    lifecycle: Mutex<BrokerLifecycle>,
+    /// Notified after each input to the lifecycle.
+    changed: Notify,
+    state: watch::Sender<BrokerState>,
+    /// Set once the logs are open.
+    epoch: watch::Sender<Option<i64>>,
+    /// Whether an applied image has shown the broker as unfenced.
+    is_unfenced: watch::Sender<bool>,
+    stop: &'a watch::Sender<Stop>,
+    /// Why the broker stops by itself.
+    refusal: Mutex<Option<Refusal>>,
+}
+
+/// Takes the broker through its life. `serve` is called when it is unfenced.
+pub(crate) async fn run(
+    broker: &Arc<Broker>,
+    quorum: &Quorum,
+    advertised: &Endpoint,
+    stop: &watch::Sender<Stop>,
+    serve: impl FnOnce(),
+) -> Result<(), Refusal> {
+    let observer = observer::run(broker, quorum);
+    tokio::pin!(observer);
+    let config = lifecycle_config(broker, quorum, advertised);
+    tokio::select! {
+        Err(refusal) = &mut observer => return Err(refusal),
+        checked = catch_up(broker, quorum, &config) => checked?,
+        () = until(stop, |stop| *stop > Stop::No) => return Ok(()),
+    }
+    let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
+    let member = Member {
+        broker,
+        quorum,
+        registration: config.registration.clone(),
+        lifecycle: Mutex::new(
+            BrokerLifecycle::start(config, broker.now()).map_err(io::Error::other)?,
+        ),
+        changed: Notify::new(),
+        state: watch::Sender::new(BrokerState::Starting),
+        epoch: watch::Sender::new(None),
+        is_unfenced: watch::Sender::new(false),
+        stop,
+        refusal: Mutex::default(),
+    };
+    let beside = async {
+        tokio::join!(
+            async {
+                let Err(refusal) = observer.await;
+                member.refuse(refusal, Stop::Controlled);
+            },
+            member.send_heartbeats(interval),
+            member.serve(serve),
+            member.stop_when_asked(),
+        );
+        pending::<Infallible>().await
+    };
+    // Only updates are never cancelled, so that none runs while the logs are closed.
+    tokio::select! {
+        applied = member.apply_updates() => applied?,
+        never = beside => match never {},
+    }
+    let closed = member.close().await;
+    lock(&member.refusal).take().map_or(closed, Err)
+}
+
+fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
+    let (node, Endpoint { host, port }) = (&broker.node, advertised);
+    let mut registration = Registration::new(node.id, &node.cluster_id, &mut *lock(&broker.random));
+    let listener =
+        AdvertisedListener::new(&node.listener, host, *port, SecurityProtocol::Plaintext);
+    registration.listeners.push(listener);
+    registration.features.clone_from(&node.features);
+    registration.rack.clone_from(&broker.args.cluster.rack);
+    registration.directories.push(quorum.identity.directory_id);
+    registration.previous_epoch = quorum.identity.previous_epoch;
+    let (mut config, statics) = (LifecycleConfig::new(registration), broker.args.statics());
+    statics.set("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
+    statics.set("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
+    config
+}
+
+/// Waits until the image has reached the leader's high watermark, and checks it.
+async fn catch_up(
+    broker: &Broker,
+    quorum: &Quorum,
+    config: &LifecycleConfig,
+) -> Result<(), Refusal> {
+    let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
+    let reached = until(state, |state| state.high_watermark.is_some());
+    if timeout(Duration::from_millis(timeout_ms.into()), reached).await.is_err() {
+        let failure = state.borrow().failure.clone();
+        let failure = failure.unwrap_or_else(|| "no controller is the leader".to_owned());
+        return Err(Refusal::Unreachable { timeout_ms, failure });
+    }
+    let high_watermark = state.borrow().high_watermark;
+    loop {
+        // A copy costs nothing, and leaves the first update to the member.
+        let mut copy = lock(&quorum.loader).clone();
+        let is_caught_up = Some(copy.next_offset()) >= high_watermark;
+        let update = copy.publish().filter(|it| it.image().metadata_version().is_some());
+        let leader = state.borrow().leader.clone();
+        if let (true, Some(update), Some(leader)) = (is_caught_up, update, leader) {
+            let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
+            return check_cluster(
+                &broker.args.cluster,
+                &config.registration,
+                update.image(),
+                leader,
+            );
+        }
+        quorum.loaded.notified().await;
+    }
+}
+
+/// Waits until a value has a property.
+pub(super) async fn until<T>(value: &watch::Sender<T>, holds: impl FnMut(&T) -> bool) {
+    let _sender_is_borrowed = value.subscribe().wait_for(holds).await.map(drop);
+}
+
+impl Member<'_> {
+    fn input(&self, input: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
+        let mut lifecycle = lock(&self.lifecycle);
+        input(&mut lifecycle, self.broker.now());
+        let state = lifecycle.state();
+        self.state.send_if_modified(|known| std::mem::replace(known, state) != state);
+        self.changed.notify_one();
+    }
+
+    /// Stops the broker with an error. The first one counts.
+    fn refuse(&self, refusal: Refusal, how: Stop) {
+        lock(&self.refusal).get_or_insert_with(|| {
+            error!("shutting down: {refusal}");
+            refusal
+        });
+        self.stop.send_modify(|stop| *stop = how.max(*stop));
+    }
+
+    /// Executes the effects of the lifecycle. Each request gets one heartbeat interval.
+    async fn send_heartbeats(&self, interval: Duration) {
+        let (controller, id) = (&self.quorum.controller, self.broker.node.id);
+        let mut failure = None;
+        loop {
+            let effect = lock(&self.lifecycle).poll_effect();
+            match effect {
+                Some(LifecycleEffect::Register { request }) => {
+                    let result = controller.register(&self.registration, interval).await;
+                    let is_duplicate = result == Err(ErrorCode::DuplicateBrokerRegistration);
+                    if is_duplicate && failure != result.err() {
+                        info!("waiting until the session of the last broker with id {id} expires");
+                    }
+                    // A request that timed out shows less than one that was refused.
+                    let refused = result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
+                    failure = refused.or(failure);
+                    self.input(|it, now| it.handle_registration_response(request, result, now));
+                }
+                Some(LifecycleEffect::Heartbeat { request, heartbeat }) => {
+                    let result = controller.heartbeat(&heartbeat, interval).await;
+                    self.input(|it, now| it.handle_heartbeat_response(request, result, now));
+                }
+                Some(_) => {}
+                None => {
+                    let Some(deadline) = lock(&self.lifecycle).next_deadline() else { return };
+                    let pause_ms = deadline.millis_since(self.broker.now()).max(0).unsigned_abs();
+                    let changed = timeout(Duration::from_millis(pause_ms), self.changed.notified());
+                    if changed.await.is_err() {
+                        self.handle_timeout(failure);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A timeout ends the lifecycle only if the registration has not succeeded.
+    fn handle_timeout(&self, failure: Option<ErrorCode>) {
+        self.input(|lifecycle, now| {
+            let before = lifecycle.state();
+            lifecycle.handle_timeout(now);
+            if lifecycle.state() != before {
+                *lock(&self.refusal) = Some(match failure.unwrap_or(ErrorCode::RequestTimedOut) {
+                    ErrorCode::DuplicateBrokerRegistration => {
+                        Refusal::DuplicateId { id: self.broker.node.id }
+                    }
+                    error => Refusal::Registration(error),
+                });
+            }
+        });
+    }
+
+    /// Applies the updates of the image, until the lifecycle has ended.
+    async fn apply_updates(&self) -> Result<(), Refusal> {
+        while *self.state.borrow() != BrokerState::ShuttingDown {
+            let update = lock(&self.quorum.loader).publish();
+            if let Some(update) = update {
+                self.apply(update).await?;
+            }
+            tokio::select! {
+                () = self.quorum.loaded.notified() => {}
+                () = until(&self.state, |state| *state == BrokerState::ShuttingDown) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, update: ImageUpdate) -> Result<(), Refusal> {
+        let (id, is_open) = (self.broker.node.id, self.epoch.borrow().is_some());
+        let own = update.image().broker(id);
+        let own = own.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
+        let (epoch, is_unfenced) =
+            (own.map(BrokerRegistration::epoch), own.is_some_and(|it| !it.is_fenced()));
+        if let Err(refusal) = check_acls(&self.broker.args.cluster, update.image()) {
+            self.refuse(refusal, Stop::Controlled);
+        }
+        let Some(epoch) = epoch else {
+            if is_open {
+                self.refuse(Refusal::Unregistered { id }, Stop::Now);
+            }
+            self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
+            return Ok(());
+        };
+        let broker = Arc::clone(self.broker);
+        let update = if is_open {
+            blocking(move || {
+                broker.apply(&update);
+                Ok(update)
+            })
+            .await?
+        } else {
+            let (update, identity) = (update.from_empty(), self.quorum.identity.clone());
+            blocking(move || {
+                identity.begin()?;
+                broker.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
+                broker.open(&update).map(|()| update)
+            })
+            .await?
+        };
+        let directory = self.quorum.identity.directory_id;
+        let misplaced = directory_assignments(&update, id, |_| directory);
+        if !misplaced.is_empty() {
+            self.quorum.assignments.send_modify(|pending| pending.extend(misplaced));
+        }
+        self.epoch.send_if_modified(|known| known.replace(epoch).is_none());
+        self.is_unfenced.send_if_modified(|known| is_unfenced && !std::mem::replace(known, true));
+        self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
+        Ok(())
+    }
+
+    /// Makes the broker ready, and serves once it is unfenced.
+    async fn serve(&self, serve: impl FnOnce()) {
+        until(&self.epoch, Option::is_some).await;
+        let Some(epoch) = *self.epoch.borrow() else { return };
+        let ready = async {
+            // An assignment elects no leader, but being unfenced does.
+            until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
+            self.input(BrokerLifecycle::ready);
+            until(&self.state, |state| *state == BrokerState::Running).await;
+            until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
+            serve();
+        };
+        tokio::join!(requests::run(self.broker, self.quorum, epoch), ready);
+    }
+
+    async fn stop_when_asked(&self) {
+        until(self.stop, |stop| *stop > Stop::No).await;
+        if *self.stop.borrow() == Stop::Controlled && *self.state.borrow() == BrokerState::Running {
+            info!("moving leadership to other brokers; another signal stops the broker at once");
+            self.broker.replicas.update(|replication, _| replication.begin_controlled_shutdown());
+            self.input(BrokerLifecycle::shut_down);
+            tokio::select! {
+                () = until(self.stop, |stop| *stop == Stop::Now) => {}
+                () = sleep(SHUTDOWN_TIMEOUT) => warn!("the controlled shutdown has timed out"),
+            }
+        }
+        self.input(|lifecycle, _| lifecycle.close());
+    }
+
+    /// Flushes the logs, if they are open, and then records that nothing is lost.
+    async fn close(&self) -> Result<(), Refusal> {
+        let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
+        let (broker, identity) = (Arc::clone(self.broker), self.quorum.identity.clone());
+        blocking(move || broker.close().and_then(|()| identity.finish(epoch))).await
+    }
+}
+
+/// Runs work that reads or writes files on a thread of its own.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Refusal> {
+    Ok(spawn_blocking(work).await.map_err(io::Error::other)??)
+}

@@ -1,0 +1,191 @@
+//! Following the metadata log of Kafka's controllers, as an observer without a disk.
+//!
+//! Each start fetches the latest snapshot and the log after it. Committed records go to the loader,
+//! from which the [member](super::member) publishes at its own pace, so a slow update never delays
+//! the search for the active controller.
+
+use super::refusal::Refusal;
+use super::{ClusterArgs, Quorum};
+use crate::broker::{Broker, lock};
+use crate::console::RateLimitedWarning;
+use crate::peers::{QuorumConnection, QuorumState};
+use crate::random::HostRandom;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
+use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
+use kafka_coordination::kraft::voters::{
+    DirectoryId, Endpoints, ListenerName, SupportedVersions, VoterSet,
+};
+use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, Storage};
+use std::convert::Infallible;
+use std::mem;
+use std::time::Duration;
+use tokio::time::sleep;
+use tracing::info;
+
+static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+
+struct Observer<'a> {
+    broker: &'a Broker,
+    quorum: &'a Quorum,
+    replica: Replica,
+    connection: QuorumConnection,
+    random: HostRandom,
+    state: QuorumState,
+    /// The batches that are not committed yet.
+    log: Vec<LogBatch>,
+    /// The snapshot that is being fetched, and the one that waits to be loaded.
+    incoming: Vec<u8>,
+    snapshot: Vec<u8>,
+}
+
+/// Follows the log until it cannot.
+pub(super) async fn run(broker: &Broker, quorum: &Quorum) -> Result<Infallible, Refusal> {
+    let mut random = HostRandom::new();
+    let config = config(&broker.args.cluster, &broker.node.cluster_id, &mut random);
+    let control = ControlLog::new(VoterSet::empty());
+    let storage = Storage { election: None, log: LogIndex::new(), control };
+    let replica =
+        Replica::start(config, storage, &mut random, broker.now()).map_err(Refusal::log)?;
+    let mut observer = Observer {
+        broker,
+        quorum,
+        replica,
+        connection: QuorumConnection::new(broker.node.id),
+        random,
+        state: QuorumState::default(),
+        log: Vec::new(),
+        incoming: Vec::new(),
+        snapshot: Vec::new(),
+    };
+    loop {
+        if let Some(effect) = observer.replica.poll_effect() {
+            observer.execute(effect).await?;
+        } else {
+            observer.wait().await?;
+        }
+    }
+}
+
+fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> ReplicaConfig {
+    // Without an id, a fetch cannot be taken for that of a voter with the same one.
+    let quorum = QuorumConfig {
+        local_id: None,
+        local_directory_id: DirectoryId::random(random),
+        local_endpoints: Endpoints::empty(),
+        supported_versions: SupportedVersions::ALL,
+        election_timeout_ms: 1_000,
+        fetch_timeout_ms: 2_000,
+    };
+    let listener = ListenerName::new(args.controller_listener.as_str());
+    let mut config = ReplicaConfig::new(quorum, cluster_id, listener);
+    config.can_become_voter = false;
+    for (endpoint, number) in args.controllers.iter().zip(2..) {
+        let (host, port) = (endpoint.host.as_str().into(), endpoint.port);
+        config.bootstrap.push(Node { id: -number, host, port });
+    }
+    config
+}
+
+impl Observer<'_> {
+    async fn wait(&mut self) -> Result<(), Refusal> {
+        self.report();
+        let Some(deadline) = self.replica.next_deadline() else {
+            return Err(Refusal::log(format_args!("{:?}", self.replica.fatal())));
+        };
+        let pause_ms = deadline.millis_since(self.broker.now()).max(0);
+        sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+        self.replica.handle_timeout(&mut self.random, self.broker.now());
+        Ok(())
+    }
+
+    async fn execute(&mut self, effect: ReplicaEffect) -> Result<(), Refusal> {
+        let (replica, random, now) = (&mut self.replica, &mut self.random, self.broker.now());
+        let loader = &self.quorum.loader;
+        match effect {
+            ReplicaEffect::Send { correlation, to, request } => {
+                let response = self.send(&to, &request).await?;
+                let now = self.broker.now();
+                self.replica.handle_response(correlation, response, &mut self.random, now);
+            }
+            ReplicaEffect::Append(batch) => self.log.push(batch),
+            ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
+            ReplicaEffect::Truncate { end_offset } => {
+                self.log.retain(|batch| batch.last_offset < end_offset);
+                let end = self.log.last().map(|batch| batch.last_offset + 1);
+                replica.truncated(end.unwrap_or_else(|| lock(loader).next_offset()), random, now);
+            }
+            ReplicaEffect::Deliver { to, .. } => {
+                let mut bytes = Vec::new();
+                for batch in self.log.drain(..self.log.partition_point(|it| it.base_offset < to)) {
+                    encode_log_batch(&batch, self.broker.timestamp(), &mut bytes)
+                        .map_err(Refusal::log)?;
+                }
+                let _faults_are_logged = lock(loader).load_batches(&bytes).map_err(Refusal::log)?;
+                replica.applied(to, random, now);
+                self.quorum.loaded.notify_one();
+            }
+            ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.incoming.clear(),
+            ReplicaEffect::WriteSnapshot(bytes) => self.incoming.extend_from_slice(&bytes),
+            ReplicaEffect::InstallSnapshot(id) => {
+                self.snapshot = mem::take(&mut self.incoming);
+                let reader = SnapshotReader::open(&self.snapshot).map_err(Refusal::log)?;
+                let records = reader.control_records().map_err(Refusal::log)?;
+                self.log.clear();
+                replica.snapshot_installed(id, records, random, now);
+            }
+            ReplicaEffect::LoadSnapshot(id) => {
+                let snapshot = mem::take(&mut self.snapshot);
+                let faults = lock(loader).load_snapshot(id.offset, id.epoch, &snapshot);
+                let _faults_are_logged = faults.map_err(Refusal::log)?;
+                replica.applied(id.offset, random, now);
+                self.quorum.loaded.notify_one();
+            }
+            ReplicaEffect::LeaderChanged { leader_id: Some(controller), epoch } => {
+                info!(controller, epoch, "found the active controller");
+            }
+            // An observer casts no vote that it would have to persist, and serves no request.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, Refusal> {
+        self.report();
+        let address = || format!("{}:{}", to.host, to.port);
+        let sent = self.connection.call(to, request, self.replica.config()).await;
+        let failure = match &sent {
+            Ok(Response::Fetch(fetched)) if fetched.error == ErrorCode::InconsistentClusterId => {
+                // Later, it is that controller which is wrong.
+                if self.state.high_watermark.is_none() {
+                    return Err(Refusal::ClusterId { address: address() });
+                }
+                Some("it belongs to another cluster".to_owned())
+            }
+            Ok(Response::Fetch(fetched)) if fetched.error != ErrorCode::None => {
+                Some(fetched.error.name().to_owned())
+            }
+            Ok(Response::Fetch(fetched)) => {
+                let reported = fetched.partition.as_ref().and_then(|it| it.body.high_watermark);
+                self.state.high_watermark = self.state.high_watermark.max(reported);
+                None
+            }
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        };
+        self.state.failure = failure.map(|failure| format!("{}: {failure}", address()));
+        if let Some(failure) = &self.state.failure {
+            UNREACHABLE.warn(format_args!("cannot fetch the metadata log from {failure}"));
+        }
+        Ok(sent.unwrap_or(Response::Failed(ErrorCode::BrokerNotAvailable)))
+    }
+
+    /// Shares what the replica knows of the quorum, before it waits.
+    fn report(&mut self) {
+        self.state.leader = self.replica.leader_node();
+        self.state.kraft_version = self.replica.kraft_version().level();
+        let is_new =
+            |known: &mut QuorumState| mem::replace(known, self.state.clone()) != self.state;
+        self.quorum.controller.quorum.send_if_modified(is_new);
+    }
+}

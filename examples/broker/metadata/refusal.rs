@@ -1,0 +1,113 @@
+//! Why the broker does not join a cluster, or leaves it. Each message names what helps.
+
+use super::ClusterArgs;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::lifecycle::Registration;
+use kafka_coordination::metadata::{ClusterImage, SecurityProtocol};
+use std::fmt::Display;
+use std::io;
+use thiserror::Error;
+
+/// The features that the broker lacks, and claims only with `--ignore-feature`.
+pub(crate) const MISSING_FEATURES: &[&str] = &["share.version"];
+
+#[derive(Debug, Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "no active controller was reached within {timeout_ms} ms (last: {failure}). Check that \
+         --controllers lists their controller listeners, and that a majority of them is running"
+    )]
+    Unreachable { timeout_ms: u32, failure: String },
+    #[error(
+        "the controller at {address} belongs to another cluster than --cluster-id names. \
+         `kafka-cluster.sh cluster-id --bootstrap-controller {address}` prints its id"
+    )]
+    ClusterId { address: String },
+    #[error("node {id} is a controller. Choose another --id")]
+    ControllerId { id: i32 },
+    #[error(
+        "another process is running as broker {id}. Stop it, or choose another --id with a new \
+         --data-dir"
+    )]
+    DuplicateId { id: i32 },
+    #[error(
+        "the controller has not registered the broker: {0}. The controller's log has the reason"
+    )]
+    Registration(ErrorCode),
+    #[error(
+        "broker {id} was unregistered, or another process has registered with its id. If neither \
+         was intended, start it again"
+    )]
+    Unregistered { id: i32 },
+    #[error(
+        "the cluster has ACLs, and this broker has no authorizer: every client could read and write \
+         its partitions. Remove them with `kafka-acls.sh --remove`, or accept that with --ignore-acls"
+    )]
+    Acls,
+    #[error(
+        "the cluster has {name} {level}, and this broker lacks that feature. Turn it off with \
+         `kafka-features.sh --bootstrap-controller {address} disable --feature {name}`, or pass \
+         --ignore-feature {name}: groups of that type then fail where this broker coordinates them"
+    )]
+    MissingFeature { name: String, level: i16, address: String },
+    #[error(
+        "the cluster has {name} {level}, which this broker does not support. \
+         `kafka-features.sh --bootstrap-controller {address} describe` lists the levels, and its \
+         `downgrade` lowers them"
+    )]
+    FeatureLevel { name: String, level: i16, address: String },
+    #[error(
+        "broker {id} has no plaintext listener named {name}, only {others}. Brokers reach each other \
+         by one name: pass it with --listener, or add such a listener to that broker"
+    )]
+    Listener { id: i32, name: String, others: String },
+    #[error("the metadata log cannot be followed: {0}")]
+    Log(String),
+    #[error("{0}")]
+    Storage(#[from] io::Error),
+}
+
+impl Refusal {
+    pub(super) fn log(error: impl Display) -> Self {
+        Self::Log(error.to_string())
+    }
+}
+
+/// Checks that the broker can be a member of this cluster, before it registers.
+pub(super) fn check_cluster(
+    args: &ClusterArgs,
+    registration: &Registration,
+    image: &ClusterImage,
+    (leader_id, address): (i32, String),
+) -> Result<(), Refusal> {
+    let own = registration.broker_id;
+    if own == leader_id || image.controllers().any(|(id, _)| id == own) {
+        return Err(Refusal::ControllerId { id: own });
+    }
+    if let Some(&(name, level)) = registration.unsupported_features(image).first() {
+        let (is_missing, name) = (MISSING_FEATURES.contains(&name), name.to_owned());
+        return Err(if is_missing && !args.ignored_features.contains(&name) {
+            Refusal::MissingFeature { name, level, address }
+        } else {
+            Refusal::FeatureLevel { name, level, address }
+        });
+    }
+    check_acls(args, image)?;
+    let plaintext = SecurityProtocol::Plaintext.id();
+    let mut others = image.broker_registrations().filter(|(id, it)| *id != own && !it.is_fenced());
+    let lacking = others.find(|(_, broker)| {
+        broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
+    });
+    lacking.map_or(Ok(()), |(id, broker)| {
+        let others = broker.listeners().iter().map(|it| {
+            let kind = if it.security_protocol == plaintext { "" } else { " (TLS or SASL)" };
+            format!("{}{kind}", it.name)
+        });
+        let others = others.collect::<Vec<_>>().join(", ");
+        Err(Refusal::Listener { id, name: args.listener.clone(), others })
+    })
+}
+
+pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(), Refusal> {
+    if image.has_acls() && !args.ignore_acls { Err(Refusal::Acls) } else { Ok(()) }
+}

@@ -1,0 +1,140 @@
+//! What a member asks of the controller in the background: directory assignments, topics that
+//! clients have missed, and blocks of producer ids.
+
+use super::Quorum;
+use super::member::until;
+use crate::broker::Broker;
+use crate::console::RateLimitedWarning;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::lifecycle::DirectoryAssignment;
+use kafka_coordination::metadata::CoordinatorType;
+use kafka_coordination::wire::cluster::internal_topic;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The most assignments of one request, as in Kafka.
+const MAX_ASSIGNMENTS: usize = 2_250;
+/// The most topics that wait to be created. A client's next request is the retry.
+const MAX_MISSING_TOPICS: usize = 1_000;
+const CREATE_TIMEOUT_MS: i32 = 30_000;
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+
+static UNASSIGNED: RateLimitedWarning = RateLimitedWarning::new();
+static NOT_CREATED: RateLimitedWarning = RateLimitedWarning::new();
+
+/// Sends the requests of the broker with this epoch, for ever.
+pub(super) async fn run(broker: &Broker, quorum: &Quorum, epoch: i64) {
+    let sender = (broker.node.id, epoch);
+    tokio::join!(
+        assign_directories(broker, quorum, sender),
+        create_topics(broker, quorum),
+        broker.producer_ids.request_blocks(broker, &quorum.controller, sender),
+    );
+}
+
+impl Quorum {
+    /// Has the controller create a topic, without waiting for it.
+    pub(super) fn request_topic(&self, name: &str) {
+        self.missing_topics.send_if_modified(|names| {
+            names.len() < MAX_MISSING_TOPICS && names.insert(name.to_owned())
+        });
+    }
+}
+
+async fn assign_directories(broker: &Broker, quorum: &Quorum, sender: (i32, i64)) {
+    loop {
+        until(&quorum.assignments, |pending| !pending.is_empty()).await;
+        let sent: Vec<_> =
+            quorum.assignments.borrow().iter().take(MAX_ASSIGNMENTS).copied().collect();
+        let mut failed = match quorum.controller.assign_directories(sender, &sent).await {
+            Ok(failed) => failed,
+            Err(error) => sent.iter().map(|assignment| (*assignment, error)).collect(),
+        };
+        let topics = broker.topics();
+        failed.retain(|(DirectoryAssignment { partition, .. }, _)| {
+            let registration = topics.image().partition(partition.topic_id, partition.partition);
+            registration.is_some_and(|it| it.replicas().contains(&sender.0))
+        });
+        quorum.assignments.send_modify(|pending| {
+            for assignment in &sent {
+                pending.remove(assignment);
+            }
+            pending.extend(failed.iter().map(|(assignment, _)| *assignment));
+        });
+        if let Some((_, error)) = failed.first() {
+            let count = failed.len();
+            UNASSIGNED.warn(format_args!("{count} replicas have no directory yet: {error}"));
+            sleep(RETRY_BACKOFF).await;
+        }
+    }
+}
+
+async fn create_topics(broker: &Broker, quorum: &Quorum) {
+    loop {
+        until(&quorum.missing_topics, |names| !names.is_empty()).await;
+        let names = quorum.missing_topics.borrow().clone();
+        let request = CreateTopicsRequest::default()
+            .with_topics(names.iter().map(|name| creatable(broker, name)).collect())
+            .with_timeout_ms(CREATE_TIMEOUT_MS);
+        let failure = match quorum.controller.create_topics(&request).await {
+            Ok(response) => response.topics.iter().find_map(|topic| {
+                let error = ErrorCode::from_code(topic.error_code)?;
+                let message = topic.error_message.as_deref().unwrap_or_else(|| error.name());
+                let has_failed = !matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists);
+                has_failed
+                    .then(|| format!("{}: {message}{}", &*topic.name, hint(&topic.name, error)))
+            }),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(failure) = failure {
+            NOT_CREATED.warn(format_args!("a topic was not created: {failure}"));
+            sleep(RETRY_BACKOFF).await;
+        }
+        quorum.missing_topics.send_modify(|pending| pending.retain(|name| !names.contains(name)));
+    }
+}
+
+/// The type of an internal topic, and the prefix of its broker configs.
+fn internal(name: &str) -> Option<(CoordinatorType, &'static str)> {
+    [
+        (CoordinatorType::Group, "offsets.topic"),
+        (CoordinatorType::Transaction, "transaction.state.log"),
+    ]
+    .into_iter()
+    .find(|(kind, _)| kind.topic() == name)
+}
+
+fn hint(topic: &str, error: ErrorCode) -> String {
+    let prefix = internal(topic).filter(|_| error == ErrorCode::InvalidReplicationFactor);
+    let hint = |(_, prefix)| {
+        format!(" Start more brokers, or pass --config {prefix}.replication.factor=N")
+    };
+    prefix.map(hint).unwrap_or_default()
+}
+
+/// A topic as the broker's configs describe it. -1 stands for the controller's default.
+fn creatable(broker: &Broker, name: &str) -> CreatableTopic {
+    let statics = broker.args.statics();
+    let Some((kind, prefix)) = internal(name) else {
+        let partitions = Some(broker.args.partitions).filter(|count| *count > 1);
+        return CreatableTopic::default()
+            .with_name(StrBytes::from_string(name.to_owned()).into())
+            .with_num_partitions(statics.get("num.partitions").or(partitions).unwrap_or(-1))
+            .with_replication_factor(statics.get("default.replication.factor").unwrap_or(-1));
+    };
+    let partitions = statics.get(&format!("{prefix}.num.partitions")).unwrap_or(50);
+    let replicas = statics.get(&format!("{prefix}.replication.factor")).unwrap_or(3);
+    let mut topic = internal_topic(kind, partitions, replicas);
+    for config in &mut topic.configs {
+        let given = match config.name.as_str() {
+            "segment.bytes" => statics.get(&format!("{prefix}.segment.bytes")),
+            "min.insync.replicas" => statics.get("transaction.state.log.min.isr"),
+            _ => None,
+        };
+        config.value = given.map(StrBytes::from_string).or_else(|| config.value.take());
+    }
+    topic
+}

@@ -1,0 +1,125 @@
+//! What a coordinator needs of its partition: loading, writing, and learning of changes.
+
+use super::{Partition, Replicas};
+use crate::broker::lock;
+use crate::compression::{self, invalid};
+use crate::console::RateLimitedWarning;
+use crate::internal::is_internal;
+use crate::log::{self, Log, Store};
+use crate::server::block_if_large;
+use crate::storage::Priority;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::broker::{Decompress, LogError, PartitionLog};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use std::io::{self, Read};
+use std::sync::MutexGuard;
+
+/// How many bytes a load reads while the log is locked.
+const LOAD_BYTES: usize = 1 << 20;
+/// A coordinator's log counts as full when it has no room for its largest batch and so many bytes.
+const HEADROOM: usize = 16 << 10;
+
+static STAYS_FULL: RateLimitedWarning = RateLimitedWarning::new();
+
+impl Partition {
+    /// Polls a coordinator's shard, whose writes get this priority. It polls again while its own
+    /// appends move the high watermark, so the writes of a sole replica complete within the call.
+    pub(crate) fn poll<T>(
+        &self,
+        priority: Priority,
+        mut poll: impl FnMut(&mut PartitionLog, Store<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let mut log = self.log_with_room(Some(priority));
+        self.replicas.sync(self.id, &mut log.state);
+        loop {
+            let end_offset = log.state.end_offset();
+            let output = log.write(priority, self.replicas.timestamp(), &mut poll);
+            let has_changed =
+                log.state.end_offset() > end_offset && self.replicas.sync(self.id, &mut log.state);
+            if output.is_some() || !has_changed {
+                return output;
+            }
+        }
+    }
+
+    /// The log. If it is a coordinator's and is full, it is compacted first for this write.
+    pub(super) fn log_with_room(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
+        let log = self.log();
+        if !is_internal(&self.topic) || log.has_room(HEADROOM) {
+            return log;
+        }
+        drop(log);
+        self.replicas.reclaim(write);
+        self.log()
+    }
+
+    /// Completes when the high watermark or the leader epoch has changed other than in a
+    /// [poll](Self::poll), also if that was before the call. One task may wait at a time.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Passes all batches to `each`, up to the log end offset. It blocks, and locks the log only
+    /// between batches. An error names the segment.
+    pub(crate) fn load(
+        &self,
+        mut each: impl FnMut(&RecordBatch<'_>, Decompress<'_>) -> Result<(), LogError>,
+    ) -> io::Result<()> {
+        // Kafka compresses these batches if `offsets.topic.compression.codec` is set. Loading has
+        // no limit.
+        let mut decompress = |codec, bytes: &[u8]| {
+            let mut records = Vec::new();
+            compression::decompress(bytes, codec, usize::MAX).read_to_end(&mut records).ok()?;
+            Some(records)
+        };
+        let mut offset = 0;
+        loop {
+            let slice = self.log().read(offset..i64::MAX, LOAD_BYTES, true);
+            if slice.size == 0 {
+                return Ok(());
+            }
+            offset = slice.end;
+            for mut rest in slice.pieces.iter().map(|piece| &piece[..]) {
+                while !rest.is_empty() {
+                    let (batch, after) = RecordBatch::read_first(rest).map_err(invalid)?;
+                    let damaged = |error| self.log().damaged_at(batch.header().base_offset, error);
+                    each(&batch, &mut decompress).map_err(damaged)?;
+                    rest = after;
+                }
+            }
+        }
+    }
+
+    /// Appends keys and values that an earlier release has stored elsewhere, before the coordinator
+    /// is loaded. No limit applies to what is stored already.
+    pub(crate) fn append_unchecked(&self, records: &[(&[u8], &[u8])]) -> Result<(), ErrorCode> {
+        let (mut log, now) = (self.log(), self.replicas.timestamp());
+        let mut header = BatchHeader::new(now);
+        header.base_offset = log.state.end_offset();
+        header.partition_leader_epoch =
+            log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let records = records.iter().map(|(key, value)| (*key, Some(*value)));
+        let batch = encode_records(header, records).map_err(|error| error.code())?;
+        log.import(&batch, now)?;
+        self.replicas.sync(self.id, &mut log.state);
+        Ok(())
+    }
+}
+
+impl Replicas {
+    /// Compacts the logs of the coordinators ahead of their schedule, if that is worth its cost for
+    /// a write of this priority. Most of such a log is usually obsolete, so that is how a full one
+    /// gets room again.
+    pub(crate) fn reclaim(&self, write: Option<Priority>) {
+        for partition in self.internal_partitions() {
+            block_if_large(usize::MAX, || {
+                // A write also waits for a scheduled compaction, which may make room.
+                let _turn = lock(&partition.compacting);
+                let is_worth_it = partition.synced_log().is_worth_reclaiming(write);
+                if is_worth_it && let Err(error) = log::reclaim(&partition.log, self.timestamp()) {
+                    STAYS_FULL.warn(format_args!("{} is not compacted: {error}", partition.topic));
+                }
+            });
+        }
+    }
+}

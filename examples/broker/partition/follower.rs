@@ -1,0 +1,48 @@
+//! What a follower does to its log with the responses of its leader.
+
+use super::Partition;
+use crate::log::Log;
+use crate::storage::Priority;
+use kafka_coordination::broker::{FetchedRecords, FollowerUpdate, ReplicaFetch};
+use tracing::error;
+
+impl Partition {
+    /// Handles this partition of a fetch response: appends its batches, or truncates the log.
+    pub(crate) fn handle_fetched(&self, fetch: &ReplicaFetch, records: &FetchedRecords<'_>) {
+        let mut log = self.log_with_room(Some(Priority::Normal));
+        let update =
+            self.replicas.update(|it, now| it.handle_fetched(fetch, &mut log.state, records, now));
+        if let Some(update) = update {
+            self.execute(&mut log, update);
+        }
+        self.follow_log_start(&mut log);
+    }
+
+    /// Executes a truncation that no fetch response has called for.
+    pub(crate) fn truncate(&self, update: FollowerUpdate<'_>) {
+        self.execute(&mut self.log(), update);
+    }
+
+    fn execute(&self, log: &mut Log, update: FollowerUpdate<'_>) {
+        let updated = log.update(update, self.replicas.timestamp());
+        let result = self.replicas.update(|it, now| it.log_updated(updated, &mut log.state, now));
+        if let Err(code) = result {
+            let (topic, partition) = (&self.topic, self.id.partition);
+            error!(%topic, partition, "the replica is offline until its next leader epoch: {code}");
+        }
+    }
+
+    /// Deletes the records that the leader has deleted, and those over `retention.bytes`.
+    fn follow_log_start(&self, log: &mut Log) {
+        if log.has_records_below_start() {
+            let start = log.state.start_offset();
+            // A restart finds the start by size again. After an error it comes from the leader.
+            if log.start_by_size().is_none_or(|by_size| by_size < start) {
+                let _ = log.store_start(start);
+            }
+            // The next retention check deletes the files that are left.
+            let _ = log.delete_below_start(self.replicas.timestamp());
+        }
+        self.enforce_retention_bytes(log);
+    }
+}

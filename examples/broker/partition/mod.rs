@@ -1,0 +1,196 @@
+//! This broker's replicas. A [`Partition`] is the handle of one: its log behind a lock, and the
+//! [`Replicas`] that decide who leads it and what is committed.
+//!
+//! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
+//! Only the lock of a log is held during I/O.
+//!
+//! | file | has |
+//! | --- | --- |
+//! | this one | the leader's appends, which complete at the high watermark, and reads |
+//! | [`coordinator`] | what a coordinator needs of its partition |
+//! | [`retention`] | moving the log start offset, and compaction |
+//! | [`replicas`] | the crate's `Replication`, its effects and its deadlines |
+
+mod coordinator;
+mod follower;
+mod replicas;
+mod retention;
+
+pub(crate) use replicas::{Commit, Replicas};
+
+use crate::broker::lock;
+use crate::log::{Log, Slice, Store};
+use crate::storage::Priority;
+use bytes::Bytes;
+use kafka_coordination::broker::{
+    Admitted, Appended, FetchOrigin, FetchResult, ListOffsetsQuery, LogError, PartitionLog,
+    ReadRecords, ReplicaChange, ValidBatch,
+};
+use kafka_coordination::fetch::FetchParams;
+use kafka_coordination::partition::{PartitionError, RemovalReason};
+use kafka_coordination::transaction::TransactionMarker;
+use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tracing::error;
+
+/// How long a marker may wait for replication: Kafka's `request.timeout.ms`.
+const MARKER_TIMEOUT_MS: i32 = 30_000;
+
+/// A replica on this broker. Kafka: `Partition`.
+#[derive(Debug)]
+pub(crate) struct Partition {
+    pub(crate) id: TopicIdPartition,
+    pub(crate) topic: TopicName,
+    log: Mutex<Log>,
+    /// Held during a compaction, which changes files while the log is not locked. It is taken
+    /// before the log.
+    compacting: Mutex<()>,
+    replicas: Arc<Replicas>,
+    /// Wakes the partition's coordinator.
+    changed: Notify,
+}
+
+/// A batch that is in the leader's log.
+#[derive(Debug)]
+pub(crate) struct Written {
+    pub(crate) appended: Appended,
+    pub(crate) log_start_offset: i64,
+    pub(crate) commit: Commit,
+}
+
+impl Partition {
+    /// A replica that neither leads nor follows until it is [opened](Self::open).
+    pub(crate) fn new(id: TopicIdPartition, log: Log, replicas: &Arc<Replicas>) -> Arc<Self> {
+        let (topic, replicas) = (log.state.partition().topic.clone(), Arc::clone(replicas));
+        let (log, compacting) = (Mutex::new(log), Mutex::default());
+        Arc::new(Self { id, topic, log, compacting, replicas, changed: Notify::new() })
+    }
+
+    /// The log. Its high watermark may be behind that of the replicas.
+    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
+        lock(&self.log)
+    }
+
+    /// Applies the partition's first registration.
+    pub(crate) fn open(self: &Arc<Self>, change: ReplicaChange) {
+        self.replicas.register(self);
+        let mut log = self.log();
+        let epochs = log.leader_epochs().clone();
+        let opened = self.replicas.update(|it, now| it.open(change, &mut log.state, epochs, now));
+        if let Err(error) = opened {
+            error!(topic = %self.topic, partition = self.id.partition, "not opened: {error}");
+        }
+    }
+
+    /// Applies a later registration, which may change the leader or the ISR.
+    pub(crate) fn update(&self, change: ReplicaChange) {
+        let mut log = self.log();
+        if let Err(error) = self.replicas.update(|it, now| it.update(change, &mut log.state, now)) {
+            error!(topic = %self.topic, partition = self.id.partition, "not updated: {error}");
+        }
+    }
+
+    /// Fails the requests that wait, and closes the log. Its files stay.
+    pub(crate) fn remove(&self, reason: RemovalReason) {
+        let mut log = self.log();
+        self.replicas.update(|replication, _| replication.remove(&mut log.state, reason));
+        self.replicas.unregister(self);
+        log.close();
+        drop(log);
+        // A compaction ends with its current segment, before another log can use the directory.
+        drop(lock(&self.compacting));
+    }
+
+    /// Forces the log to the disk, and closes it.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        // A compaction must not replace a file that has been flushed.
+        let _turn = lock(&self.compacting);
+        let mut log = self.synced_log();
+        let flushed = log.flush();
+        log.close();
+        flushed
+    }
+
+    /// Calls `act` with the log's current state, for what appends nothing.
+    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> T {
+        let mut log = self.log();
+        self.replicas.sync(self.id, &mut log.state);
+        log.write(Priority::Normal, self.replicas.timestamp(), |state, _| act(state))
+    }
+
+    /// Appends a produced batch. With a timeout it is committed as with `acks=all`, otherwise at
+    /// once.
+    pub(crate) fn append(
+        &self,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+        timeout_ms: Option<i32>,
+    ) -> Result<Written, LogError> {
+        self.write(timeout_ms, |state, now, store| state.append(batch, admitted, now, store))
+    }
+
+    /// Appends the marker of a transaction to a partition that has no coordinator.
+    pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Commit, ErrorCode> {
+        let timeout_ms = Some(MARKER_TIMEOUT_MS);
+        let written = self.write(timeout_ms, |it, now, store| it.append_marker(marker, now, store));
+        written.map(|written| written.commit).map_err(|error| error.code())
+    }
+
+    fn write(
+        &self,
+        timeout_ms: Option<i32>,
+        append: impl FnOnce(&mut PartitionLog, Timestamp, Store<'_>) -> Result<Appended, LogError>,
+    ) -> Result<Written, LogError> {
+        let (mut log, now) = (self.log(), self.replicas.timestamp());
+        let pending = self.replicas.begin_append(&log.state, timeout_ms);
+        let pending = pending.map_err(|code| LogError::Storage { code })?;
+        let appended =
+            log.write(Priority::Normal, now, |state, store| append(state, now, store))?;
+        let commit = self.replicas.appended(pending, &mut log.state, &appended);
+        self.enforce_retention_bytes(&mut log);
+        Ok(Written { appended, log_start_offset: log.state.start_offset(), commit })
+    }
+
+    /// Serves one partition of a consumer's or a follower's fetch, with at most `max_bytes`. With
+    /// `min_one_batch` the first batch may be larger.
+    pub(crate) fn fetch(
+        &self,
+        origin: &FetchOrigin,
+        params: &FetchParams,
+        max_bytes: usize,
+        min_one_batch: bool,
+    ) -> FetchResult<Vec<Bytes>> {
+        let mut log = self.log();
+        let read = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
+        log.state.read(read, |offsets| {
+            let Slice { pieces, size, end } = log.read(offsets, max_bytes, min_one_batch);
+            let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
+            ReadRecords { records: pieces, size_bytes, end_offset: end }
+        })
+    }
+
+    /// Serves one partition of `ListOffsets`.
+    pub(crate) fn list_offsets(
+        &self,
+        query: ListOffsetsQuery,
+    ) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
+        let mut log = self.log();
+        let listed = self.replicas.inspect(|it| it.list_offsets(&mut log.state, query));
+        listed.map_err(PartitionError::code)
+    }
+
+    /// Serves one partition of `OffsetForLeaderEpoch`.
+    pub(crate) fn offset_for_leader_epoch(
+        &self,
+        current_leader_epoch: Option<i32>,
+        leader_epoch: i32,
+    ) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
+        let log = self.log();
+        let found = self.replicas.inspect(|it| {
+            it.offset_for_leader_epoch(&log.state, current_leader_epoch, leader_epoch)
+        });
+        found.map_err(PartitionError::code)
+    }
+}

@@ -1,0 +1,271 @@
+//! The crate's [`Replication`], behind one lock, with the execution of its effects.
+
+use super::Partition;
+use crate::broker::lock;
+use crate::fetch::Sessions;
+use crate::internal::is_internal;
+use kafka_coordination::broker::{
+    Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
+};
+use kafka_coordination::partition::{Acks, PartitionError, PendingAppend, ReplicationStats};
+use kafka_coordination::{
+    Clock, ErrorCode, Monotonic, RequestId, SystemClock, Timestamp, TopicIdPartition,
+};
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
+
+/// What all replicas of the broker share. Kafka: `ReplicaManager`.
+#[derive(Debug)]
+pub(crate) struct Replicas {
+    state: Mutex<State>,
+    pub(crate) sessions: Sessions,
+    /// Wakes the task that [sends](Self::next_request) requests.
+    has_requests: Notify,
+    /// Wakes the timer when there is an earlier deadline.
+    timer: Notify,
+    clock: SystemClock,
+}
+
+#[derive(Debug)]
+struct State {
+    replication: Replication,
+    last_request: RequestId,
+    /// The requests that wait for replication.
+    waiting: HashMap<RequestId, oneshot::Sender<Outcome>>,
+    /// The effects that need another broker or the controller.
+    requests: VecDeque<ReplicationEffect>,
+    /// The partitions of the coordinators.
+    internal: HashMap<TopicIdPartition, Weak<Partition>>,
+    /// The deadline for which the timer waits.
+    armed: Option<Monotonic>,
+}
+
+/// The error of a request that has waited, and for `DeleteRecords` the low watermark.
+type Outcome = (ErrorCode, i64);
+
+/// The replication of a write, which may be complete already.
+#[derive(Debug)]
+#[must_use = "the write is not committed before this completes"]
+pub(crate) struct Commit(Option<oneshot::Receiver<Outcome>>);
+
+impl Commit {
+    pub(crate) const fn is_pending(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Waits for the high watermark. After an error the write may still be committed.
+    pub(crate) async fn wait(self) -> Result<(), ErrorCode> {
+        match self.outcome().await {
+            (ErrorCode::None, _) => Ok(()),
+            (error, _) => Err(error),
+        }
+    }
+
+    /// Waits for the error code, and for the low watermark of a `DeleteRecords` request.
+    pub(crate) async fn outcome(self) -> Outcome {
+        let Some(receiver) = self.0 else { return (ErrorCode::None, -1) };
+        receiver.await.unwrap_or((ErrorCode::NotLeaderOrFollower, -1))
+    }
+}
+
+impl State {
+    const fn new_request_id(&mut self) -> RequestId {
+        self.last_request = RequestId(self.last_request.0 + 1);
+        self.last_request
+    }
+
+    fn wait_for(&mut self, request: RequestId) -> Commit {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.insert(request, sender);
+        Commit(Some(receiver))
+    }
+
+    fn complete(&mut self, request: RequestId, outcome: Outcome) {
+        // A write that was committed at once has no entry. A client that has left misses it.
+        if !self.waiting.is_empty()
+            && let Some(sender) = self.waiting.remove(&request)
+        {
+            let _ = sender.send(outcome);
+        }
+    }
+}
+
+impl Replicas {
+    pub(crate) fn new(
+        replication: Replication,
+        sessions: Sessions,
+        clock: SystemClock,
+    ) -> Arc<Self> {
+        let state = Mutex::new(State {
+            replication,
+            last_request: RequestId(0),
+            waiting: HashMap::new(),
+            requests: VecDeque::new(),
+            internal: HashMap::new(),
+            armed: None,
+        });
+        Arc::new(Self { state, sessions, has_requests: Notify::new(), timer: Notify::new(), clock })
+    }
+
+    pub(crate) fn now(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
+    pub(crate) fn timestamp(&self) -> Timestamp {
+        self.clock.timestamp()
+    }
+
+    pub(crate) fn stats(&self) -> ReplicationStats {
+        self.inspect(|replication| replication.manager().stats())
+    }
+
+    /// Makes a call that has no effects.
+    pub(crate) fn inspect<T>(&self, call: impl FnOnce(&Replication) -> T) -> T {
+        call(&lock(&self.state).replication)
+    }
+
+    /// Makes a call, and executes its effects.
+    pub(crate) fn update<T>(&self, call: impl FnOnce(&mut Replication, Monotonic) -> T) -> T {
+        self.call(None, |state, now| call(&mut state.replication, now))
+    }
+
+    /// Reports a coordinator's appends, and brings its log up to date. Returns whether the
+    /// coordinator has to be polled again, for which it is not woken.
+    pub(super) fn sync(&self, id: TopicIdPartition, log: &mut PartitionLog) -> bool {
+        self.call(Some(id), |state, now| state.replication.sync(log, now))
+    }
+
+    /// Decides whether the leader may append: with `acks=all` if there is a timeout.
+    pub(super) fn begin_append(
+        &self,
+        log: &PartitionLog,
+        timeout_ms: Option<i32>,
+    ) -> Result<(PendingAppend, Acks), ErrorCode> {
+        let mut state = lock(&self.state);
+        let all = |timeout_ms| Acks::All { request: state.new_request_id(), timeout_ms };
+        let acks = timeout_ms.map_or(Acks::Leader, all);
+        let pending = state.replication.begin_append(log, acks).map_err(PartitionError::code)?;
+        Ok((pending, acks))
+    }
+
+    /// Reports an append. It allocates only if the write has to wait.
+    pub(super) fn appended(
+        &self,
+        (pending, acks): (PendingAppend, Acks),
+        log: &mut PartitionLog,
+        appended: &Appended,
+    ) -> Commit {
+        self.call(None, |state, now| {
+            let reported = state.replication.appended(pending, log, appended, now);
+            match acks {
+                // The broker has closed its replicas meanwhile, and this fails at once.
+                _ if reported.is_err() => Commit(Some(oneshot::channel().1)),
+                Acks::All { request, .. } if log.high_watermark() < appended.offsets.end => {
+                    state.wait_for(request)
+                }
+                _ => Commit(None),
+            }
+        })
+    }
+
+    /// Raises the leader's log start offset. The result completes when all replicas have done so.
+    pub(super) fn delete_records(
+        &self,
+        log: &mut PartitionLog,
+        offset: i64,
+        timeout_ms: i32,
+    ) -> Result<Commit, ErrorCode> {
+        self.call(None, |state, now| {
+            let request = state.new_request_id();
+            let deleted = state.replication.delete_records(request, log, offset, timeout_ms, now);
+            deleted.map(|()| state.wait_for(request)).map_err(PartitionError::code)
+        })
+    }
+
+    pub(super) fn register(&self, partition: &Arc<Partition>) {
+        if is_internal(&partition.topic) {
+            lock(&self.state).internal.insert(partition.id, Arc::downgrade(partition));
+        }
+    }
+
+    pub(super) fn unregister(&self, partition: &Partition) {
+        lock(&self.state).internal.remove(&partition.id);
+    }
+
+    pub(super) fn internal_partitions(&self) -> Vec<Arc<Partition>> {
+        lock(&self.state).internal.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The next effect that needs another node. One task may wait at a time.
+    pub(crate) async fn next_request(&self) -> ReplicationEffect {
+        loop {
+            if let Some(request) = lock(&self.state).requests.pop_front() {
+                return request;
+            }
+            self.has_requests.notified().await;
+        }
+    }
+
+    /// Runs the timeouts of delayed requests, the lag check and the ends of backoffs, for ever.
+    pub(crate) async fn run_timer(&self) {
+        loop {
+            let deadline = self.call(None, |state, now| {
+                state.replication.handle_timeout(now);
+                state.armed = state.replication.next_deadline();
+                state.armed
+            });
+            let ms = deadline.map(|it| u64::try_from(it.millis_since(self.now())).unwrap_or(0));
+            let _ = timeout(ms.map_or(Duration::MAX, Duration::from_millis), self.timer.notified())
+                .await;
+        }
+    }
+
+    /// `polled` is a partition whose coordinator the caller polls.
+    fn call<T>(
+        &self,
+        polled: Option<TopicIdPartition>,
+        call: impl FnOnce(&mut State, Monotonic) -> T,
+    ) -> T {
+        let now = self.now();
+        let mut state = lock(&self.state);
+        let result = call(&mut state, now);
+        while let Some(effect) = state.replication.poll_effect() {
+            match effect {
+                ReplicationEffect::Changed(change) => {
+                    self.sessions.partition_changed(&change);
+                    if polled != Some(change.id) {
+                        wake_coordinator(&state, &change);
+                    }
+                }
+                ReplicationEffect::ProduceResponse { request, error, .. } => {
+                    state.complete(request, (error, -1));
+                }
+                ReplicationEffect::DeleteRecordsResponse { request, error, low_watermark } => {
+                    state.complete(request, (error, low_watermark));
+                }
+                request => {
+                    state.requests.push_back(request);
+                    self.has_requests.notify_one();
+                }
+            }
+        }
+        let deadline = state.replication.next_deadline();
+        if deadline.is_some_and(|deadline| state.armed.is_none_or(|armed| deadline < armed)) {
+            state.armed = deadline;
+            self.timer.notify_one();
+        }
+        result
+    }
+}
+
+fn wake_coordinator(state: &State, change: &PartitionChange) {
+    if is_internal(&change.topic)
+        && (change.changes.high_watermark || change.changes.leadership)
+        && let Some(partition) = state.internal.get(&change.id).and_then(Weak::upgrade)
+    {
+        partition.changed.notify_one();
+    }
+}

@@ -1,0 +1,73 @@
+//! Moving the log start offset, and compaction. Neither passes the high watermark.
+
+use super::{Commit, Partition};
+use crate::broker::lock;
+use crate::log::{Log, compact};
+use kafka_coordination::ErrorCode;
+use std::io;
+use std::sync::MutexGuard;
+
+/// In `DeleteRecords`, stands for the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+impl Partition {
+    /// Serves one partition of `DeleteRecords`.
+    pub(crate) fn delete_records(&self, offset: i64, timeout_ms: i32) -> Result<Commit, ErrorCode> {
+        let mut log = self.synced_log();
+        log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if !log.may_delete_records() {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        let high_watermark = log.state.high_watermark();
+        let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
+        // Stored first, so that a deletion that is refused has no effect.
+        if !(0..=high_watermark).contains(&offset) {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        log.store_start(offset)?;
+        let commit = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
+        // The next retention check deletes the files that are left.
+        let _ = log.delete_below_start(self.replicas.timestamp());
+        Ok(commit)
+    }
+
+    /// Deletes the records that are over the retention in size or age. The log start offset may
+    /// have moved even if files cannot be deleted.
+    pub(crate) fn enforce_retention(&self) -> io::Result<()> {
+        let mut log = self.synced_log();
+        let start = log.start_by_retention(self.replicas.timestamp());
+        self.advance_start(&mut log, start)
+    }
+
+    /// The same for the size alone, after an append.
+    pub(super) fn enforce_retention_bytes(&self, log: &mut Log) {
+        if let Some(start) = log.start_by_size() {
+            // The next retention check deletes the files that are left.
+            let _ = self.advance_start(log, Some(start));
+        }
+    }
+
+    fn advance_start(&self, log: &mut Log, start: Option<i64>) -> io::Result<()> {
+        if let Some(start) = start {
+            // A partition that has been removed keeps its start.
+            let _ =
+                self.replicas.update(|it, _| it.advance_log_start_offset(&mut log.state, start));
+        }
+        log.delete_below_start(self.replicas.timestamp())
+    }
+
+    /// Compacts the log, if it is due.
+    pub(crate) fn compact(&self) -> io::Result<()> {
+        drop(self.log_with_room(None));
+        drop(self.synced_log());
+        let _turn = lock(&self.compacting);
+        compact(&self.log, self.replicas.timestamp()).map(drop)
+    }
+
+    /// The log, with the current high watermark.
+    pub(super) fn synced_log(&self) -> MutexGuard<'_, Log> {
+        let mut log = self.log();
+        self.replicas.update(|replication, now| replication.sync(&mut log.state, now));
+        log
+    }
+}

@@ -1,0 +1,138 @@
+//! A connection to another broker or to a controller.
+
+use crate::frame;
+use bytes::{Buf, Bytes};
+use kafka_coordination::wire::WireError;
+use kafka_coordination::wire::cluster::{Call, ControllerConnection};
+use kafka_coordination::wire::kraft::PeerVersions;
+use kafka_protocol::messages::RequestKind;
+use kafka_protocol::protocol::Request;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The largest response. A fetch may exceed its own limit by one batch.
+const MAX_RESPONSE: usize = 256 << 20;
+
+/// Sends one request at a time. It connects when it is first used, and again after an error, after
+/// a call that was cancelled, or for another address.
+#[derive(Debug)]
+pub(crate) struct PeerConnection {
+    client_id: String,
+    session: Option<Session>,
+}
+
+/// An open connection whose versions are known.
+#[derive(Debug)]
+pub(super) struct Session {
+    address: (String, u16),
+    stream: TcpStream,
+    pub(super) codec: ControllerConnection,
+    pub(super) raft_versions: PeerVersions,
+}
+
+impl PeerConnection {
+    pub(crate) fn new(client_id: &str) -> Self {
+        Self { client_id: client_id.to_owned(), session: None }
+    }
+
+    /// Sends what `build` makes for the latest of `versions` that the peer supports. Returns the
+    /// response and that version.
+    pub(crate) async fn call<R: Request + Into<RequestKind>>(
+        &mut self,
+        to: (&str, u16),
+        versions: RangeInclusive<i16>,
+        limit: Duration,
+        build: impl FnOnce(i16) -> R,
+    ) -> io::Result<(R::Response, i16)> {
+        let mut session = self.checkout(to, limit).await?;
+        let version = session.codec.version::<R>(versions).map_err(wire_error)?;
+        let call = session.codec.request(version, build(version));
+        let response = timeout(limit, session.send(call)).await??;
+        self.checkin(session);
+        Ok((response, version))
+    }
+
+    /// The latest of `versions` of a request that the peer supports.
+    pub(crate) async fn version<R: Request>(
+        &mut self,
+        to: (&str, u16),
+        versions: RangeInclusive<i16>,
+        limit: Duration,
+    ) -> io::Result<i16> {
+        let session = self.checkout(to, limit).await?;
+        let version = session.codec.version::<R>(versions).map_err(wire_error);
+        self.checkin(session);
+        version
+    }
+
+    /// Takes the session with this address, or opens one. Unless it is returned, it is closed.
+    pub(super) async fn checkout(
+        &mut self,
+        to: (&str, u16),
+        limit: Duration,
+    ) -> io::Result<Session> {
+        match self.session.take().filter(|session| session.is_open_to(to)) {
+            Some(session) => Ok(session),
+            None => timeout(limit, Session::open(to, &self.client_id)).await?,
+        }
+    }
+
+    /// Returns a session in which no response is outstanding.
+    pub(super) fn checkin(&mut self, session: Session) {
+        self.session = Some(session);
+    }
+}
+
+impl Session {
+    async fn open((host, port): (&str, u16), client_id: &str) -> io::Result<Self> {
+        let stream = TcpStream::connect((host, port)).await?;
+        stream.set_nodelay(true)?;
+        let mut session = Self {
+            address: (host.to_owned(), port),
+            stream,
+            codec: ControllerConnection::new(client_id),
+            raft_versions: PeerVersions::default(),
+        };
+        let call = session.codec.api_versions();
+        let versions = session.send(call).await?;
+        session.raft_versions = PeerVersions::of(&versions);
+        session.codec.set_versions(versions);
+        Ok(session)
+    }
+
+    /// The peer closes an idle connection after some time, and when it restarts.
+    fn is_open_to(&self, (host, port): (&str, u16)) -> bool {
+        let is_idle = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        (self.address.0.as_str(), self.address.1) == (host, port)
+            && self.stream.try_read(&mut [0]).is_err_and(is_idle)
+    }
+
+    pub(super) async fn send<T>(&mut self, call: Result<Call<T>, WireError>) -> io::Result<T> {
+        let call = call.map_err(wire_error)?;
+        let response = self.exchange(call.bytes()).await?;
+        call.decode(&response).map_err(wire_error)
+    }
+
+    /// Sends a request and reads its response, both without their length.
+    pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
+        let length = i32::try_from(request.len()).map_err(io::Error::other)?.to_be_bytes();
+        self.stream.write_all_buf(&mut Buf::chain(&length[..], request)).await?;
+        let response = frame::read(&mut self.stream, MAX_RESPONSE).await?;
+        response.ok_or_else(|| {
+            io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")
+        })
+    }
+}
+
+/// The kind is `Unsupported` if there is no common version, which no retry changes.
+pub(super) fn wire_error(error: WireError) -> io::Error {
+    let kind = match error {
+        WireError::UnsupportedVersion { .. } => io::ErrorKind::Unsupported,
+        _ => io::ErrorKind::InvalidData,
+    };
+    io::Error::new(kind, error)
+}

@@ -1,0 +1,225 @@
+//! Requests to the active controller. Kafka: `NodeToControllerChannelManager`.
+//!
+//! A controller serves each connection in order, so a slow forwarded request must not share one
+//! with heartbeats or ISR changes. A request may be executed twice, if its response is lost.
+
+use super::connection::PeerConnection;
+use crate::broker::lock;
+use bytes::Bytes;
+use kafka_coordination::kraft::message::Node;
+use kafka_coordination::lifecycle::{
+    DirectoryAssignment, Heartbeat, HeartbeatResponse, Registration,
+};
+use kafka_coordination::producer::ProducerIdBlock;
+use kafka_coordination::wire::WireError;
+use kafka_coordination::wire::cluster::{
+    Call, ControllerConnection, Forwarded, Principal, forwarded_versions,
+};
+use kafka_coordination::wire::partition::alter_partition_request;
+use kafka_coordination::{ErrorCode, partition};
+use kafka_protocol::messages::{
+    AlterPartitionRequest, AlterPartitionResponse, CreateTopicsRequest, CreateTopicsResponse,
+};
+use std::io;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::{self, watch};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+/// How long a request is retried, and how long one attempt may take.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
+
+type Channel = sync::Mutex<PeerConnection>;
+
+/// What the broker has learnt of the quorum by fetching the metadata log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QuorumState {
+    /// The active controller.
+    pub(crate) leader: Option<Node>,
+    /// The leader's high watermark, once it is known.
+    pub(crate) high_watermark: Option<i64>,
+    pub(crate) kraft_version: i16,
+    /// Why the last fetch failed, if it did.
+    pub(crate) failure: Option<String>,
+}
+
+/// The connections to whichever controller is active.
+#[derive(Debug)]
+pub(crate) struct Controller {
+    pub(crate) quorum: watch::Sender<QuorumState>,
+    /// The versions of the controller that responded last.
+    versions: Mutex<Option<ControllerConnection>>,
+    lifecycle: Channel,
+    isr: Channel,
+    /// For producer ids and directory assignments.
+    allocation: Channel,
+    admin: Channel,
+}
+
+impl Controller {
+    pub(crate) fn new(broker_id: i32) -> Self {
+        let channel = || Channel::new(PeerConnection::new(&broker_id.to_string()));
+        Self {
+            quorum: watch::Sender::default(),
+            versions: Mutex::default(),
+            lifecycle: channel(),
+            isr: channel(),
+            allocation: channel(),
+            admin: channel(),
+        }
+    }
+
+    /// The versions of an API that both this broker forwards and the controller supports.
+    pub(crate) fn forwarded_versions(&self, api_key: i16) -> Option<RangeInclusive<i16>> {
+        let ours = forwarded_versions(api_key)?;
+        match &*lock(&self.versions) {
+            Some(versions) => versions.common_versions(api_key, ours),
+            None => Some(ours),
+        }
+    }
+
+    pub(crate) async fn register(
+        &self,
+        registration: &Registration,
+        limit: Duration,
+    ) -> Result<i64, ErrorCode> {
+        self.call(&self.lifecycle, limit, |codec| codec.register(registration), |it| it).await
+    }
+
+    pub(crate) async fn heartbeat(
+        &self,
+        heartbeat: &Heartbeat,
+        limit: Duration,
+    ) -> Result<HeartbeatResponse, ErrorCode> {
+        self.call(&self.lifecycle, limit, |codec| codec.heartbeat(heartbeat), |it| it).await
+    }
+
+    pub(crate) async fn alter_partition(
+        &self,
+        request: &partition::AlterPartitionRequest,
+    ) -> Result<AlterPartitionResponse, ErrorCode> {
+        let encode = |codec: &mut ControllerConnection| {
+            let version = codec.version::<AlterPartitionRequest>(2..=3)?;
+            codec.request(version, alter_partition_request(request, version))
+        };
+        let check =
+            |response: AlterPartitionResponse| is_active([response.error_code]).map(|()| response);
+        self.call(&self.isr, CALL_TIMEOUT, encode, check).await
+    }
+
+    /// Returns the assignments that failed.
+    pub(crate) async fn assign_directories(
+        &self,
+        (id, epoch): (i32, i64),
+        assignments: &[DirectoryAssignment],
+    ) -> Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode> {
+        let encode = |codec: &mut ControllerConnection| {
+            codec.assign_replicas_to_dirs(id, epoch, assignments)
+        };
+        self.call(&self.allocation, CALL_TIMEOUT, encode, |it| it).await
+    }
+
+    pub(crate) async fn allocate_producer_ids(
+        &self,
+        (id, epoch): (i32, i64),
+    ) -> Result<ProducerIdBlock, ErrorCode> {
+        let encode = |codec: &mut ControllerConnection| codec.allocate_producer_ids(id, epoch);
+        self.call(&self.allocation, CALL_TIMEOUT, encode, |it| it).await
+    }
+
+    /// Creates topics in the broker's own name.
+    pub(crate) async fn create_topics(
+        &self,
+        request: &CreateTopicsRequest,
+    ) -> Result<CreateTopicsResponse, ErrorCode> {
+        let check = |response: CreateTopicsResponse| {
+            is_active(response.topics.iter().map(|topic| topic.error_code)).map(|()| response)
+        };
+        self.call(&self.admin, CALL_TIMEOUT, |codec| codec.create_topics(request), check).await
+    }
+
+    /// Forwards a client's request, and returns the response with its header.
+    pub(crate) async fn forward(
+        &self,
+        request: &Bytes,
+        client: IpAddr,
+    ) -> Result<Bytes, ErrorCode> {
+        let encode = |codec: &mut ControllerConnection| {
+            codec.forward(request.clone(), Principal::ANONYMOUS.encode(), client)
+        };
+        let check = |forwarded| match forwarded {
+            Forwarded::Response(response) => Ok(response),
+            Forwarded::NotController => Err(ErrorCode::NotController),
+            Forwarded::Failed(error) => Err(error),
+            _ => Err(ErrorCode::UnsupportedVersion),
+        };
+        self.call(&self.admin, CALL_TIMEOUT, encode, check).await
+    }
+
+    /// Sends a request until the active controller has responded, for at most `limit`.
+    async fn call<T, U>(
+        &self,
+        channel: &Channel,
+        limit: Duration,
+        encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
+        check: impl Fn(T) -> Result<U, ErrorCode>,
+    ) -> Result<U, ErrorCode> {
+        let attempts = async {
+            let mut connection = channel.lock().await;
+            loop {
+                let leader = self.leader_other_than(None).await;
+                // A controller that hangs is replaced long before the request times out.
+                let sent = tokio::select! {
+                    sent = self.send(&mut connection, &leader, &encode) => sent,
+                    _ = self.leader_other_than(Some(&leader)) => continue,
+                };
+                match sent.map(&check) {
+                    Ok(Err(ErrorCode::NotController)) => {}
+                    Ok(result) => return result,
+                    Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                        return Err(ErrorCode::UnsupportedVersion);
+                    }
+                    Err(error) => debug!(controller = leader.id, "a request failed: {error}"),
+                }
+                sleep(RECONNECT_BACKOFF).await;
+            }
+        };
+        timeout(limit, attempts).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    }
+
+    async fn send<T>(
+        &self,
+        connection: &mut PeerConnection,
+        to: &Node,
+        encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
+    ) -> io::Result<T> {
+        let mut session = connection.checkout((to.host.as_str(), to.port), REQUEST_TIMEOUT).await?;
+        let call = encode(&mut session.codec);
+        let response = timeout(REQUEST_TIMEOUT, session.send(call)).await??;
+        *lock(&self.versions) = Some(session.codec.clone());
+        connection.checkin(session);
+        Ok(response)
+    }
+
+    async fn leader_other_than(&self, known: Option<&Node>) -> Node {
+        let mut quorum = self.quorum.subscribe();
+        loop {
+            let leader = quorum.borrow_and_update().leader.clone();
+            if let Some(leader) = leader.filter(|leader| Some(leader) != known) {
+                return leader;
+            }
+            let _sender_is_in_self = quorum.changed().await;
+        }
+    }
+}
+
+/// Fails if any of the errors of a response is `NOT_CONTROLLER`.
+fn is_active(errors: impl IntoIterator<Item = i16>) -> Result<(), ErrorCode> {
+    let error = ErrorCode::NotController;
+    if errors.into_iter().any(|code| code == error.code()) { Err(error) } else { Ok(()) }
+}

@@ -1,0 +1,13 @@
+//! What the broker sends to other nodes of its cluster.
+
+mod connection;
+mod controller;
+mod quorum;
+mod replication;
+mod transactions;
+
+pub(crate) use connection::PeerConnection;
+pub(crate) use controller::{Controller, QuorumState};
+pub(crate) use quorum::QuorumConnection;
+pub(crate) use replication::replicate;
+pub(crate) use transactions::{TransactionChannels, admit, send_markers};

@@ -1,0 +1,47 @@
+//! The connection on which the broker fetches the metadata log.
+
+use super::connection::{PeerConnection, wire_error};
+use kafka_coordination::kraft::ReplicaConfig;
+use kafka_coordination::kraft::message::{Node, Request, Response};
+use kafka_coordination::wire::kraft::{RequestSender, decode_answer, encode_request};
+use kafka_protocol::messages::BrokerRegistrationRequest;
+use std::io;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Sends the requests of a `kraft::Replica`.
+#[derive(Debug)]
+pub(crate) struct QuorumConnection {
+    client_id: String,
+    connection: PeerConnection,
+    correlation_id: i32,
+}
+
+impl QuorumConnection {
+    pub(crate) fn new(broker_id: i32) -> Self {
+        let client_id = format!("raft-client-{broker_id}");
+        Self { connection: PeerConnection::new(&client_id), client_id, correlation_id: 0 }
+    }
+
+    pub(crate) async fn call(
+        &mut self,
+        to: &Node,
+        request: &Request,
+        config: &ReplicaConfig,
+    ) -> io::Result<Response> {
+        let limit = Duration::from_millis(config.request_timeout_ms.into());
+        let mut session = self.connection.checkout((to.host.as_str(), to.port), limit).await?;
+        if session.codec.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
+            return Err(io::Error::other("this is not the listener of a controller"));
+        }
+        let sender = RequestSender { cluster_id: &config.cluster_id, client_id: &self.client_id };
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let (sent, bytes) =
+            encode_request(request, &sender, &session.raft_versions, self.correlation_id)
+                .map_err(wire_error)?;
+        let response = timeout(limit, session.exchange(&bytes)).await??;
+        let response = decode_answer(sent, response, &config.listener).map_err(wire_error)?;
+        self.connection.checkin(session);
+        Ok(response)
+    }
+}

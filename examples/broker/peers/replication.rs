@@ -1,0 +1,203 @@
+//! The requests of replication: a follower's `Fetch` and `ListOffsets` to its leaders, and a
+//! leader's `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
+//!
+//! Each leader gets two tasks with a connection each, so that a fetch that waits for records holds
+//! up no `ListOffsets` request. The crate decides when to send what, and backs off after errors.
+
+use super::PeerConnection;
+use crate::broker::Broker;
+use crate::console::RateLimitedWarning;
+use crate::server::block_if_large;
+use bytes::Bytes;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::broker::{
+    FollowerUpdate, ReplicaFetch, ReplicaListOffsets, ReplicationEffect,
+};
+use kafka_coordination::partition::AlterPartitionRequest;
+use kafka_coordination::wire::partition::{
+    REPLICA_FETCH_VERSIONS, alter_partition_results, fetched_partitions, list_offsets_request,
+    list_offsets_result, replica_fetch_request, replica_fetch_response,
+};
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use std::collections::HashMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tracing::warn;
+
+/// Kafka's `replica.socket.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
+const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
+
+static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+
+/// The inputs of the two tasks for one leader.
+struct LeaderTasks {
+    can_fetch: Arc<Notify>,
+    /// Bounded by the partitions, each of which has at most one request out.
+    list_offsets: mpsc::UnboundedSender<ReplicaListOffsets>,
+}
+
+/// A connection to a leader.
+struct Leader {
+    broker: Arc<Broker>,
+    id: i32,
+    connection: PeerConnection,
+}
+
+/// Sends the requests of the broker's replicas, for ever. Its tasks end when it is dropped.
+pub(crate) async fn replicate(broker: Arc<Broker>) {
+    let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
+    loop {
+        let request = broker.replicas.next_request().await;
+        while tasks.try_join_next().is_some() {}
+        let mut leader = |id| LeaderTasks::spawn(&broker, id, &mut tasks);
+        match request {
+            ReplicationEffect::Fetch { leader_id: id } => {
+                leaders.entry(id).or_insert_with(|| leader(id)).can_fetch.notify_one();
+            }
+            ReplicationEffect::ListOffsets(request) => {
+                let id = request.leader_id;
+                let _ = leaders.entry(id).or_insert_with(|| leader(id)).list_offsets.send(request);
+            }
+            ReplicationEffect::UpdateLog(update) => truncate(&broker, update),
+            ReplicationEffect::AlterPartition(request) => {
+                tasks.spawn(alter_partition(Arc::clone(&broker), request));
+            }
+            effect => warn!(?effect, "an unknown effect of replication is ignored"),
+        }
+    }
+}
+
+fn truncate(broker: &Broker, update: FollowerUpdate<'_>) {
+    if let Some(partition) = broker.topics().partition_by_id(update.id()) {
+        partition.truncate(update);
+    }
+}
+
+async fn alter_partition(broker: Arc<Broker>, request: AlterPartitionRequest) {
+    let Some(controller) = broker.controller() else { return };
+    let response = controller.alter_partition(&request).await;
+    let results = response.as_ref().map_err(|error| *error).and_then(alter_partition_results);
+    broker.replicas.update(|it, now| it.handle_alter_partition_response(request.id, results, now));
+}
+
+impl LeaderTasks {
+    fn spawn(broker: &Arc<Broker>, id: i32, tasks: &mut JoinSet<()>) -> Self {
+        let leader = || Leader {
+            broker: Arc::clone(broker),
+            id,
+            connection: PeerConnection::new(&format!("broker-{}-fetcher-0", broker.node.id)),
+        };
+        let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
+        tasks.spawn(leader().fetch(Arc::clone(&can_fetch)));
+        tasks.spawn(leader().list_offsets(requests));
+        Self { can_fetch, list_offsets }
+    }
+}
+
+impl Leader {
+    /// The address, which may have changed since the last request.
+    fn address(&self) -> io::Result<(String, u16)> {
+        let (topics, listener) = (self.broker.topics(), &self.broker.node.listener);
+        let node = topics.image().on_listener(listener).node(self.id);
+        let unknown = || io::Error::other(format!("it has no listener {listener}"));
+        node.map(|node| (node.host.to_owned(), node.port)).ok_or_else(unknown)
+    }
+
+    async fn fetch(mut self, can_fetch: Arc<Notify>) {
+        let mut finished = None;
+        loop {
+            if finished.is_none() {
+                can_fetch.notified().await;
+            }
+            finished = self.fetch_once(finished).await;
+        }
+    }
+
+    /// Ends the previous fetch, and sends the next one if a partition is ready. Returns that one
+    /// once its response is handled. Doing both in one call saves a wakeup for each request.
+    async fn fetch_once(&mut self, previous: Option<ReplicaFetch>) -> Option<ReplicaFetch> {
+        let connected = self.connect().await;
+        let version = connected.as_ref().map_or(*REPLICA_FETCH_VERSIONS.end(), |it| it.2);
+        let (mut fetch, request) = self.broker.replicas.update(|replication, now| {
+            if let Some(previous) = previous {
+                replication.finish_fetch(previous, now);
+            }
+            replica_fetch_request(replication, self.id, version, now)
+        })?;
+        let response = match connected {
+            Ok((host, port, _)) => {
+                self.connection.call((&host, port), version..=version, TIMEOUT, |_| request).await
+            }
+            Err(error) => Err(error),
+        };
+        match response {
+            Ok((response, _)) => {
+                self.handle_response(&mut fetch, &response, version);
+                Some(fetch)
+            }
+            Err(error) => {
+                UNREACHABLE.warn(format_args!("cannot fetch from broker {}: {error}", self.id));
+                self.broker.replicas.update(|replication, now| replication.fail_fetch(fetch, now));
+                None
+            }
+        }
+    }
+
+    /// The host, the port, and the version of `Fetch`.
+    async fn connect(&mut self) -> io::Result<(String, u16, i16)> {
+        let (host, port) = self.address()?;
+        let version =
+            self.connection.version::<FetchRequest>((&host, port), REPLICA_FETCH_VERSIONS, TIMEOUT);
+        let version = version.await?;
+        Ok((host, port, version))
+    }
+
+    fn handle_response(&self, fetch: &mut ReplicaFetch, response: &FetchResponse, version: i16) {
+        if !self
+            .broker
+            .replicas
+            .update(|it, _| replica_fetch_response(it, fetch, response, version))
+        {
+            return;
+        }
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let bytes = partitions.filter_map(|data| data.records.as_ref()).map(Bytes::len).sum();
+        let topics = self.broker.topics();
+        block_if_large(bytes, || {
+            for (id, records) in fetched_partitions(response) {
+                if let Some(partition) = topics.partition_by_id(id) {
+                    partition.handle_fetched(fetch, &records);
+                }
+            }
+        });
+    }
+
+    async fn list_offsets(mut self, mut requests: mpsc::UnboundedReceiver<ReplicaListOffsets>) {
+        while let Some(request) = requests.recv().await {
+            let result =
+                self.list_offset(&request).await.unwrap_or(Err(ErrorCode::NetworkException));
+            let replicas = &self.broker.replicas;
+            let update =
+                replicas.update(|it, now| it.handle_list_offsets_response(request, result, now));
+            if let Some(update) = update {
+                truncate(&self.broker, update);
+            }
+        }
+    }
+
+    async fn list_offset(
+        &mut self,
+        request: &ReplicaListOffsets,
+    ) -> io::Result<Result<i64, ErrorCode>> {
+        let (host, port) = self.address()?;
+        let build = |_| list_offsets_request(request);
+        let sent = self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, TIMEOUT, build).await;
+        sent.map(|(response, _)| list_offsets_result(&response))
+    }
+}

@@ -1,0 +1,170 @@
+//! The requests for transactions that this broker sends to other brokers: `WriteTxnMarkers` as a
+//! coordinator, and `AddPartitionsToTxn` as the leader of a partition.
+//!
+//! As in Kafka, each API has one connection to each broker, with one request in flight. The next
+//! request carries whatever was queued meanwhile.
+
+use super::PeerConnection;
+use crate::broker::{Broker, lock};
+use crate::console::RateLimitedWarning;
+use crate::coordinator::MarkerSource;
+use kafka_coordination::broker::Admission;
+use kafka_coordination::transaction::{MarkId, TransactionMarker};
+use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
+use kafka_coordination::{ErrorCode, TopicPartition};
+use kafka_protocol::messages::RequestKind;
+use kafka_protocol::protocol::Request;
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::sleep;
+
+/// Kafka's `request.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a request in flight checks whether its broker has been fenced.
+const FENCE_CHECK: Duration = Duration::from_millis(500);
+
+static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+
+/// The channels to other brokers, by broker id.
+#[derive(Debug, Default)]
+pub(crate) struct TransactionChannels(Mutex<HashMap<i32, Arc<Channel>>>);
+
+#[derive(Debug, Default)]
+struct Channel {
+    markers: Queue<MarkerBatch<MarkerSource>>,
+    admissions: Queue<AdmissionBatch<oneshot::Sender<ErrorCode>>>,
+}
+
+/// The batch for the next request.
+#[derive(Debug, Default)]
+struct Queue<B> {
+    batch: Mutex<Option<B>>,
+    filled: Notify,
+}
+
+impl<B: Default> Queue<B> {
+    fn push(&self, push: impl FnOnce(&mut B)) {
+        push(lock(&self.batch).get_or_insert_default());
+        self.filled.notify_one();
+    }
+
+    async fn take(&self) -> B {
+        loop {
+            let batch = lock(&self.batch).take();
+            if let Some(batch) = batch {
+                return batch;
+            }
+            self.filled.notified().await;
+        }
+    }
+}
+
+/// The channel to a broker. Its first use starts its task.
+fn channel(broker: &Broker, node_id: i32) -> Arc<Channel> {
+    let mut channels = lock(&broker.coordinators.channels.0);
+    Arc::clone(channels.entry(node_id).or_insert_with(|| {
+        let channel = Arc::new(Channel::default());
+        let shared = Arc::clone(&channel);
+        broker.tasks.spawn(move |broker| async move {
+            let markers = shared.send_markers(&broker, node_id);
+            tokio::join!(markers, shared.send_admissions(&broker, node_id));
+        });
+        channel
+    }))
+}
+
+/// Queues markers for the leader of their partitions. Their source gets the results.
+pub(crate) fn send_markers(
+    broker: &Broker,
+    leader_id: i32,
+    source: MarkerSource,
+    markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
+) {
+    channel(broker, leader_id).markers.push(|batch| {
+        for (mark, marker, partition) in markers {
+            batch.push(source, mark, marker, partition);
+        }
+    });
+}
+
+/// Sends admissions to the coordinator on another broker, and returns its error code for each.
+pub(crate) async fn admit(
+    broker: &Broker,
+    node_id: i32,
+    transactional_id: &str,
+    admissions: &[&Admission],
+) -> Vec<ErrorCode> {
+    let (mut receivers, mut codes) = (Vec::new(), Vec::new());
+    channel(broker, node_id).admissions.push(|batch| {
+        for admission in admissions {
+            let (sender, receiver) = oneshot::channel();
+            batch.push(transactional_id, admission, sender);
+            receivers.push(receiver);
+        }
+    });
+    for receiver in receivers {
+        codes.push(receiver.await.unwrap_or(ErrorCode::NetworkException));
+    }
+    codes
+}
+
+impl Channel {
+    async fn send_markers(&self, broker: &Broker, node_id: i32) {
+        let mut connection = PeerConnection::new(&format!("broker-{}-markers", broker.node.id));
+        loop {
+            let batch = self.markers.take().await;
+            let response = call(broker, &mut connection, node_id, 1..=2, batch.request()).await;
+            for (source, mark, outcomes) in batch.outcomes(response.as_ref()) {
+                let results = outcomes
+                    .map(|(topic, index, it)| (mark, TopicPartition::new(topic, index), it));
+                source.report(broker, results.collect());
+            }
+        }
+    }
+
+    async fn send_admissions(&self, broker: &Broker, node_id: i32) {
+        let mut connection = PeerConnection::new(&format!("broker-{}-admissions", broker.node.id));
+        loop {
+            let batch = self.admissions.take().await;
+            let response = call(broker, &mut connection, node_id, 4..=5, batch.request()).await;
+            for (sender, code) in batch.results(response.as_ref()) {
+                // A client that has gone misses its result.
+                let _ = sender.send(code);
+            }
+        }
+    }
+}
+
+/// The response of a broker, if it sends one. The wait ends early if the broker is fenced, since
+/// its partitions then have other leaders.
+async fn call<R: Request + Into<RequestKind>>(
+    broker: &Broker,
+    connection: &mut PeerConnection,
+    node_id: i32,
+    versions: RangeInclusive<i16>,
+    request: R,
+) -> Option<R::Response> {
+    let address = || {
+        let topics = broker.topics();
+        let node = topics.image().on_listener(&broker.node.listener).alive_node(node_id)?;
+        Some((node.host.to_owned(), node.port))
+    };
+    let (host, port) = address()?;
+    let fenced = async {
+        while address().is_some() {
+            sleep(FENCE_CHECK).await;
+        }
+    };
+    let result = tokio::select! {
+        result = connection.call((&host, port), versions, TIMEOUT, |_| request) => result,
+        () = fenced => return None,
+    };
+    let failed = |error: &_| {
+        UNREACHABLE
+            .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));
+    };
+    result.inspect_err(failed).ok().map(|(response, _)| response)
+}

@@ -1,0 +1,215 @@
+//! The records of a batch, compressed or not, read and rewritten one at a time.
+//!
+//! No batch is ever decompressed as a whole. `limit` bounds the window of the decoder, and a record
+//! that has to be in memory. Beyond it the error is [`io::ErrorKind::OutOfMemory`].
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use crate::compression::{self, Decoder, invalid, too_large};
+use crate::fields;
+use crate::varint::{put_signed, read_signed};
+use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
+use kafka_coordination::producer::{
+    self, BatchHeader, Compression, Record, RecordBatch, RecordBatchError, TimestampType,
+};
+use kafka_coordination::{ErrorCode, Timestamp};
+use std::io::{self, BufRead, Read};
+
+/// The broker's compression for the crate's `LogValidator`, with this limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Codec(pub(crate) usize);
+
+impl RecordCodec for Codec {
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let mut records = Records::of(batch, self.0);
+        while let Some(record) = records.skim().map_err(|error| codec_error(&error))? {
+            each(record)?;
+        }
+        Ok(())
+    }
+
+    fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
+        let (base, mut index) = (batch.header().base_timestamp.as_millis(), 0);
+        let bytes = rewrite(batch, to, self.0, |record, out| {
+            put(out, record, record.timestamp.as_millis().wrapping_sub(base), index);
+            index += 1;
+        });
+        let mut bytes = bytes.map_err(|error| codec_error(&error))?;
+        bytes.drain(..fields::RECORDS);
+        Ok(bytes)
+    }
+}
+
+fn codec_error(error: &io::Error) -> LogError {
+    let code = match error.kind() {
+        io::ErrorKind::OutOfMemory => ErrorCode::MessageTooLarge,
+        _ => ErrorCode::InvalidRecord,
+    };
+    LogError::Codec { code, message: error.to_string() }
+}
+
+/// A reader of records. It must not be used after an error.
+pub(crate) enum Records<'a> {
+    Plain(Result<producer::Records<'a>, RecordBatchError>),
+    Compressed(Box<Stream<'a>>),
+}
+
+pub(crate) struct Stream<'a> {
+    header: BatchHeader,
+    source: Decoder<'a>,
+    left: i32,
+    limit: usize,
+    /// The current record, as an uncompressed batch of its own, which the crate can read.
+    current: Vec<u8>,
+}
+
+impl<'a> Records<'a> {
+    pub(crate) fn of(batch: &RecordBatch<'a>, limit: usize) -> Self {
+        let header = *batch.header();
+        if header.compression == Compression::None {
+            return Self::Plain(batch.records());
+        }
+        let (head, compressed) = batch.bytes().split_at(fields::RECORDS);
+        let mut current = head.to_vec();
+        // The validator reads a batch as if a producer had not set the flag for the append time.
+        let is_append_time = header.timestamp_type == TimestampType::LogAppendTime;
+        let flag = if is_append_time { fields::APPEND_TIME } else { 0 };
+        fields::set_attributes(&mut current, fields::COMPRESSION | fields::APPEND_TIME, flag);
+        fields::COUNT.set(&mut current, 1_i32.to_be_bytes());
+        let source = compression::decompress(compressed, header.compression, limit);
+        Self::Compressed(Box::new(Stream { header, source, left: header.count, limit, current }))
+    }
+
+    /// Reads the next record.
+    pub(crate) fn next(&mut self) -> io::Result<Option<Record<'_>>> {
+        match self {
+            Self::Plain(Ok(records)) => records.next().transpose().map_err(invalid),
+            Self::Plain(Err(error)) => Err(invalid(*error)),
+            Self::Compressed(stream) => stream.next(),
+        }
+    }
+
+    /// Checks the next record, whatever its size, without keeping it.
+    pub(crate) fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+        if let Self::Compressed(stream) = self {
+            return stream.skim();
+        }
+        Ok(self.next()?.map(RecordSummary::from))
+    }
+}
+
+impl Stream<'_> {
+    /// The size of the next record. After the last one the stream must end.
+    fn begin_record(&mut self) -> io::Result<Option<u32>> {
+        if self.left > 0 {
+            self.left -= 1;
+            return read_length(&mut self.source)?.ok_or_else(negative).map(Some);
+        }
+        match self.source.fill_buf()? {
+            [] => Ok(None),
+            _ => Err(invalid("bytes follow the last record")),
+        }
+    }
+
+    fn next(&mut self) -> io::Result<Option<Record<'_>>> {
+        let Some(size) = self.begin_record()? else { return Ok(None) };
+        if size as usize > self.limit {
+            return Err(too_large("a compressed record", self.limit));
+        }
+        self.current.truncate(fields::RECORDS);
+        put_signed(&mut self.current, size.into());
+        (&mut self.source).take(size.into()).read_to_end(&mut self.current)?;
+        fields::set_length(&mut self.current);
+        let records = RecordBatch::read(&self.current).and_then(|batch| batch.records());
+        records.and_then(|mut records| records.next().transpose()).map_err(invalid)
+    }
+
+    fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+        let Some(size) = self.begin_record()? else { return Ok(None) };
+        let record = &mut (&mut self.source).take(size.into());
+        record.read_exact(&mut [0])?; // The attributes.
+        let timestamp_delta = read_signed(record, i64::BITS)?;
+        let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
+        let has_key = skip_field(record)?;
+        skip_field(record)?;
+        for _ in 0..read_length(record)?.ok_or_else(negative)? {
+            skip_field(record)?.then_some(()).ok_or_else(negative)?;
+            skip_field(record)?;
+        }
+        if record.limit() > 0 {
+            return Err(invalid("a record is shorter than its length"));
+        }
+        let timestamp = match self.header.timestamp_type {
+            TimestampType::LogAppendTime => Some(self.header.max_timestamp.as_millis()),
+            TimestampType::CreateTime => {
+                self.header.base_timestamp.as_millis().checked_add(timestamp_delta)
+            }
+        };
+        let timestamp = timestamp.ok_or_else(|| invalid("a timestamp overflows"))?;
+        let (timestamp, size_bytes) = (Timestamp::from_millis(timestamp), size as usize);
+        Ok(Some(RecordSummary { offset_delta, timestamp, has_key, size_bytes }))
+    }
+}
+
+/// Reads a length; `None` for null.
+fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
+    match read_signed(source, i32::BITS)? {
+        -1 => Ok(None),
+        length => u32::try_from(length).map(Some).map_err(|_| negative()),
+    }
+}
+
+/// Skips bytes after their length. Returns `false` for null.
+fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
+    let Some(length) = read_length(source)? else { return Ok(false) };
+    let mut left = length as usize;
+    while left > 0 {
+        let skipped = source.fill_buf()?.len().min(left);
+        if skipped == 0 {
+            return Err(invalid("a record is longer than its length"));
+        }
+        source.consume(skipped);
+        left -= skipped;
+    }
+    Ok(true)
+}
+
+fn negative() -> io::Error {
+    invalid("a length in a record is negative")
+}
+
+/// Appends a record with its length, and with these deltas in the place of its own.
+pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>, timestamp_delta: i64, offset_delta: i32) {
+    let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();
+    let mut head = attributes.to_vec();
+    for delta in [timestamp_delta, offset_delta.into()] {
+        // The record has been read, so both of its deltas are there.
+        let _ = read_signed(&mut rest, i64::BITS);
+        put_signed(&mut head, delta);
+    }
+    put_signed(out, i64::try_from(head.len() + rest.len()).unwrap_or(i64::MAX));
+    out.extend_from_slice(&head);
+    out.extend_from_slice(rest);
+}
+
+/// The batch with this compression, and with what `write` appends for each record. Its records may
+/// grow to `limit` bytes. The caller adjusts the header and seals the batch.
+pub(crate) fn rewrite(
+    batch: &RecordBatch<'_>,
+    compression: Compression,
+    limit: usize,
+    mut write: impl FnMut(&Record<'_>, &mut Vec<u8>),
+) -> io::Result<Vec<u8>> {
+    let mut head = batch.bytes().split_at(fields::RECORDS).0.to_vec();
+    fields::set_attributes(&mut head, fields::COMPRESSION, compression::bits(compression));
+    let mut records = Records::of(batch, limit);
+    let max = limit.saturating_add(batch.bytes().len());
+    compression::compress(head, compression, max, |out| {
+        Ok(records.next()?.map(|record| write(&record, out)).is_some())
+    })
+}

@@ -1,0 +1,253 @@
+//! Which batches are stored, against what Apache Kafka 4.4.0 stores and its consumers can read.
+
+use crate::args::Args;
+use crate::compression::{bits, compress};
+use crate::fields;
+use crate::memory::Limits;
+use crate::records::{Codec, Records};
+use crate::settings::{ConfigOverrides, Defaults, Settings};
+use crate::varint::put_signed;
+use allocation_counter::measure;
+use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};
+use kafka_coordination::producer::{
+    BatchHeader, ProducerConfig, RecordBatch, TimestampType, encode_records,
+};
+use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
+use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+use proptest::prelude::*;
+use std::io::Write;
+
+pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_000_000_000);
+const MIB: usize = 1 << 20;
+const CODECS: [Compression; 4] = [Gzip, Snappy, Lz4, Zstd];
+
+/// A record up to its value of `size` bytes, which one more zero follows.
+fn record_head(offset_delta: i64, size: usize) -> Vec<u8> {
+    let mut head = vec![0, 0];
+    for number in [offset_delta, -1, size.try_into().unwrap()] {
+        put_signed(&mut head, number);
+    }
+    let mut record = Vec::new();
+    put_signed(&mut record, (head.len() + size + 1).try_into().unwrap());
+    [record, head].concat()
+}
+
+fn record(offset_delta: i64) -> Vec<u8> {
+    [&record_head(offset_delta, 5), &b"value\0"[..]].concat()
+}
+
+fn two_records() -> Vec<u8> {
+    [record(0), record(1)].concat()
+}
+
+fn compressed(compression: Compression, bytes: &[u8]) -> Vec<u8> {
+    let mut left = Some(bytes);
+    let fill = |out: &mut Vec<u8>| Ok(left.take().map(|it| out.extend_from_slice(it)).is_some());
+    compress(Vec::new(), compression, usize::MAX, fill).unwrap()
+}
+
+fn lz4(frame: FrameInfo) -> Vec<u8> {
+    let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+    encoder.write_all(&two_records()).unwrap();
+    encoder.finish().unwrap()
+}
+
+/// A batch of one record, as it is stored at offset 0.
+pub(crate) fn one_record(timestamp: Timestamp, value: &[u8]) -> Vec<u8> {
+    let mut header = BatchHeader::new(timestamp);
+    header.partition_leader_epoch = 0;
+    encode_records(header, [(&b"key"[..], Some(value))]).unwrap()
+}
+
+pub(crate) fn header(batch: &[u8]) -> BatchHeader {
+    *RecordBatch::read(batch).unwrap().header()
+}
+
+/// A batch that claims so many records in this payload.
+fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
+    let mut bytes = [&one_record(NOW, b"")[..fields::RECORDS], payload].concat();
+    fields::set_attributes(&mut bytes, fields::COMPRESSION, bits(compression));
+    fields::COUNT.set(&mut bytes, count.to_be_bytes());
+    // The last offset delta.
+    bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
+    fields::seal(&mut bytes);
+    bytes
+}
+
+/// What a topic with these configs stores, on a broker with 8 MiB.
+pub(crate) fn admit(
+    configs: &[(&str, &str)],
+    batch: impl AsRef<[u8]>,
+) -> Result<Vec<u8>, ErrorCode> {
+    let args = Args { memory_bytes: Some(8 * MIB), ..Args::default() };
+    let given: ConfigOverrides =
+        configs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
+    let validator = Settings::new(&Defaults::of(&args), given).unwrap().validator;
+    let valid =
+        validator.validate_with(batch.as_ref(), 12, NOW, &mut Codec(Limits::of(&args).codec));
+    let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
+    log.set_leader_epoch(Some(0));
+    let mut stored = Vec::new();
+    let appended = log.append(&valid.map_err(|error| error.code())?, None, NOW, |batch| {
+        stored = batch.parts().concat();
+        Ok(())
+    });
+    appended.map(|_| stored).map_err(|error| error.code())
+}
+
+fn flip_last(mut bytes: Vec<u8>) -> Vec<u8> {
+    *bytes.last_mut().unwrap() ^= 1;
+    bytes
+}
+
+#[test]
+fn what_stops_kafkas_consumers_is_refused() {
+    let (records, zstd) = (two_records(), compressed(Zstd, &two_records()));
+    let (frame, gzip) = (compressed(Lz4, &records), compressed(Gzip, &records));
+    let block = lz4_flex::block::compress(&records);
+    let length = u32::try_from(block.len()).unwrap().to_le_bytes();
+    // A single segment with one raw block, and with a content size that is one too large.
+    let size = u8::try_from(records.len()).unwrap();
+    let sized = [&zstd[..4], &[0x20, size + 1, size << 3 | 1, 0, 0], &records].concat();
+    let mut old_snappy = compressed(Snappy, &records);
+    old_snappy[11] = 0;
+    let mut cases = vec![
+        ("linked blocks", Lz4, lz4(FrameInfo::new().block_mode(BlockMode::Linked))),
+        ("no end mark", Lz4, frame[..frame.len() - 4].to_vec()),
+        ("a legacy frame", Lz4, [&b"\x02\x21\x4c\x18"[..], &length, &block].concat()),
+        ("a wrong content checksum", Zstd, flip_last(zstd.clone())),
+        ("a wrong content size", Zstd, sized),
+        ("other bytes behind", Zstd, [&zstd, &b"12345678"[..]].concat()),
+        ("a wrong trailer", Gzip, flip_last(gzip.clone())),
+        ("half a second member", Gzip, [&gzip, &gzip[..12]].concat()),
+        ("version 0", Snappy, old_snappy),
+    ];
+    for codec in CODECS {
+        let whole = compressed(codec, &records);
+        cases.push(("a truncated stream", codec, whole[..whole.len() - 1].to_vec()));
+        cases.push(("one record", codec, compressed(codec, &record(0))));
+        cases.push((
+            "three records",
+            codec,
+            compressed(codec, &[two_records(), record(2)].concat()),
+        ));
+        if codec != Lz4 {
+            let third = [whole, compressed(codec, &record(2))].concat();
+            cases.push(("a third record in another frame", codec, third));
+        }
+    }
+    for (what, codec, payload) in cases {
+        let refused = admit(&[], batch(codec, 2, &payload)).map(drop);
+        assert_eq!(refused, Err(ErrorCode::InvalidRecord), "{codec:?}: {what}");
+    }
+}
+
+#[test]
+fn what_kafka_takes_is_stored_as_it_is() {
+    let records = two_records();
+    let whole = |codec| compressed(codec, &records);
+    let halves = |codec| [0, 1].map(|it| compressed(codec, &record(it))).concat();
+    let skippable = b"\x53\x2a\x4d\x18\x02\0\0\0ab";
+    for (what, codec, payload) in [
+        ("two frames", Zstd, halves(Zstd)),
+        ("skippable frames", Zstd, [&skippable[..], &whole(Zstd), skippable].concat()),
+        ("two streams", Snappy, halves(Snappy)),
+        ("a raw block", Snappy, snap::raw::Encoder::new().compress_vec(&records).unwrap()),
+        ("two members", Gzip, halves(Gzip)),
+        ("zeros behind", Gzip, [whole(Gzip), vec![0; 4]].concat()),
+        ("a wrong content checksum", Lz4, flip_last(lz4(FrameInfo::new().content_checksum(true)))),
+        ("block checksums", Lz4, lz4(FrameInfo::new().block_checksums(true))),
+        ("a content size", Lz4, lz4(FrameInfo::new().content_size(Some(records.len() as u64)))),
+    ] {
+        let sent = batch(codec, 2, &payload);
+        let stored = admit(&[], &sent);
+        assert_eq!(stored, Ok(sent.clone()), "{codec:?}: {what}");
+        let plain = admit(&[("compression.type", "uncompressed")], sent).unwrap();
+        assert_eq!(plain[fields::RECORDS..], records, "{codec:?}: {what}");
+    }
+}
+
+#[test]
+fn false_offset_deltas_are_replaced() {
+    for codec in [Compression::None, Lz4] {
+        let sent = batch(codec, 2, &compressed(codec, &[record(0), record(0)].concat()));
+        let expected = batch(codec, 2, &compressed(codec, &two_records()));
+        assert_eq!(admit(&[], sent).unwrap(), expected);
+    }
+}
+
+#[test]
+fn the_flag_for_append_time_is_cleared_where_the_producers_time_counts() {
+    let mut sent = batch(Compression::None, 2, &two_records());
+    fields::set_attributes(&mut sent, fields::APPEND_TIME, fields::APPEND_TIME);
+    fields::seal(&mut sent);
+    assert_eq!(header(&admit(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
+    let refused = admit(&[("message.timestamp.type", "LogAppendTime")], sent);
+    assert_eq!(refused.map(drop), Err(ErrorCode::InvalidTimestamp));
+}
+
+/// A zstd batch of records whose values are zeros, with a window of `1 << window_log` bytes.
+fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
+    let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
+    let mut block = |kind: usize, size: usize, content: &[u8]| {
+        frame.extend(&(size << 3 | kind).to_le_bytes()[..3]);
+        frame.extend(content);
+    };
+    // Raw blocks and runs, and an empty last block.
+    for offset_delta in 0..count {
+        let head = record_head(offset_delta.into(), size);
+        block(0, head.len(), &head);
+        (0..=size).step_by(128 << 10).for_each(|at| block(2, (size + 1 - at).min(128 << 10), &[0]));
+    }
+    block(1, 0, &[]);
+    batch(Zstd, count, &frame)
+}
+
+#[test]
+fn a_batch_is_decompressed_as_a_stream() {
+    for (count, size) in [(65, MIB), (1, 70 * MIB)] {
+        let sent = zeros(21, count, size);
+        let used = measure(|| assert!(admit(&[], &sent).is_ok()));
+        assert!(used.bytes_max < 4 * MIB as u64, "{} bytes", used.bytes_max);
+    }
+}
+
+#[test]
+fn what_does_not_fit_into_memory_is_refused() {
+    assert!(admit(&[], zeros(27, 2, MIB)).is_ok(), "a window that is declared and not used");
+    let block = snap::raw::Encoder::new().compress_vec(&vec![0; 5 * MIB]).unwrap();
+    let anew = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
+    for (configs, sent) in [
+        (&[][..], zeros(27, 200, MIB)),
+        (&[], batch(Snappy, 1, &block)),
+        (&anew, zeros(20, 200, 100_000)),
+        (&anew, zeros(20, 1, 70 * MIB)),
+    ] {
+        let used = measure(|| {
+            assert_eq!(admit(configs, &sent).map(drop), Err(ErrorCode::MessageTooLarge));
+        });
+        assert!(used.bytes_max < 15 * MIB as u64, "{} bytes", used.bytes_max);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn compressed_records_are_checked_as_the_crate_checks_plain_ones(
+        changes in prop::collection::vec((any::<prop::sample::Index>(), 0_u8..12), 0..3),
+    ) {
+        // The second has a key, no value, and a header.
+        let mut records = [&record(0), &b"\x14\0\x02\x02\x02k\x01\x02\x02h\x01"[..]].concat();
+        for (at, byte) in changes {
+            *at.get_mut(&mut records) = byte;
+        }
+        let [plain, streamed] = [Compression::None, Snappy].map(|codec| {
+            let batch = batch(codec, 2, &compressed(codec, &records));
+            let mut records = Records::of(&RecordBatch::read(&batch).unwrap(), MIB);
+            std::iter::from_fn(|| records.skim().transpose()).collect::<Result<Vec<_>, _>>().ok()
+        });
+        prop_assert_eq!(plain, streamed);
+    }
+}

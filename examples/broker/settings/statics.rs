@@ -1,0 +1,253 @@
+//! Kafka's static broker configs, from `--config KEY=VALUE`.
+//!
+//! A config that has an effect here is validated. Any other is accepted and named in a warning, so
+//! that the lines of a `server.properties` can be passed as they are.
+
+use super::definitions::DEFINITIONS;
+use super::group::heartbeat_bounds;
+use super::value::Kind::{self, Boolean, Int, Long, Word};
+use kafka_coordination::group::streams::StreamsConfig;
+use kafka_coordination::group::{GroupConfig, MigrationPolicy};
+use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
+use kafka_coordination::producer::{ProducerConfig, ProducerConfigError};
+use kafka_coordination::transaction::TransactionConfig;
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+const COUNT: Kind = Int(1, i32::MAX);
+const AMOUNT: Kind = Int(0, i32::MAX);
+const REPLICAS: Kind = Int(1, i16::MAX as i32);
+const SEGMENT: Kind = Int(1 << 20, i32::MAX);
+const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const MINUTE_MS: i64 = 60_000;
+
+/// The configs that are no defaults of topics.
+const CONFIGS: &[(&str, Kind)] = &[
+    ("auto.create.topics.enable", Boolean),
+    ("broker.heartbeat.interval.ms", COUNT),
+    ("broker.rack", Kind::Text),
+    ("default.replication.factor", REPLICAS),
+    ("group.consumer.assignment.interval.ms", Int(0, 15_000)),
+    ("group.consumer.heartbeat.interval.ms", COUNT),
+    ("group.consumer.max.size", COUNT),
+    (
+        "group.consumer.migration.policy",
+        Word(&["bidirectional", "upgrade", "downgrade", "disabled"]),
+    ),
+    ("group.consumer.session.timeout.ms", COUNT),
+    ("group.initial.rebalance.delay.ms", AMOUNT),
+    ("group.max.session.timeout.ms", COUNT),
+    ("group.max.size", COUNT),
+    ("group.min.session.timeout.ms", COUNT),
+    ("initial.broker.registration.timeout.ms", COUNT),
+    ("group.streams.assignment.interval.ms", Int(0, 15_000)),
+    ("group.streams.heartbeat.interval.ms", COUNT),
+    ("group.streams.initial.rebalance.delay.ms", AMOUNT),
+    ("group.streams.max.size", COUNT),
+    ("group.streams.num.standby.replicas", Int(0, 2)),
+    ("group.streams.session.timeout.ms", COUNT),
+    ("log.cleaner.backoff.ms", AMOUNT),
+    ("log.retention.check.interval.ms", COUNT),
+    ("log.retention.hours", Int(-1, i32::MAX)),
+    ("log.retention.minutes", Int(-1, i32::MAX)),
+    ("log.roll.hours", COUNT),
+    ("max.connections", AMOUNT),
+    ("max.incremental.fetch.session.cache.slots", AMOUNT),
+    ("num.partitions", COUNT),
+    ("offset.metadata.max.bytes", AMOUNT),
+    ("offsets.commit.timeout.ms", COUNT),
+    ("offsets.retention.check.interval.ms", Long(1)),
+    ("offsets.retention.minutes", COUNT),
+    ("offsets.topic.num.partitions", COUNT),
+    ("offsets.topic.replication.factor", REPLICAS),
+    ("offsets.topic.segment.bytes", SEGMENT),
+    ("producer.id.expiration.ms", COUNT),
+    ("replica.fetch.backoff.ms", AMOUNT),
+    ("replica.fetch.max.bytes", COUNT),
+    ("replica.fetch.min.bytes", COUNT),
+    ("replica.fetch.response.max.bytes", COUNT),
+    ("replica.fetch.wait.max.ms", AMOUNT),
+    ("replica.lag.time.max.ms", Long(2)),
+    ("replica.selector.class", Word(&[RACK_AWARE])),
+    ("transaction.max.timeout.ms", COUNT),
+    ("transaction.remove.expired.transaction.cleanup.interval.ms", COUNT),
+    ("transaction.state.log.min.isr", COUNT),
+    ("transaction.state.log.num.partitions", COUNT),
+    ("transaction.state.log.replication.factor", REPLICAS),
+    ("transaction.state.log.segment.bytes", SEGMENT),
+    ("transactional.id.expiration.ms", COUNT),
+];
+
+/// The configs of topics that have an effect, and so the broker's defaults of them.
+const TOPIC_CONFIGS: &[&str] = &[
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.decompressed.message.bytes",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "min.insync.replicas",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+
+/// The values that a config takes, if it has an effect.
+fn kind(name: &str) -> Option<Kind> {
+    let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
+    let mut of_topics = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
+    own.or_else(|| Some(of_topics.find(|it| it.of_broker == Some(name))?.kind))
+}
+
+/// Parses and validates `KEY=VALUE`.
+pub(crate) fn parse(text: &str) -> Result<(String, String), String> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+    let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
+    let name = name.trim();
+    // The value of another config may be a password.
+    let Some(kind) = kind(name) else { return Ok((name.to_owned(), String::new())) };
+    kind.check(name, value)?;
+    Ok((name.to_owned(), kind.canonical(value)))
+}
+
+/// The configs that the broker was started with. Of two values of a key the later one counts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Statics(BTreeMap<String, String>);
+
+impl FromIterator<(String, String)> for Statics {
+    fn from_iter<I: IntoIterator<Item = (String, String)>>(configs: I) -> Self {
+        Self(configs.into_iter().collect())
+    }
+}
+
+impl Statics {
+    /// The keys that have no effect.
+    pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str).filter(|name| kind(name).is_none())
+    }
+
+    /// The value of a config, if it was given.
+    pub(crate) fn get<T: FromStr>(&self, name: &str) -> Option<T> {
+        debug_assert!(kind(name).is_some(), "{name} is not among the configs that have an effect");
+        self.0.get(name)?.parse().ok()
+    }
+
+    /// Overwrites `value` if the config was given.
+    pub(crate) fn set<T: FromStr>(&self, name: &str, value: &mut T) {
+        if let Some(given) = self.get(name) {
+            *value = given;
+        }
+    }
+
+    /// `config`, changed by `with` if the config was given.
+    pub(crate) fn with<C, T: FromStr>(&self, config: C, name: &str, with: fn(C, T) -> C) -> C {
+        match self.get(name) {
+            Some(value) => with(config, value),
+            None => config,
+        }
+    }
+
+    /// A default of topics or groups. As in Kafka, milliseconds override minutes and hours.
+    pub(super) fn default_of(&self, name: &str) -> Option<String> {
+        let in_units = |name, unit_ms: i64| Some((self.get::<i64>(name)? * unit_ms).max(-1));
+        let converted = match name {
+            "log.retention.ms" => in_units("log.retention.minutes", MINUTE_MS)
+                .or_else(|| in_units("log.retention.hours", 60 * MINUTE_MS)),
+            "log.roll.ms" => in_units("log.roll.hours", 60 * MINUTE_MS),
+            _ => None,
+        };
+        let given = self.0.get(name).filter(|_| kind(name).is_some());
+        given.cloned().or_else(|| converted.map(|ms| ms.to_string()))
+    }
+
+    pub(crate) fn groups(&self, mut config: GroupConfig) -> GroupConfig {
+        type C = GroupConfig;
+        config = self.with(config, "group.max.size", C::with_group_max_size);
+        config = self.with(config, "group.consumer.max.size", C::with_consumer_group_max_size);
+        config = self.with(config, "offset.metadata.max.bytes", C::with_offset_metadata_max);
+        config = self.with(config, "offsets.commit.timeout.ms", C::with_commit_timeout_ms);
+        let name = "offsets.retention.check.interval.ms";
+        config = self.with(config, name, C::with_retention_check_interval_ms);
+        config = self.with(config, "offsets.retention.minutes", |config, minutes: i64| {
+            config.with_offsets_retention_ms(minutes * MINUTE_MS)
+        });
+        config = self.with(config, "group.consumer.assignment.interval.ms", |config, ms| {
+            config.with_consumer_assignment_interval_ms(ms, (0, 15_000))
+        });
+        // The bounds for single groups are Kafka's, widened to include the broker's value.
+        config = self.with(config, "group.consumer.session.timeout.ms", |config, ms: i32| {
+            config.with_consumer_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
+        });
+        config = self.with(config, "group.consumer.migration.policy", |config, policy: String| {
+            config.with_consumer_migration_policy(match policy.as_str() {
+                "upgrade" => MigrationPolicy::Upgrade,
+                "downgrade" => MigrationPolicy::Downgrade,
+                "disabled" => MigrationPolicy::Disabled,
+                _ => MigrationPolicy::Bidirectional,
+            })
+        });
+        config.with_streams_groups(self.streams()).with_session_timeouts_ms(
+            self.get("group.min.session.timeout.ms").unwrap_or(6_000),
+            self.get("group.max.session.timeout.ms").unwrap_or(1_800_000),
+        )
+    }
+
+    fn streams(&self) -> StreamsConfig {
+        type C = StreamsConfig;
+        let mut config = self.with(C::default(), "group.streams.max.size", C::with_max_size);
+        let name = "group.streams.initial.rebalance.delay.ms";
+        config = self.with(config, name, C::with_initial_rebalance_delay_ms);
+        config = self.with(config, "group.streams.assignment.interval.ms", |config, ms| {
+            config.with_assignment_interval_ms(ms, (0, 15_000))
+        });
+        config = self.with(config, "group.streams.num.standby.replicas", |config, replicas| {
+            config.with_standby_replicas(replicas, 2)
+        });
+        config = self.with(config, "group.streams.heartbeat.interval.ms", |config, ms| {
+            config.with_heartbeat_interval_ms(ms, heartbeat_bounds(ms))
+        });
+        self.with(config, "group.streams.session.timeout.ms", |config, ms: i32| {
+            config.with_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
+        })
+    }
+
+    pub(crate) fn transactions(&self, mut config: TransactionConfig) -> TransactionConfig {
+        type C = TransactionConfig;
+        config = self.with(config, "transaction.max.timeout.ms", C::with_timeout_max_ms);
+        config = self.with(config, "transactional.id.expiration.ms", C::with_expiration_ms);
+        let name = "transaction.remove.expired.transaction.cleanup.interval.ms";
+        self.with(config, name, C::with_expiry_interval_ms)
+    }
+
+    pub(crate) fn replication(&self) -> ReplicationConfig {
+        let mut config = ReplicationConfig::default();
+        self.set("min.insync.replicas", &mut config.min_insync_replicas);
+        self.set("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);
+        self.set("replica.fetch.max.bytes", &mut config.replica_fetch_max_bytes);
+        self.set("replica.fetch.min.bytes", &mut config.replica_fetch_min_bytes);
+        self.set("replica.fetch.response.max.bytes", &mut config.replica_fetch_response_max_bytes);
+        self.set("replica.fetch.wait.max.ms", &mut config.replica_fetch_wait_max_ms);
+        self.set("replica.lag.time.max.ms", &mut config.replica_lag_time_max_ms);
+        if self.get::<String>("replica.selector.class").is_some() {
+            config.replica_selector = ReplicaSelector::RackAware;
+        }
+        config
+    }
+
+    pub(crate) fn producers(&self) -> Result<ProducerConfig, ProducerConfigError> {
+        let mut config = ProducerConfig::default();
+        if let Some(ms) = self.get("producer.id.expiration.ms") {
+            config = config.with_expiration_ms(ms)?;
+        }
+        match self.get("transaction.max.timeout.ms") {
+            Some(ms) => config.with_transaction_timeout_max_ms(ms),
+            None => Ok(config),
+        }
+    }
+}

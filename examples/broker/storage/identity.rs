@@ -1,0 +1,160 @@
+//! The files of a member of a cluster, in Kafka's formats: `meta.properties` names the cluster, the
+//! broker and the directory, and `.kafka_cleanshutdown` shows that no record was lost.
+
+use super::disk::{self, about, damaged};
+use crate::random::HostRandom;
+use kafka_coordination::LogDirectoryId;
+use kafka_coordination::lifecycle::{CleanShutdown, MetaProperties};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Checks that a data directory is new, or was written in the same mode. Changes nothing.
+pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
+    let names = disk::names(root)?;
+    let has = |name: &str| names.iter().any(|it| it == name);
+    let is_kafkas = |name: &String| root.join(name).join("partition.metadata").exists();
+    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafkas) {
+        "it belongs to Apache Kafka, whose files this broker does not open. Choose an empty \
+         --data-dir, and move partitions with kafka-reassign-partitions.sh"
+    } else if !is_member && has(MetaProperties::FILE) {
+        "it belongs to a member of a cluster. Pass --controllers, --cluster-id and --id, or choose \
+         another --data-dir"
+    } else if is_member && has("metadata.journal") {
+        "it belongs to a single node. Start without --controllers, or choose an empty --data-dir"
+    } else if is_member && has("topics") && !has(MetaProperties::FILE) {
+        "it has logs, but no meta.properties that names their cluster. Restore that file, or choose \
+         an empty --data-dir"
+    } else {
+        return Ok(());
+    };
+    Err(damaged(root, reason))
+}
+
+/// A member's data directory, as the controller knows it.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    root: PathBuf,
+    pub(crate) directory_id: LogDirectoryId,
+    /// The epoch of the last incarnation, if that flushed all logs.
+    pub(crate) previous_epoch: Option<i64>,
+    /// The content of `meta.properties`, if it is not stored yet.
+    unwritten: Option<String>,
+}
+
+impl Identity {
+    /// Reads the files, and checks that the directory is new or belongs to this broker.
+    pub(crate) fn open(
+        root: &Path,
+        cluster_id: &str,
+        node_id: i32,
+        random: &mut HostRandom,
+    ) -> io::Result<Self> {
+        let read = |name| -> io::Result<_> {
+            Ok(disk::read(&root.join(name))?.map(|it| String::from_utf8_lossy(&it).into_owned()))
+        };
+        let mut stored = None;
+        if let Some(content) = read(MetaProperties::FILE)? {
+            let properties = MetaProperties::parse(&content).map_err(|it| damaged(root, it))?;
+            properties.verify(cluster_id, node_id).map_err(|error| {
+                damaged(
+                    root,
+                    format_args!(
+                        "{error}. Pass that --id and --cluster-id, or choose another --data-dir"
+                    ),
+                )
+            })?;
+            stored = properties.directory_id;
+        }
+        let directory_id = stored.unwrap_or_else(|| LogDirectoryId::random(random));
+        let (cluster_id, directory) = (cluster_id.to_owned(), Some(directory_id));
+        let properties = MetaProperties { cluster_id, node_id, directory_id: directory };
+        let clean = read(CleanShutdown::FILE)?.and_then(|content| CleanShutdown::parse(&content));
+        Ok(Self {
+            root: root.to_owned(),
+            directory_id,
+            previous_epoch: CleanShutdown::previous_epoch([clean.filter(|_| stored.is_some())]),
+            unwritten: stored.is_none().then(|| properties.to_file()),
+        })
+    }
+
+    /// Claims the directory and ends the clean shutdown, before any log is written. A broker that
+    /// the cluster refuses never gets here, so a mistyped id does not stick to the directory.
+    pub(crate) fn begin(&self) -> io::Result<()> {
+        if let Some(content) = &self.unwritten {
+            self.write(MetaProperties::FILE, content)?;
+        }
+        disk::remove(&self.root.join(CleanShutdown::FILE))?;
+        sync(&self.root)
+    }
+
+    /// Records that all logs of this epoch are flushed.
+    pub(crate) fn finish(&self, broker_epoch: i64) -> io::Result<()> {
+        self.write(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
+    }
+
+    fn write(&self, name: &str, content: &str) -> io::Result<()> {
+        let path = self.root.join(name);
+        let new = disk::with_suffix(&path, disk::NEW);
+        let mut file = File::create(&new).map_err(about(&new))?;
+        file.write_all(content.as_bytes()).and_then(|()| file.sync_all()).map_err(about(&new))?;
+        fs::rename(&new, &path).map_err(about(&path))?;
+        sync(&self.root)
+    }
+}
+
+/// Makes the entries of a directory durable, where the system can.
+fn sync(directory: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(directory)?.sync_all().map_err(about(directory)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::crash::Directory;
+
+    fn open(root: &Path, cluster_id: &str, node_id: i32) -> io::Result<Identity> {
+        Identity::open(root, cluster_id, node_id, &mut HostRandom::new())
+    }
+
+    #[test]
+    fn a_shutdown_is_clean_only_from_its_end_to_the_next_write() {
+        let directory = Directory::new("identity").unwrap();
+        let root = directory.path();
+        fs::create_dir_all(root).unwrap();
+        open(root, "mistyped", 7).unwrap();
+        let first = open(root, "cluster", 7).unwrap();
+        first.begin().unwrap();
+        assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
+        first.finish(40).unwrap();
+        let second = open(root, "cluster", 7).unwrap();
+        assert_eq!((second.directory_id, second.previous_epoch), (first.directory_id, Some(40)));
+        second.begin().unwrap();
+        assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
+        for (cluster_id, node_id) in [("other", 7), ("cluster", 8)] {
+            let error = open(root, cluster_id, node_id).unwrap_err().to_string();
+            assert!(
+                error.contains("node 7 of cluster cluster") && error.contains("--id"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_mode_refuses_the_directories_of_others() {
+        for (path, opens) in [
+            ("lock", [true, true]),
+            ("metadata.journal", [true, false]),
+            ("meta.properties", [false, true]),
+            ("topics/id", [true, false]),
+            ("orders-0/partition.metadata", [false, false]),
+        ] {
+            let directory = Directory::new("mode").unwrap();
+            let path = directory.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, "").unwrap();
+            let checked = [false, true].map(|it| check_mode(directory.path(), it).is_ok());
+            assert_eq!(checked, opens, "{}", path.display());
+        }
+    }
+}

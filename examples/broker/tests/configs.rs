@@ -1,0 +1,274 @@
+//! The settings of topics on the wire: given, changed, described and refused, and what they do to records.
+
+use super::client::{Client, Failure, Named, batch, produce};
+use super::crash::Directory;
+use super::{Checks, Subject};
+use crate::args::Args;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, alter_configs_request, incremental_alter_configs_request,
+};
+use kafka_protocol::protocol::StrBytes;
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+
+/// Where values come from, by Kafka's numbers.
+const OF_TOPIC: i8 = 1;
+const OF_BROKER: i8 = 4;
+const DEFAULT: i8 = 5;
+
+const UNKNOWN_TOPIC: i16 = 3;
+const TOO_LARGE: i16 = 10;
+const INVALID_TIMESTAMP: i16 = 32;
+const INVALID_CONFIG: i16 = 40;
+const INVALID_REQUEST: i16 = 42;
+
+pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+    let mut client = Client::connect(subject.address).await?;
+    given(checks, &mut client).await?;
+    changed(checks, &mut client).await?;
+    refused(checks, &mut client).await?;
+    obeyed(checks, &mut client).await?;
+    stored(checks).await
+}
+
+async fn creation_response(
+    client: &mut Client,
+    name: &'static str,
+    settings: &[(&'static str, &'static str)],
+) -> Result<CreatableTopicResult, Failure> {
+    let config = |(name, value): &(&'static str, &'static str)| {
+        CreatableTopicConfig::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_value(Some(StrBytes::from_static_str(value)))
+    };
+    let topic = CreatableTopic::default()
+        .with_name(StrBytes::from_static_str(name).into())
+        .with_num_partitions(1)
+        .with_replication_factor(1)
+        .with_configs(settings.iter().map(config).collect());
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let response = client.call(7, &request).await?;
+    Ok(response.topics.into_iter().next().ok_or("no topic was answered")?)
+}
+
+/// Creates a topic of one partition with these settings.
+pub(super) async fn create_with(
+    client: &mut Client,
+    name: &'static str,
+    settings: &[(&'static str, &'static str)],
+) -> Result<Named, Failure> {
+    let created = creation_response(client, name, settings).await?;
+    match created.error_code {
+        0 => Ok(Named { id: created.topic_id.into(), name: StrBytes::from_static_str(name) }),
+        code => Err(format!("topic {name} cannot be created: error {code}").into()),
+    }
+}
+
+/// The value of a setting, and where it is from.
+pub(super) async fn described(
+    client: &mut Client,
+    version: i16,
+    kind: i8,
+    resource: &'static str,
+    name: &'static str,
+) -> Result<Option<(String, i8)>, Failure> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_static_str(resource))
+        .with_configuration_keys(Some(vec![StrBytes::from_static_str(name)]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response = client.call(version, &request).await?;
+    let mut configs = response.results.iter().flat_map(|result| &result.configs);
+    let config = configs.next();
+    Ok(config.map(|it| (it.value.as_deref().unwrap_or_default().to_owned(), it.config_source)))
+}
+
+async fn given(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let created = creation_response(client, "given", &[("retention.ms", "5000")]).await?;
+    let configs = created.configs.unwrap_or_default();
+    let given = configs.iter().find(|config| &*config.name == "retention.ms");
+    let given = given.and_then(|it| Some((it.value.as_deref()?, it.config_source)));
+    checks.equal(given, Some(("5000", OF_TOPIC)), "the answer to a creation has the settings");
+    for version in 1..=4 {
+        for (kind, resource, name, expected) in [
+            (TOPIC, "given", "retention.ms", Some(("5000", OF_TOPIC))),
+            (TOPIC, "given", "segment.bytes", Some(("1048576", OF_BROKER))),
+            (TOPIC, "given", "max.message.bytes", Some(("1048588", DEFAULT))),
+            (TOPIC, "given", "no.such", None),
+            (BROKER, "1", "log.segment.bytes", Some(("1048576", OF_BROKER))),
+        ] {
+            let found = described(client, version, kind, resource, name).await?;
+            let expected = expected.map(|(value, source)| (value.to_owned(), source));
+            checks.equal(found, expected, format_args!("DescribeConfigs {version} has {name}"));
+        }
+    }
+    for (what, setting) in [
+        ("an unknown setting", ("no.such", "1")),
+        ("a value out of its range", ("retention.ms", "-2")),
+    ] {
+        let refused = creation_response(client, "refused", &[setting]).await?;
+        checks.equal(refused.error_code, INVALID_CONFIG, format_args!("{what} creates no topic"));
+    }
+    Ok(())
+}
+
+/// A change of a setting: its name, what is done to it, and the value.
+type Change = (&'static str, i8, Option<&'static str>);
+
+/// Changes settings one by one; the error of the response.
+pub(super) async fn alter(
+    client: &mut Client,
+    version: i16,
+    (kind, resource): (i8, &'static str),
+    changes: &[Change],
+    validate_only: bool,
+) -> Result<i16, Failure> {
+    use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let config = |(name, operation, value): &Change| {
+        AlterableConfig::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_config_operation(*operation)
+            .with_value(value.map(StrBytes::from_static_str))
+    };
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_static_str(resource))
+        .with_configs(changes.iter().map(config).collect());
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(validate_only);
+    let response = client.call(version, &request).await?;
+    Ok(response.responses.first().ok_or("no resource was answered")?.error_code)
+}
+
+/// Puts one setting in the place of all that a topic has; the error of the response.
+async fn replace(
+    client: &mut Client,
+    version: i16,
+    topic: &'static str,
+    (name, value): (&'static str, &'static str),
+) -> Result<i16, Failure> {
+    use alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let config = AlterableConfig::default()
+        .with_name(StrBytes::from_static_str(name))
+        .with_value(Some(StrBytes::from_static_str(value)));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(TOPIC)
+        .with_resource_name(StrBytes::from_static_str(topic))
+        .with_configs(vec![config]);
+    let request = AlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = client.call(version, &request).await?;
+    Ok(response.responses.first().ok_or("no resource was answered")?.error_code)
+}
+
+async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    create_with(client, "changed", &[("segment.ms", "7")]).await?;
+    let topic = (TOPIC, "changed");
+    for version in 0..=1 {
+        let changes =
+            [("retention.ms", SET, Some("6000")), ("cleanup.policy", APPEND, Some("compact"))];
+        let error = alter(client, version, topic, &changes, false).await?;
+        checks.equal(error, 0, format_args!("IncrementalAlterConfigs {version} changes settings"));
+        for (name, value) in
+            [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
+        {
+            let found = described(client, 4, TOPIC, "changed", name).await?;
+            checks.equal(found, Some((value.to_owned(), OF_TOPIC)), format_args!("{name} is so"));
+        }
+        alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
+        let found = described(client, 4, TOPIC, "changed", "cleanup.policy").await?;
+        checks.equal(found, Some(("delete".to_owned(), DEFAULT)), "and the default returns");
+    }
+    for version in 0..=2 {
+        alter(client, 1, topic, &[("segment.ms", SET, Some("7"))], false).await?;
+        let error = replace(client, version, "changed", ("retention.ms", "8000")).await?;
+        checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all settings"));
+        let found = (
+            described(client, 4, TOPIC, "changed", "retention.ms").await?,
+            described(client, 4, TOPIC, "changed", "segment.ms").await?,
+        );
+        let expected =
+            (Some(("8000".to_owned(), OF_TOPIC)), Some(("604800000".to_owned(), DEFAULT)));
+        checks.equal(found, expected, "also those that it does not name");
+    }
+    Ok(())
+}
+
+async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    create_with(client, "steady", &[]).await?;
+    let fine = ("retention.ms", SET, Some("1"));
+    for (what, resource, changes, expected) in [
+        ("a topic that does not exist", (TOPIC, "no-such"), vec![fine], UNKNOWN_TOPIC),
+        ("a value", (TOPIC, "steady"), vec![fine, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
+        ("no value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
+        ("a setting named twice", (TOPIC, "steady"), vec![fine, fine], INVALID_REQUEST),
+        ("a list that is none", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
+        ("the broker", (BROKER, "1"), vec![fine], INVALID_REQUEST),
+    ] {
+        let error = alter(client, 1, resource, &changes, false).await?;
+        checks.equal(error, expected, format_args!("a change of {what} is refused"));
+    }
+    let error = alter(client, 1, (TOPIC, "steady"), &[fine], true).await?;
+    checks.equal(error, 0, "a change can be tried");
+    let found = described(client, 4, TOPIC, "steady", "retention.ms").await?;
+    checks.equal(found, Some(("-1".to_owned(), OF_BROKER)), "and nothing of this has changed any");
+    Ok(())
+}
+
+/// What comes in is held to the settings, from the moment on at which they change.
+async fn obeyed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
+    let large = batch(&[1], 200)?;
+    let (error, _) = client.produce(&topic, 0, large.clone()).await?;
+    checks.equal(error, TOO_LARGE, "a batch over max.message.bytes is refused");
+    let larger = [("max.message.bytes", SET, Some("300"))];
+    alter(client, 1, (TOPIC, "obeyed"), &larger, false).await?;
+    let reply = client.produce(&topic, 0, large).await?;
+    checks.equal(reply, (0, 0), "until that is raised");
+
+    let recent = [("message.timestamp.before.max.ms", SET, Some("60000"))];
+    alter(client, 1, (TOPIC, "obeyed"), &recent, false).await?;
+    let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
+    checks.equal(error, INVALID_TIMESTAMP, "a record that is too old is refused");
+    let append_time = [("message.timestamp.type", SET, Some("LogAppendTime"))];
+    alter(client, 1, (TOPIC, "obeyed"), &append_time, false).await?;
+    let response = client.call(12, &produce(&topic, 0, batch(&[1], 1)?)).await?;
+    let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let reply = answers.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
+    checks.equal(reply, Some((0, true)), "unless it gets the time of its arrival");
+    Ok(())
+}
+
+/// The next broker on the same directory goes by them.
+async fn stored(checks: &mut Checks) -> Result<(), Failure> {
+    let directory = Directory::new("settings")?;
+    let args = |directory: &Directory| Args {
+        data_dir: Some(directory.path().to_owned()),
+        ..Args::default()
+    };
+    let (subject, server) = Subject::start(args(&directory)).await?;
+    let mut client = Client::connect(subject.address).await?;
+    let topic = create_with(&mut client, "stored", &[("segment.ms", "7")]).await?;
+    let smaller = [("max.message.bytes", SET, Some("200"))];
+    alter(&mut client, 1, (TOPIC, "stored"), &smaller, false).await?;
+    let image = directory.crash("settings-image")?;
+    server.abort();
+
+    let (subject, server) = Subject::start(args(&image)).await?;
+    let mut client = Client::connect(subject.address).await?;
+    let found = described(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
+    checks.equal(found, Some(("7".to_owned(), OF_TOPIC)), "settings outlive the broker");
+    let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
+    checks.equal(error, TOO_LARGE, "and are obeyed by the next one");
+    server.abort();
+    Ok(())
+}

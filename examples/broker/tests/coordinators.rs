@@ -1,0 +1,137 @@
+//! Coordinators on several partitions of the internal topics, and their elections.
+
+use super::Subject;
+use super::client::{Client, Writer, batch_of, produce};
+use super::crash::Directory;
+use super::transactional::Transactional;
+use crate::args::Args;
+use crate::internal::{GROUPS, TRANSACTIONS};
+use kafka_coordination::metadata::CoordinatorType;
+use kafka_coordination::{ErrorCode, partition_of};
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::{JoinGroupRequest, ListTransactionsRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Group ids and transactional ids, one for each of three partitions.
+const IDS: [&str; 3] = ["c", "a", "b"];
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(5);
+
+fn stored(directory: &Directory) -> Args {
+    Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
+}
+
+/// For each of the groups, its error code and its only offset.
+async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
+    let group = OffsetFetchRequestGroup::default().with_topics(None);
+    let groups = IDS.map(|id| group.clone().with_group_id(StrBytes::from_static_str(id).into()));
+    let request = OffsetFetchRequest::default().with_groups(groups.into());
+    let groups = client.call(9, &request).await.unwrap().groups.into_iter();
+    let groups = groups.map(|group| {
+        let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+        (group.error_code, partitions.next().map(|it| it.committed_offset))
+    });
+    groups.collect()
+}
+
+#[tokio::test]
+async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() {
+    assert_eq!(IDS.map(|id| partition_of(id, 3)), [0, 1, 2]);
+    let directory = Directory::new("coordinators").unwrap();
+    let (subject, _server) = Subject::start(stored(&directory)).await.unwrap();
+    for topic in [GROUPS, TRANSACTIONS] {
+        subject.broker.create_topic(topic, 3).unwrap();
+    }
+    let mut client = Client::connect(subject.address).await.unwrap();
+    let topic = client.create("input", 1).await.unwrap();
+    let mut producers = Vec::new();
+    for (id, group, offset) in [("a", "c", 10), ("b", "a", 11), ("c", "b", 12)] {
+        let producer = Transactional::init(subject.address, id, 600_000).await.unwrap();
+        let mut producer = if id == "a" { producer } else { producer.renewed() };
+        assert_eq!(producer.commit_offset(group, &topic, offset).await.unwrap(), 0);
+        producers.push(producer);
+    }
+
+    let image = directory.crash("coordinators-open").unwrap();
+    let (subject, _server) = Subject::start(stored(&image)).await.unwrap();
+    let mut client = Client::connect(subject.address).await.unwrap();
+    let listed = client.call(0, &ListTransactionsRequest::default()).await.unwrap();
+    let listed = listed.transaction_states.iter().map(|it| it.transactional_id.as_str());
+    assert_eq!(listed.collect::<Vec<_>>(), IDS);
+    assert_eq!(offsets(&mut client).await, [(0, None); 3]);
+    for (producer, commits) in producers.iter_mut().zip([true, false, true]) {
+        producer.reconnect(subject.address).await.unwrap();
+        assert_eq!(producer.end(commits).await.unwrap(), 0);
+    }
+    assert_eq!(offsets(&mut client).await, [(0, Some(10)), (0, None), (0, Some(12))]);
+}
+
+#[tokio::test]
+async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() {
+    let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
+    let (subject, _server) = Subject::start(args).await.unwrap();
+    let broker = &subject.broker;
+    broker.create_topic(GROUPS, 3).unwrap();
+    let mut client = Client::connect(subject.address).await.unwrap();
+    let topic = client.create("input", 1).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "t", 600_000).await.unwrap();
+    for group in IDS {
+        assert_eq!(producer.commit_offset(group, &topic, 7).await.unwrap(), 0);
+    }
+
+    let join = JoinGroupRequest::default()
+        .with_group_id(StrBytes::from_static_str("a").into())
+        .with_session_timeout_ms(600_000)
+        .with_rebalance_timeout_ms(600_000)
+        .with_protocol_type(StrBytes::from_static_str("consumer"))
+        .with_protocols(vec![JoinGroupRequestProtocol::default()]);
+    let resign = async {
+        while broker.cached().groups.members == 0 {
+            sleep(POLL).await;
+        }
+        broker.coordinators.resign(broker, CoordinatorType::Group, 1, None);
+    };
+    let joined = timeout(TIMEOUT, async { tokio::join!(client.call(3, &join), resign).0 }).await;
+    let elsewhere = ErrorCode::NotCoordinator.code();
+    assert_eq!(joined.unwrap().unwrap().error_code, elsewhere);
+
+    // The marker of that partition is retried until it has a coordinator again.
+    assert_eq!(producer.end(true).await.unwrap(), 0);
+    assert_eq!(offsets(&mut client).await, [(0, Some(7)), (elsewhere, None), (0, Some(7))]);
+    broker.coordinators.elect(broker, CoordinatorType::Group, 1, 0);
+    let loaded = async {
+        while offsets(&mut client).await != [(0, Some(7)); 3] {
+            sleep(POLL).await;
+        }
+    };
+    timeout(TIMEOUT, loaded).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
+    let (subject, _server) = Subject::start(Args::default()).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "t", 600_000).await.unwrap();
+    let topic = producer.client.create("output", 3).await.unwrap();
+    let writer =
+        Writer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };
+    let mut request = produce(&topic, 0, batch_of(writer, &[1], 10).unwrap());
+    request.transactional_id = Some(StrBytes::from_static_str("t").into());
+    let partitions = &mut request.topic_data[0].partition_data;
+    partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));
+
+    let topics = subject.broker.topics();
+    let records = || topics.partition(TRANSACTIONS, 0).unwrap().with_log(|log| log.end_offset());
+    let before = records();
+    // An older client has to add its partitions itself.
+    for (version, error, written) in
+        [(11, ErrorCode::TransactionAbortable, 0), (12, ErrorCode::None, 1)]
+    {
+        let response = producer.client.call(version, &request).await.unwrap();
+        let codes = response.responses[0].partition_responses.iter().map(|it| it.error_code);
+        assert_eq!(codes.collect::<Vec<_>>(), [error.code(); 3]);
+        assert_eq!(records() - before, written);
+    }
+}

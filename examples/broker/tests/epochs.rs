@@ -1,0 +1,144 @@
+//! Transactions of clients that get a new epoch with each one (KIP-890), and what the broker tells of transactions.
+
+use super::client::{Client, Failure, Named};
+use super::transactional::Transactional;
+use super::transactions::{committed, seen};
+use super::{Checks, Subject};
+use kafka_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest,
+    ListTransactionsRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+const MINUTE_MS: i32 = 60_000;
+const NAME: &str = "epochs";
+const INVALID_EPOCH: i16 = 47;
+const ABORTABLE: i16 = 120;
+
+pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+    let mut client = Client::connect(subject.address).await?;
+    let topic = client.create("epochs", 2).await?;
+    let mut producer = Transactional::init(subject.address, NAME, MINUTE_MS).await?.renewed();
+    let id = producer.id;
+    checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
+    described(checks, &mut client, &topic, &producer).await?;
+    let first = (producer.id, producer.epoch);
+    checks.equal(producer.end(true).await?, 0, "it is committed");
+    checks.equal((producer.id, producer.epoch), (id, 1), "and the next one has a new epoch");
+    (producer.id, producer.epoch) = first;
+    checks.equal(
+        producer.end(true).await?,
+        0,
+        "its end may be repeated, should the answer be lost",
+    );
+    checks.equal((producer.id, producer.epoch), (id, 1), "and is answered as before");
+    (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
+    let late = producer.produce(&topic, 0).await?;
+    checks.equal(late.0, INVALID_EPOCH, "a late batch begins no transaction that nobody ends");
+
+    (producer.epoch, producer.sequence) = (1, 0);
+    checks.equal(producer.end(false).await?, 0, "an abort without a transaction is none");
+    checks.equal(producer.epoch, 2, "but for a new epoch");
+    producer.write(&topic, 0).await?;
+    checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
+    let found = seen(&committed(subject, &topic).await?);
+    checks.equal(found, Some((6, true, Some(vec![(id, 3)]))), "which readers are told");
+    offsets(checks, &mut client, &producer).await?;
+    listed(checks, &mut client).await
+}
+
+/// What is reported of an open transaction, to tools and to the leaders of partitions.
+async fn described(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &Named,
+    producer: &Transactional,
+) -> Result<(), Failure> {
+    let found = describe(client).await?;
+    let expected = ("Ongoing".to_owned(), producer.epoch, vec![(topic.name.to_string(), vec![0])]);
+    checks.equal(found, expected, "an open transaction is described");
+    for version in [4, 5] {
+        let partitions = AddPartitionsToTxnTopic::default()
+            .with_name(topic.name.clone().into())
+            .with_partitions(vec![0, 1]);
+        let transaction = AddPartitionsToTxnTransaction::default()
+            .with_transactional_id(StrBytes::from_static_str(NAME).into())
+            .with_producer_id(producer.id.into())
+            .with_producer_epoch(producer.epoch)
+            .with_verify_only(true)
+            .with_topics(vec![partitions]);
+        let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
+        let response = client.call(version, &request).await?;
+        let topics = response.results_by_transaction.iter().flat_map(|it| &it.topic_results);
+        let results = topics.flat_map(|topic| &topic.results_by_partition);
+        let errors: Vec<_> = results.map(|it| it.partition_error_code).collect();
+        checks.equal(
+            errors,
+            vec![0, ABORTABLE],
+            format_args!("AddPartitionsToTxn {version} says which partitions it has"),
+        );
+    }
+    Ok(())
+}
+
+/// State, epoch and partitions of the transaction.
+async fn describe(client: &mut Client) -> Result<(String, i16, Vec<(String, Vec<i32>)>), Failure> {
+    let request = DescribeTransactionsRequest::default()
+        .with_transactional_ids(vec![StrBytes::from_static_str(NAME).into()]);
+    let response = client.call(0, &request).await?;
+    let state = response.transaction_states.first().ok_or("no transaction is described")?;
+    let topics = state.topics.iter().map(|it| (it.topic.to_string(), it.partitions.clone()));
+    Ok((state.transaction_state.to_string(), state.producer_epoch, topics.collect()))
+}
+
+/// Offsets of a group are written to a partition like any other.
+async fn offsets(
+    checks: &mut Checks,
+    client: &mut Client,
+    producer: &Transactional,
+) -> Result<(), Failure> {
+    let request = AddOffsetsToTxnRequest::default()
+        .with_transactional_id(StrBytes::from_static_str(NAME).into())
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_group_id(StrBytes::from_static_str("group").into());
+    for version in 0..=4 {
+        let response = client.call(version, &request).await?;
+        checks.equal(response.error_code, 0, format_args!("AddOffsetsToTxn {version} is taken"));
+    }
+    let (_, _, partitions) = describe(client).await?;
+    let expected = vec![("__consumer_offsets".to_owned(), vec![0])];
+    checks.equal(partitions, expected, "offsets are in the transaction with their partition");
+    Ok(())
+}
+
+async fn listed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let all = ListTransactionsRequest::default();
+    let open = all.clone().with_state_filters(vec![
+        StrBytes::from_static_str("Ongoing"),
+        StrBytes::from_static_str("Paused"),
+    ]);
+    for version in 0..=2 {
+        let response = client.call(version, &open).await?;
+        let ids: Vec<_> = { response.transaction_states.iter() }
+            .map(|it| it.transactional_id.to_string())
+            .filter(|id| id == NAME)
+            .collect();
+        checks.equal(ids.len(), 1, format_args!("ListTransactions {version} names open ones"));
+        let unknown: Vec<_> = response.unknown_state_filters.iter().map(|it| &**it).collect();
+        checks.equal(unknown, vec!["Paused"], "and states that it does not know");
+    }
+    for (pattern, error, count) in
+        [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0), ("e)|(b", 128, 0)]
+    {
+        let pattern = StrBytes::from_static_str(pattern);
+        let wanted = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
+        let response = client.call(2, &wanted).await?;
+        let found = (response.error_code, response.transaction_states.len());
+        checks.equal(found, (error, count), format_args!("it matches whole ids with {pattern}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Groups with their members and offsets, those of open transactions too, outlive the broker; and they can be deleted.
+
+use super::consumer::Consumer;
+use super::next::settle;
+use crate::args::Args;
+use crate::self_test::client::{Client, Failure, Named};
+use crate::self_test::member::Member;
+use crate::self_test::transactional::Transactional;
+use crate::self_test::{Checks, Subject};
+use crate::tests::crash::Directory;
+use kafka_coordination::ErrorCode;
+use kafka_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use kafka_protocol::messages::{DeleteGroupsRequest, OffsetDeleteRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::StrBytes;
+use tokio::task::JoinHandle;
+
+/// A group whose offsets are committed in transactions.
+const PAYING: &str = "paying";
+const MINUTE_MS: i32 = 60_000;
+const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
+/// No offset is committed.
+const NONE: (i64, i16) = (-1, 0);
+
+pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
+    let directory = Directory::new("groups")?;
+    let (subject, server) = start(&directory).await?;
+    let mut client = Client::connect(subject.address).await?;
+    let topic = client.create("stored", 2).await?;
+    let mut classic = Member::connect(subject.address, "stored-classic").await?;
+    classic.join().await?;
+    let id = classic.id.clone();
+    classic.sync(&[(&id, "everything")]).await?;
+    let mut next = Consumer::connect(subject.address, "stored-next", "one").await?;
+    next.join(&["stored"]).await?;
+    settle([&mut next], |counts| counts == [2]).await?;
+    next.commit_and_read(&topic, next.epoch).await?;
+
+    let mut producer = Transactional::init(subject.address, "stored", MINUTE_MS).await?;
+    let staged = producer.commit_offset(PAYING, &topic, 7).await?;
+    checks.equal(staged, 0, "an offset is committed in a transaction");
+    checks.equal(read(&mut client, PAYING, &topic, false).await?, NONE, "nobody sees it yet");
+    let (_, error) = read(&mut client, PAYING, &topic, true).await?;
+    checks.equal(error, UNSTABLE, "but those who ask for stable offsets: 88");
+
+    let open = directory.crash("groups-open")?;
+    server.abort();
+    let (subject, server) = start(&open).await?;
+    let mut client = Client::connect(subject.address).await?;
+    classic.client = Client::connect(subject.address).await?;
+    checks.equal(classic.heartbeat().await?, 0, "a classic member goes on after a crash");
+    let epoch = next.epoch;
+    next.reconnect(subject.address).await?;
+    checks.equal(next.beat().await?, 0, "and so does one of the next generation");
+    checks.equal((next.epoch, next.count()), (epoch, 2), "with what it had");
+    checks.equal(read(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
+
+    producer.reconnect(subject.address).await?;
+    checks.equal(producer.end(true).await?, 0, "the transaction is committed");
+    let committed = read(&mut client, PAYING, &topic, true).await?;
+    checks.equal(committed, (7, 0), "and its offset with it");
+    let mut producer = producer.renewed();
+    producer.commit_offset(PAYING, &topic, 9).await?;
+    checks.equal(producer.end(false).await?, 0, "the next one is aborted");
+    let ended = open.crash("groups-ended")?;
+    server.abort();
+    let (subject, server) = start(&ended).await?;
+    let mut client = Client::connect(subject.address).await?;
+    let committed = read(&mut client, PAYING, &topic, true).await?;
+    checks.equal(committed, (7, 0), "and leaves the offset as it was");
+    deleted(checks, &mut client, &topic).await?;
+    server.abort();
+    Ok(())
+}
+
+async fn start(directory: &Directory) -> Result<(Subject, JoinHandle<()>), Failure> {
+    let data_dir = Some(directory.path().to_owned());
+    Subject::start(Args { data_dir, rebalance_delay_ms: 0, ..Args::default() }).await
+}
+
+/// Offsets and groups are deleted on request, but not those in use.
+async fn deleted(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+    let partition = OffsetDeleteRequestPartition::default();
+    let of_topic = OffsetDeleteRequestTopic::default()
+        .with_name(topic.name.clone().into())
+        .with_partitions(vec![partition]);
+    let request = OffsetDeleteRequest::default()
+        .with_group_id(StrBytes::from_static_str(PAYING).into())
+        .with_topics(vec![of_topic]);
+    checks.equal(client.call(0, &request).await?.error_code, 0, "an offset is deleted");
+    checks.equal(read(client, PAYING, topic, false).await?, NONE, "and is gone");
+    let names = ["stored-classic", "stored-next", "absent"];
+    let names = names.map(|name| StrBytes::from_static_str(name).into());
+    let request = DeleteGroupsRequest::default().with_groups_names(names.into());
+    for version in 0..=2 {
+        let response = client.call(version, &request).await?;
+        let errors: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
+        checks.equal(
+            errors,
+            vec![68, 68, 69],
+            format_args!("DeleteGroups {version} deletes no group with members"),
+        );
+    }
+    Ok(())
+}
+
+/// The offset that a group has committed for partition 0, and the error.
+async fn read(
+    client: &mut Client,
+    group: &'static str,
+    topic: &Named,
+    is_stable: bool,
+) -> Result<(i64, i16), Failure> {
+    let wanted = OffsetFetchRequestTopics::default()
+        .with_name(topic.name.clone().into())
+        .with_partition_indexes(vec![0]);
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(StrBytes::from_static_str(group).into())
+        .with_topics(Some(vec![wanted]));
+    let request =
+        OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(is_stable);
+    let response = client.call(9, &request).await?;
+    let mut topics = response.groups.iter().flat_map(|group| &group.topics);
+    let found = topics.next().and_then(|topic| topic.partitions.first()).ok_or("no partition")?;
+    Ok((found.committed_offset, found.error_code))
+}

@@ -1,0 +1,112 @@
+//! A streams group: its internal topics, and the description of its topology.
+//!
+//! The crate decodes no responses of these APIs, so the checks look for their fields as bytes.
+//! `tests/clients` runs Kafka Streams itself.
+
+use super::super::client::{Client, Failure};
+use super::super::{Checks, Subject};
+use bytes::{Bytes, BytesMut};
+use kafka_coordination::group::streams::TopologyDescription;
+use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+use kafka_coordination::wire::streams::{
+    DescribeRequest, DescriptionUpdateRequest, HeartbeatRequest, StreamsRequest, encode_request,
+};
+use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, RequestHeader};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Where the error code of a heartbeat's or a push's response is.
+const ERROR_CODE: std::ops::Range<usize> = 9..11;
+
+pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+    let client = &mut Client::connect(subject.address).await?;
+    client.create("streams-lines", 3).await?;
+    let response = call(client, heartbeat("words", 0, 1)).await?;
+    checks.that(
+        has(&response, b"Internal topics are missing"),
+        "a streams group misses its changelog",
+    );
+    until(client, || heartbeat("words", 0, 1), |it| !has(it, b"Internal topics")).await?;
+    let topics = subject.broker.topics();
+    let changelog = topics.by_name("words-changelog").ok_or("there is no changelog")?;
+    let policy = changelog.settings.given().get("cleanup.policy").map(String::as_str);
+    let created = (changelog.partition_count(), policy);
+    checks.equal(created, (3, Some("compact")), "which the broker creates, with its configs");
+    let reason = b"; Creation failed: replicated-changelog (";
+    let failed = until(client, || heartbeat("replicated", 0, 3), |it| has(it, reason)).await;
+    checks.that(failed.is_ok(), "an application learns why its changelog is not created");
+
+    let mut push = DescriptionUpdateRequest::default();
+    (push.group_id, push.member_id) = ("words".into(), "member".into());
+    let subtopologies = vec![("described".into(), Vec::new())];
+    push.description = TopologyDescription { subtopologies, global_stores: Vec::new() };
+    let description = push.description.to_bytes();
+    let response = call(client, StreamsRequest::TopologyDescriptionUpdate(push)).await?;
+    checks.equal(response.get(ERROR_CODE), Some(&[0, 0]), "a topology description is stored");
+    let mut describe = DescribeRequest::default();
+    (describe.group_ids, describe.include_topology_description) = (vec!["words".into()], true);
+    let response = call(client, StreamsRequest::Describe(describe)).await?;
+    checks.that(has(&response, &description), "and StreamsGroupDescribe returns it");
+
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![GroupId("words".into())]);
+    call(client, heartbeat("words", -1, 1)).await?;
+    let results = client.call(2, &delete).await?.results;
+    checks.equal(results.first().map(|it| it.error_code), Some(0), "its empty group is deleted");
+    Ok(())
+}
+
+/// A member joins with epoch 0, and leaves with -1.
+fn heartbeat(group_id: &str, member_epoch: i32, replication_factor: i16) -> StreamsRequest {
+    let changelog = InternalTopic {
+        name: format!("{group_id}-changelog"),
+        partitions: 0,
+        replication_factor,
+        configs: vec![("cleanup.policy".into(), "compact".into())],
+    };
+    let subtopologies = vec![Subtopology {
+        source_topics: vec!["streams-lines".into()],
+        state_changelog_topics: vec![changelog],
+        ..Subtopology::default()
+    }];
+    let mut request = HeartbeatRequest::default();
+    (request.group_id, request.member_id) = (group_id.into(), "member".into());
+    (request.member_epoch, request.rebalance_timeout_ms) = (member_epoch, 60_000);
+    request.topology = (member_epoch == 0).then_some(StreamsTopology { epoch: 0, subtopologies });
+    for tasks in [&mut request.active_tasks, &mut request.standby_tasks, &mut request.warmup_tasks]
+    {
+        *tasks = Some(Vec::new());
+    }
+    StreamsRequest::Heartbeat(request.into())
+}
+
+async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Failure> {
+    let header = RequestHeader::default()
+        .with_request_api_key(request.api() as i16)
+        .with_request_api_version(*request.api().versions().end());
+    let mut bytes = BytesMut::new();
+    encode_request(&header, &request, &mut bytes)?;
+    client.send(&bytes).await?;
+    Ok(client.receive().await?.ok_or("the broker has hung up")?)
+}
+
+/// Repeats a heartbeat until it succeeds with such a response: topics are created in the background.
+async fn until(
+    client: &mut Client,
+    request: impl Fn() -> StreamsRequest,
+    holds: impl Fn(&[u8]) -> bool,
+) -> Result<(), Failure> {
+    let repeated = async {
+        loop {
+            let response = call(client, request()).await?;
+            if response.get(ERROR_CODE) == Some(&[0, 0]) && holds(&response) {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), repeated).await?
+}
+
+fn has(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
+}

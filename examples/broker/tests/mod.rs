@@ -1,0 +1,85 @@
+//! Whole brokers, tested over TCP with the client of the [self-test](crate::self_test).
+
+mod configs;
+mod coordinators;
+pub(crate) mod crash;
+mod epochs;
+mod full;
+mod groups;
+mod hostile;
+mod hostile_configs;
+mod hostile_transactions;
+mod markers;
+mod parity;
+mod replication;
+mod resource_limits;
+mod restart;
+mod retention;
+mod shortage;
+mod small;
+mod topics;
+mod versions;
+
+use crate::args::Args;
+use crate::self_test::client::{self, Failure};
+use crate::self_test::{
+    self, BY_ID, BY_NAME, Checks, Subject, fetcher, producers, transactional, transactions,
+};
+use allocation_counter::measure;
+
+/// What broker and client may hold at once, both of them in this process. Their largest messages,
+/// of a megabyte each, are there several times over.
+const MAX_BYTES: u64 = 16 << 20;
+
+/// Runs checks on one thread, whose memory can be counted: no client makes the broker allocate what
+/// it merely claims to send.
+fn assert_passes_in_bounded_memory(checks: impl Future<Output = Result<bool, Failure>>) {
+    let mut has_passed = false;
+    let used = measure(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        has_passed = runtime.block_on(checks).unwrap();
+    });
+    assert!(has_passed);
+    assert!(used.bytes_max < MAX_BYTES, "{} bytes", used.bytes_max);
+}
+
+#[test]
+fn the_self_test_passes_in_bounded_memory() {
+    assert_passes_in_bounded_memory(self_test::run());
+}
+
+#[test]
+fn the_scenarios_pass_in_bounded_memory() {
+    assert_passes_in_bounded_memory(scenarios());
+}
+
+async fn scenarios() -> Result<bool, Failure> {
+    let (subject, server) = Subject::start(Args::default()).await?;
+    let mut checks = Checks::default();
+    let outcome = versions::check(&mut checks, &subject).await;
+    checks.ended("version negotiation", outcome);
+    let outcome = epochs::check(&mut checks, &subject).await;
+    checks.ended("transactions with an epoch each", outcome);
+    let outcome = markers::check(&mut checks, &subject).await;
+    checks.ended("markers of other coordinators", outcome);
+    let outcome = topics::check(&mut checks, &subject).await;
+    checks.ended("changing topics", outcome);
+    let outcome = configs::check(&mut checks, &subject).await;
+    checks.ended("changing configs", outcome);
+    let outcome = retention::check(&mut checks, &subject).await;
+    checks.ended("retention and compaction", outcome);
+    let outcome = restart::check(&mut checks).await;
+    checks.ended("restarting", outcome);
+    let outcome = groups::check(&mut checks).await;
+    checks.ended("consuming in groups", outcome);
+    let outcome = small::check(&mut checks).await;
+    checks.ended("small limits", outcome);
+    let outcome = full::check(&mut checks).await;
+    checks.ended("a full broker", outcome);
+    let outcome = resource_limits::check(&mut checks, &subject).await;
+    checks.ended("expensive requests", outcome);
+    let outcome = hostile::check(&mut checks, &subject).await;
+    checks.ended("malformed requests", outcome);
+    server.abort();
+    Ok(checks.failed == 0)
+}

@@ -1,0 +1,98 @@
+//! The configs of groups: described, altered, applied and stored.
+
+use super::{join, start, start_with};
+use crate::args::Args;
+use crate::internal::GROUPS;
+use crate::self_test::client::Client;
+use crate::settings::ConfigOverrides;
+use crate::tests::configs::{alter, described};
+use crate::tests::crash::Directory;
+use kafka_coordination::ErrorCode;
+
+const GROUP: i8 = 32;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+const SESSION: &str = "consumer.session.timeout.ms";
+
+/// Sets the heartbeat interval of the group `readers`, or deletes it.
+async fn set_heartbeat(client: &mut Client, value: Option<&'static str>) {
+    let change = (HEARTBEAT, if value.is_some() { SET } else { DELETE }, value);
+    assert_eq!(alter(client, 1, (GROUP, "readers"), &[change], false).await.unwrap(), 0);
+}
+
+/// The value and the source of that config, and the interval that a member gets.
+async fn heartbeat(client: &mut Client, group: &'static str) -> (String, i8, i32) {
+    let (value, source) = described(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
+    (value, source, client.call(1, &join(group)).await.unwrap().heartbeat_interval_ms)
+}
+
+#[tokio::test]
+async fn the_coordinator_applies_the_configs_of_a_group() {
+    let (_, mut client) = start_with(Args { heartbeat_ms: 500, ..Args::default() }).await;
+    let of_broker = ("500".to_owned(), 4, 500);
+    assert_eq!(heartbeat(&mut client, "readers").await, of_broker);
+    set_heartbeat(&mut client, Some("7000")).await;
+    assert_eq!(heartbeat(&mut client, "readers").await, ("7000".to_owned(), 8, 7_000));
+    assert_eq!(heartbeat(&mut client, "others").await, of_broker);
+    set_heartbeat(&mut client, None).await;
+    assert_eq!(heartbeat(&mut client, "readers").await, of_broker);
+}
+
+#[tokio::test]
+async fn a_refused_or_validated_change_changes_nothing() {
+    let mut client = start().await;
+    let valid = (SESSION, SET, Some("50000"));
+    for (group, other, validate_only, expected) in [
+        ("readers", (HEARTBEAT, SET, Some("4999")), false, 40),
+        ("readers", (HEARTBEAT, SET, Some("soon")), false, 40),
+        ("readers", ("retention.ms", SET, Some("1")), false, 40),
+        ("readers", ("share.auto.offset.reset", SET, Some("none")), false, 40),
+        ("readers", valid, false, 42),
+        ("", (HEARTBEAT, SET, Some("6000")), false, 42),
+        ("readers", (HEARTBEAT, SET, Some("6000")), true, 0),
+    ] {
+        let error = alter(&mut client, 1, (GROUP, group), &[valid, other], validate_only).await;
+        assert_eq!(error.unwrap(), expected, "{other:?}");
+    }
+    let found = described(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
+    assert_eq!(found, Some(("45000".to_owned(), 5)));
+}
+
+#[tokio::test]
+async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
+    let args = |it: &Directory| Args { data_dir: Some(it.path().to_owned()), ..Args::default() };
+    let altered = ("7000".to_owned(), 8, 7_000);
+    let first = Directory::new("group-configs").unwrap();
+    set_heartbeat(&mut start_with(args(&first)).await.1, Some("7000")).await;
+    // The second start rewrites the journal, which the third one reads.
+    let second = first.crash("group-configs-2").unwrap();
+    start_with(args(&second)).await;
+    let third = second.crash("group-configs-3").unwrap();
+    let (subject, mut client) = start_with(args(&third)).await;
+    assert_eq!(heartbeat(&mut client, "readers").await, altered);
+
+    let offsets = subject.broker.topics().by_name(GROUPS).unwrap().id;
+    subject.broker.delete_topic(offsets).unwrap();
+    assert_eq!(heartbeat(&mut client, "readers").await, altered);
+
+    set_heartbeat(&mut client, None).await;
+    let fourth = third.crash("group-configs-4").unwrap();
+    let (_, mut client) = start_with(args(&fourth)).await;
+    assert_eq!(heartbeat(&mut client, "readers").await, ("5000".to_owned(), 5, 5_000));
+}
+
+#[tokio::test]
+async fn the_configs_of_all_groups_have_a_limit_and_can_be_deleted_at_it() {
+    let broker = start_with(Args::default()).await.0.broker;
+    let set = |group: usize, configs: &ConfigOverrides| {
+        let group_id = format!("{group:030000}");
+        let altered = broker.alter_group_configs(&group_id, |_| Ok(configs.clone()));
+        altered.map_err(|refusal| refusal.code)
+    };
+    let configs = ConfigOverrides::from([(SESSION.to_owned(), "50000".to_owned())]);
+    let refused = (0..200).find(|group| set(*group, &configs).is_err()).unwrap();
+    assert_eq!(set(refused, &configs), Err(ErrorCode::PolicyViolation));
+    assert_eq!(set(0, &ConfigOverrides::new()), Ok(()));
+    assert_eq!(set(refused, &configs), Ok(()));
+}

@@ -1,0 +1,193 @@
+//! Requests about single partitions.
+
+use super::{start, start_with, text};
+use crate::api::produce::MAX_RECORD_ERRORS;
+use crate::args::Args;
+use crate::fields;
+use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::self_test::client::{Client, Named, Writer, batch, batch_of, produce};
+use crate::self_test::transactional::Transactional;
+use crate::tests::configs::create_with;
+use bytes::Bytes;
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::{Timestamp, TopicId};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, ListOffsetsRequest, ProduceRequest, WriteTxnMarkersRequest,
+};
+use std::time::Duration;
+use tokio::time::sleep;
+
+async fn send(client: &mut Client, request: &ProduceRequest) -> Vec<PartitionProduceResponse> {
+    let response = client.call(12, request).await.unwrap();
+    response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect()
+}
+
+async fn send_one(client: &mut Client, topic: &Named, records: Bytes) -> PartitionProduceResponse {
+    send(client, &produce(topic, 0, records)).await.remove(0)
+}
+
+fn invalid_records(response: &PartitionProduceResponse) -> (i16, Vec<i32>) {
+    (response.error_code, response.record_errors.iter().map(|it| it.batch_index).collect())
+}
+
+/// Deletes the records of partition 0 before each offset; the new starts.
+async fn delete_records(client: &mut Client, topic: &Named, offsets: &[i64]) -> Vec<i64> {
+    let topics = offsets.iter().map(|offset| {
+        let partitions = vec![DeleteRecordsPartition::default().with_offset(*offset)];
+        DeleteRecordsTopic::default()
+            .with_name(topic.name.clone().into())
+            .with_partitions(partitions)
+    });
+    let request = DeleteRecordsRequest::default().with_topics(topics.collect());
+    let response = client.call(2, &request).await.unwrap();
+    response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.low_watermark).collect()
+}
+
+/// The error and the offset of each partition in the response.
+async fn list_offsets(
+    client: &mut Client,
+    version: i16,
+    topic: &Named,
+    partitions: Vec<ListOffsetsPartition>,
+) -> Vec<(i16, i64)> {
+    let topic = ListOffsetsTopic::default().with_name(topic.name.clone().into());
+    let request =
+        ListOffsetsRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
+    let response = client.call(version, &request.with_replica_id((-1).into())).await.unwrap();
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|it| (it.error_code, it.offset)).collect()
+}
+
+fn at(timestamp: i64) -> ListOffsetsPartition {
+    ListOffsetsPartition::default().with_timestamp(timestamp)
+}
+
+#[tokio::test]
+async fn produce_lists_each_invalid_record() {
+    let mut client = start().await;
+    let timed = create_with(&mut client, "timed", &[]).await.unwrap();
+    let late = 1 << 60;
+    let response = send_one(&mut client, &timed, batch(&[1, 2], 1).unwrap()).await;
+    assert_eq!(invalid_records(&response), (0, vec![]));
+    let records = batch(&[late, late + 1], 1).unwrap();
+    assert_eq!(invalid_records(&send_one(&mut client, &timed, records).await), (32, vec![0, 1]));
+
+    let keyed = create_with(&mut client, "keyed", &[("cleanup.policy", "compact")]).await.unwrap();
+    let records = [(&b"a"[..], None), (b"", None), (b"c", None)].into_iter();
+    let mut records = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
+    // The key length of the second record, from 0 to -1.
+    records[fields::RECORDS + 8 + 4] = 1;
+    fields::seal(&mut records);
+    let response = send_one(&mut client, &keyed, records.into()).await;
+    assert_eq!(invalid_records(&response), (87, vec![1]));
+    assert!(response.record_errors[0].batch_index_error_message.is_some());
+}
+
+#[tokio::test]
+async fn a_response_lists_a_bounded_number_of_invalid_records() {
+    let mut client = start().await;
+    let mut request = ProduceRequest::default().with_acks(1);
+    for name in ["one", "two"] {
+        let topic = create_with(&mut client, name, &[("cleanup.policy", "compact")]).await.unwrap();
+        let keyless = batch(&vec![1; MAX_RECORD_ERRORS - 1], 0).unwrap();
+        request.topic_data.extend(produce(&topic, 0, keyless).topic_data);
+    }
+    let responses = send(&mut client, &request).await;
+    let listed: Vec<_> =
+        responses.iter().map(|it| (it.error_code, it.record_errors.len())).collect();
+    assert_eq!(listed, [(87, MAX_RECORD_ERRORS - 1), (87, 1)]);
+}
+
+#[tokio::test]
+async fn what_the_log_refuses_comes_with_the_log_start_offset() {
+    let mut client = start().await;
+    let topic = create_with(&mut client, "topic", &[("max.message.bytes", "200")]).await.unwrap();
+    let writer = |sequence| Writer { id: 7, epoch: 0, sequence, transactional: false };
+    send_one(&mut client, &topic, batch_of(writer(0), &[1, 1, 1], 1).unwrap()).await;
+    assert_eq!(delete_records(&mut client, &topic, &[2]).await, [2]);
+    for (records, expected) in [
+        (batch_of(writer(9), &[1], 1).unwrap(), (45, 2)),
+        (batch(&[1 << 60], 1).unwrap(), (32, 2)),
+        (batch(&[1], 200).unwrap(), (10, -1)),
+        (Bytes::new(), (87, -1)),
+    ] {
+        let response = send_one(&mut client, &topic, records).await;
+        assert_eq!((response.error_code, response.log_start_offset), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_gets_the_append_time_of_the_stored_batch() {
+    let mut client = start().await;
+    let configs = [("message.timestamp.type", "LogAppendTime")];
+    let topic = create_with(&mut client, "topic", &configs).await.unwrap();
+    let writer = Writer { id: 7, epoch: 0, sequence: 0, transactional: false };
+    let records = batch_of(writer, &[1], 1).unwrap();
+    let first = send_one(&mut client, &topic, records.clone()).await;
+    assert!(first.log_append_time_ms > 1);
+    sleep(Duration::from_millis(5)).await;
+    assert_eq!(send_one(&mut client, &topic, records).await, first);
+}
+
+#[tokio::test]
+async fn the_last_entry_of_a_repeated_partition_counts() {
+    let mut client = start().await;
+    let topic = client.create("topic", 1).await.unwrap();
+    let mut request = produce(&topic, 0, batch(&[1], 1).unwrap());
+    request.topic_data.extend(produce(&topic, 0, batch(&[1; 5], 1).unwrap()).topic_data);
+    let responses = send(&mut client, &request).await;
+    assert_eq!(responses.iter().map(|it| it.base_offset).collect::<Vec<_>>(), [0]);
+    assert_eq!(list_offsets(&mut client, 9, &topic, vec![at(-1)]).await, [(0, 5)]);
+    assert_eq!(delete_records(&mut client, &topic, &[4, 1]).await, [1]);
+}
+
+#[tokio::test]
+async fn list_offsets_refuses_what_kafka_refuses() {
+    let mut client = start().await;
+    let topic = client.create("topic", 2).await.unwrap();
+    // Version 11 has the fields of 10, which is the last that the test's encoder knows.
+    for (timestamp, first_version) in [(-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 11)] {
+        for version in 1..=10 {
+            let found = list_offsets(&mut client, version, &topic, vec![at(timestamp)]).await;
+            let expected = if version < first_version { 35 } else { 0 };
+            assert_eq!(found[0].0, expected, "timestamp {timestamp}, version {version}");
+        }
+    }
+    let repeated = vec![at(-1), at(-1).with_partition_index(1), at(-2)];
+    assert_eq!(list_offsets(&mut client, 9, &topic, repeated).await, [(42, -1), (0, 0)]);
+    for (epoch, expected) in [(-2, 74), (-1, 0), (0, 0), (1, 75)] {
+        let wanted = vec![at(-1).with_current_leader_epoch(epoch)];
+        assert_eq!(list_offsets(&mut client, 9, &topic, wanted).await[0].0, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowhere() {
+    let (subject, mut client) = start_with(Args::default()).await;
+    subject.broker.ensure_topic(GROUPS).unwrap();
+    let topic = WritableTxnMarkerTopic::default().with_name(text(GROUPS).into());
+    let topics = vec![topic.with_partition_indexes(vec![7])];
+    let markers = vec![WritableTxnMarker::default().with_topics(topics)];
+    let response = client.call(1, &WriteTxnMarkersRequest::default().with_markers(markers)).await;
+    assert_eq!(response.unwrap().markers[0].topics[0].partitions[0].error_code, 3);
+    let offsets = Named { id: TopicId::ZERO, name: text(GROUPS) };
+    assert_eq!(list_offsets(&mut client, 9, &offsets, vec![at(-1)]).await, [(0, 0)]);
+}
+
+#[tokio::test]
+async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
+    let (subject, _) = start_with(Args::default()).await;
+    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    for name in [TRANSACTIONS, GROUPS] {
+        let topic = Named { id: TopicId::ZERO, name: text(name) };
+        assert_eq!(producer.add(&topic, 0).await.unwrap(), 29, "{name}");
+    }
+}

@@ -1,0 +1,189 @@
+//! Brokers that replicate over TCP, and whose controller is the test: it writes their metadata.
+
+use crate::args::Args;
+use crate::broker::Broker;
+use crate::partition::Partition;
+use crate::self_test::client::{Client, Named};
+use crate::tests::crash::Directory;
+use crate::{peers, server};
+use clap::Parser;
+use kafka_coordination::TopicId;
+use kafka_coordination::metadata::MetadataLoader;
+use kafka_coordination::metadata::record::{
+    ConfigRecord, EndpointEntry, MetadataRecord, PartitionChangeRecord, PartitionRecord,
+    RegisterBrokerRecord, Secret, TopicRecord,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct Cluster {
+    /// The broker with id `i` is at index `i`.
+    pub(super) nodes: Vec<Node>,
+    /// The address of the controllers, at which no connection is accepted.
+    controllers: TcpListener,
+}
+
+pub(super) struct Node {
+    pub(super) broker: Arc<Broker>,
+    pub(super) address: SocketAddr,
+    pub(super) directory: Directory,
+    loader: MetadataLoader,
+    /// While it is `None`, the broker fetches nothing.
+    fetchers: Option<JoinHandle<()>>,
+}
+
+/// Waits until a condition holds.
+pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let waited = timeout(PATIENCE, async {
+        while !holds() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    });
+    waited.await.expect(what);
+}
+
+fn directory_name() -> String {
+    static COUNT: AtomicUsize = AtomicUsize::new(0);
+    format!("replica-{}", COUNT.fetch_add(1, Ordering::Relaxed))
+}
+
+impl Cluster {
+    /// One broker for each list of further arguments. None of them fetches yet.
+    pub(super) async fn start(arguments: &[&[&str]]) -> Self {
+        let controllers = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let mut cluster = Self { nodes: Vec::new(), controllers };
+        for (id, arguments) in arguments.iter().enumerate() {
+            let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+            let directory = Directory::new(&directory_name()).unwrap();
+            let broker = cluster.broker(id, &directory, arguments);
+            let (address, loader) = (listener.local_addr().unwrap(), MetadataLoader::new());
+            tokio::spawn(server::run(Arc::clone(&broker), listener, async {}));
+            cluster.nodes.push(Node { broker, address, directory, loader, fetchers: None });
+        }
+        let ports: Vec<_> = cluster.nodes.iter().map(|node| node.address.port()).collect();
+        for node in &mut cluster.nodes {
+            for (broker_id, &port) in (0..).zip(&ports) {
+                let (name, host, rack) =
+                    ("PLAINTEXT".into(), "127.0.0.1".into(), format!("{broker_id}"));
+                let listeners = [EndpointEntry { name, host, port, ..EndpointEntry::default() }];
+                let (end_points, rack) = ((&listeners).into(), Some(rack.as_str().into()));
+                let record =
+                    RegisterBrokerRecord { broker_id, end_points, rack, ..Default::default() };
+                assert!(node.loader.load_records(0, [record.into()]).is_empty());
+            }
+            node.broker.open(&node.loader.publish().unwrap()).unwrap();
+        }
+        cluster
+    }
+
+    fn broker(&self, id: usize, directory: &Directory, arguments: &[&str]) -> Arc<Broker> {
+        let controllers = self.controllers.local_addr().unwrap();
+        let line = format!(
+            "broker --controllers {controllers} --cluster-id MkU3OEVBNTcwNTJENDM2Qg --id {id} \
+             --config replica.fetch.backoff.ms=10 --config replica.fetch.wait.max.ms=20 --data-dir"
+        );
+        let words = line.split_whitespace().chain(directory.path().to_str());
+        let broker = Broker::new(Args::parse_from(words.chain(arguments.iter().copied()))).unwrap();
+        broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
+        Arc::new(broker)
+    }
+
+    /// What a broker opens from a copy of its files, with the metadata that `loader` has.
+    pub(super) fn reopen(
+        &self,
+        id: usize,
+        changes: &[MetadataRecord<'_>],
+    ) -> (Arc<Broker>, Directory) {
+        let node = &self.nodes[id];
+        let directory = node.directory.crash(&directory_name()).unwrap();
+        let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
+        assert!(loader.load_records(0, changes.iter().copied()).is_empty());
+        broker.open(&loader.publish().unwrap().from_empty()).unwrap();
+        (broker, directory)
+    }
+
+    pub(super) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
+        self.nodes.iter_mut().for_each(|node| node.apply(records));
+    }
+
+    /// Creates the topic `orders` with one partition, which the first replica leads.
+    pub(super) fn create(&mut self, replicas: &[i32], configs: &[(&str, &str)]) -> Named {
+        let topic = orders(7);
+        self.commit(&topic_records(&topic, replicas, configs));
+        topic
+    }
+
+    /// Waits until these brokers have the same batches, all of them committed.
+    pub(super) async fn converge(&self, ids: [usize; 2], end_offset: i64) {
+        let replicas = ids.map(|id| self.nodes[id].replica());
+        let is_committed = |it: &Arc<Partition>| {
+            it.with_log(|log| (log.end_offset(), log.high_watermark())) == (end_offset, end_offset)
+        };
+        until("equal replicas", || replicas.iter().all(is_committed)).await;
+        assert!(batches(&replicas[0]) == batches(&replicas[1]));
+    }
+}
+
+impl Node {
+    pub(super) fn apply(&mut self, records: &[MetadataRecord<'_>]) {
+        assert!(self.loader.load_records(0, records.iter().copied()).is_empty());
+        self.broker.apply(&self.loader.publish().unwrap());
+    }
+
+    pub(super) fn start_fetching(&mut self) {
+        let broker = Arc::clone(&self.broker);
+        self.fetchers.get_or_insert_with(|| tokio::spawn(peers::replicate(broker)));
+    }
+
+    pub(super) fn replica(&self) -> Arc<Partition> {
+        Arc::clone(self.broker.topics().partition("orders", 0).unwrap())
+    }
+
+    pub(super) async fn client(&self) -> Client {
+        Client::connect(self.address).await.unwrap()
+    }
+}
+
+pub(super) fn batches(partition: &Partition) -> Vec<u8> {
+    partition.log().read(0..i64::MAX, usize::MAX, true).pieces.concat()
+}
+
+pub(super) const fn orders(id: u128) -> Named {
+    Named { id: TopicId::from_u128(id), name: StrBytes::from_static_str("orders") }
+}
+
+pub(super) fn topic_records<'a>(
+    topic: &'a Named,
+    replicas: &'a [i32],
+    configs: &[(&'a str, &'a str)],
+) -> Vec<MetadataRecord<'a>> {
+    let (topic_id, name, leader) = (topic.id, topic.name.as_str().into(), replicas[0]);
+    let (replicas, isr) = (replicas.into(), replicas.into());
+    let partition = PartitionRecord { topic_id, replicas, isr, leader, ..Default::default() };
+    let configs = configs.iter().map(|&(key, value)| {
+        let (resource_name, value) = (topic.name.as_str().into(), Secret(Some(value.into())));
+        ConfigRecord { resource_type: 2, resource_name, name: key.into(), value }.into()
+    });
+    [TopicRecord { name, topic_id }.into(), partition.into()].into_iter().chain(configs).collect()
+}
+
+/// A change of the partition. A leader, also the same one, starts a new leader epoch.
+pub(super) fn change<'a>(
+    topic: &Named,
+    leader: Option<i32>,
+    replicas: &'a [i32],
+    isr: &'a [i32],
+) -> [MetadataRecord<'a>; 1] {
+    let (replicas, isr) = (Some(replicas.into()), Some(isr.into()));
+    let leader = leader.unwrap_or(PartitionChangeRecord::NO_LEADER_CHANGE);
+    [PartitionChangeRecord { topic_id: topic.id, leader, replicas, isr, ..Default::default() }
+        .into()]
+}

@@ -1,0 +1,121 @@
+//! Coordinators on replicated partitions, and transactions that span brokers.
+
+use super::cluster::{Cluster, change, topic_records, until};
+use super::{BOTH, MINUTE_MS, TWO};
+use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::self_test::client::{Client, Named};
+use crate::self_test::transactional::Transactional;
+use kafka_coordination::broker::IsolationLevel;
+use kafka_coordination::producer::ProducerIdBlock;
+use kafka_coordination::{ErrorCode, TopicId};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, OffsetCommitRequest, OffsetFetchRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const GROUP: StrBytes = StrBytes::from_static_str("billing");
+const OFFSETS: Named = Named { id: TopicId::from_u128(8), name: StrBytes::from_static_str(GROUPS) };
+const STATE: Named =
+    Named { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTIONS) };
+
+/// The error code of `OffsetFetch`, and the group's only offset.
+async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
+    let request = OffsetFetchRequest::default().with_group_id(GROUP.into()).with_topics(None);
+    let response = client.call(7, &request).await.unwrap();
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    (response.error_code, partitions.next().map(|it| it.committed_offset))
+}
+
+async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let waited = timeout(Duration::from_secs(60), async {
+        while !holds().await {
+            sleep(Duration::from_millis(5)).await;
+        }
+    });
+    waited.await.expect(what);
+}
+
+#[tokio::test]
+async fn a_coordinator_shows_no_offset_that_its_follower_lacks() {
+    let mut cluster = Cluster::start(TWO).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.commit(&topic_records(&OFFSETS, BOTH, &[]));
+    let (mut client, mut reader) =
+        (cluster.nodes[0].client().await, cluster.nodes[0].client().await);
+    let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(5)];
+    let topic = OffsetCommitRequestTopic::default().with_name(topic.name.into());
+    let request = OffsetCommitRequest::default().with_group_id(GROUP.into());
+    let request = request.with_topics(vec![topic.with_partitions(partitions)]);
+
+    // The same broker is elected again while the commit waits.
+    let reelect = async {
+        let topics = cluster.nodes[0].broker.topics();
+        let partition = topics.partition(GROUPS, 0).unwrap();
+        until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
+        cluster.commit(&change(&OFFSETS, Some(0), BOTH, BOTH));
+    };
+    let response = tokio::join!(client.call(8, &request), reelect).0.unwrap();
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NotCoordinator.code());
+    let loading = ErrorCode::CoordinatorLoadInProgress.code();
+    assert_eq!(fetch_offset(&mut reader).await, (loading, None));
+
+    cluster.nodes[1].start_fetching();
+    eventually("the load", async || fetch_offset(&mut reader).await == (0, Some(5))).await;
+    let elsewhere = fetch_offset(&mut cluster.nodes[1].client().await).await;
+    assert_eq!(elsewhere, (ErrorCode::NotCoordinator.code(), None));
+}
+
+#[tokio::test]
+async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
+    for commits in [true, false] {
+        let mut cluster = Cluster::start(TWO).await;
+        let topic = cluster.create(BOTH, &[]);
+        cluster.commit(&topic_records(&OFFSETS, BOTH, &[]));
+        cluster.commit(&topic_records(&STATE, &[1, 0], &[]));
+        for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
+            let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
+            node.broker.producer_ids.allocated(block, node.broker.now());
+            node.start_fetching();
+        }
+        let addresses = [0, 1].map(|id| cluster.nodes[id].address);
+
+        // Broker 0 has the coordinator on broker 1 add its two partitions.
+        let producer = Transactional::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
+        let mut producer = producer.renewed();
+        producer.reconnect(addresses[0]).await.unwrap();
+        assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
+        assert_eq!(producer.commit_offset("billing", &topic, 5).await.unwrap(), 0);
+        cluster.converge([0, 1], 2).await;
+
+        // The brokers swap their roles, so the markers go from broker 0 to broker 1.
+        for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&STATE, 0)] {
+            cluster.commit(&change(moved, Some(leader), BOTH, BOTH));
+        }
+        let mut client = cluster.nodes[0].client().await;
+        let describe = DescribeTransactionsRequest::default()
+            .with_transactional_ids(vec![StrBytes::from_static_str("t").into()]);
+        let mut is_in = async |state: &str| {
+            let response = client.call(0, &describe).await.unwrap();
+            response.transaction_states[0].transaction_state.as_str() == state
+        };
+        eventually("the load", async || is_in("Ongoing").await).await;
+        assert_eq!(producer.end(commits).await.unwrap(), 0);
+        let complete = if commits { "CompleteCommit" } else { "CompleteAbort" };
+        eventually("the markers", async || is_in(complete).await).await;
+
+        let stable = cluster.nodes[1].replica().with_log(|log| {
+            (
+                log.latest_offset(IsolationLevel::ReadCommitted),
+                log.checkpoint().aborted_transactions.len(),
+            )
+        });
+        assert_eq!(stable, (3, usize::from(!commits)));
+        let offset = fetch_offset(&mut cluster.nodes[1].client().await).await;
+        assert_eq!(offset, (0, commits.then_some(5)));
+    }
+}

@@ -1,0 +1,284 @@
+//! Replication between brokers: acknowledgements, failover, truncation, and the files of a replica.
+
+mod cluster;
+mod coordinators;
+
+use crate::self_test::client::{Client, Named, Writer, batch, batch_of, produce};
+use crate::self_test::fetcher::Fetcher;
+use crate::storage::disk::injection;
+use bytes::Bytes;
+use cluster::{Cluster, batches, change, orders, topic_records, until};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::record::RemoveTopicRecord;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, FetchRequest, FetchResponse, OffsetForLeaderEpochRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+const MINUTE_MS: i32 = 60_000;
+const TWO: &[&[&str]] = &[&[], &[]];
+const BOTH: &[i32] = &[0, 1];
+
+fn record() -> Bytes {
+    batch(&[1], 10).unwrap()
+}
+
+/// The batch with this sequence of one idempotent producer.
+fn numbered(sequence: i32) -> Bytes {
+    batch_of(Writer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
+}
+
+/// Produces with `acks=all` if there is a timeout, otherwise with `acks=1`.
+async fn send(
+    client: &mut Client,
+    topic: &Named,
+    records: Bytes,
+    timeout_ms: Option<i32>,
+) -> (i16, i64) {
+    let mut request = produce(topic, 0, records);
+    (request.acks, request.timeout_ms) = timeout_ms.map_or((1, 0), |timeout_ms| (-1, timeout_ms));
+    let response = client.call(12, &request).await.unwrap();
+    let PartitionProduceResponse { error_code, base_offset, .. } =
+        response.responses[0].partition_responses[0];
+    (error_code, base_offset)
+}
+
+/// Returns the error code and the low watermark.
+async fn delete_records(client: &mut Client, topic: &Named, offset: i64) -> (i16, i64) {
+    let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
+    let topic = DeleteRecordsTopic::default().with_name(topic.name.clone().into());
+    let request =
+        DeleteRecordsRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
+    let response = client.call(2, &request.with_timeout_ms(MINUTE_MS)).await.unwrap();
+    let result = &response.topics[0].partitions[0];
+    (result.error_code, result.low_watermark)
+}
+
+/// A consumer's fetch from offset 0, without a session.
+async fn consume(client: &mut Client, topic: &Named, rack: &'static str) -> FetchResponse {
+    let partitions = vec![FetchPartition::default().with_partition_max_bytes(1 << 20)];
+    let topic = FetchTopic::default().with_topic_id(topic.id.into()).with_partitions(partitions);
+    let request = FetchRequest::default().with_rack_id(StrBytes::from_static_str(rack));
+    client.call(17, &request.with_topics(vec![topic])).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
+    let mut cluster = Cluster::start(TWO).await;
+    let topic = cluster.create(BOTH, &[("min.insync.replicas", "2")]);
+    let mut client = cluster.nodes[0].client().await;
+    let timed_out = ErrorCode::RequestTimedOut.code();
+    assert_eq!(send(&mut client, &topic, numbered(0), Some(20)).await, (timed_out, 0));
+    assert_eq!(send(&mut client, &topic, numbered(0), Some(20)).await, (timed_out, 0), "a retry");
+    let response = consume(&mut client, &topic, "").await;
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(
+        (partition.high_watermark, partition.records.as_ref().map_or(0, Bytes::len)),
+        (0, 0)
+    );
+
+    cluster.nodes[1].start_fetching();
+    assert_eq!(send(&mut client, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut client, &topic, numbered(1), Some(MINUTE_MS)).await, (0, 1));
+    assert_eq!(cluster.nodes[1].replica().log().end(), 2);
+    cluster.converge([0, 1], 2).await;
+
+    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let refused = send(&mut client, &topic, numbered(2), Some(MINUTE_MS)).await;
+    assert_eq!(refused, (ErrorCode::NotEnoughReplicas.code(), -1));
+}
+
+#[tokio::test]
+async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
+    let mut cluster = Cluster::start(TWO).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
+    let (mut old, mut new) = (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
+    assert_eq!(send(&mut old, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+
+    // The old leader learns of the election last, and takes writes until then.
+    cluster.nodes[1].apply(&change(&topic, Some(1), BOTH, BOTH));
+    assert_eq!(send(&mut old, &topic, numbered(1), None).await, (0, 1));
+    assert_eq!(send(&mut new, &topic, record(), None).await, (0, 1));
+    let depose = async {
+        let replica = cluster.nodes[0].replica();
+        until("the append", || replica.log().end() == 3).await;
+        cluster.nodes[0].apply(&change(&topic, Some(1), BOTH, BOTH));
+    };
+    let (failed, ()) = tokio::join!(send(&mut old, &topic, numbered(2), Some(MINUTE_MS)), depose);
+    assert_eq!(failed.0, ErrorCode::NotLeaderOrFollower.code());
+    cluster.converge([0, 1], 2).await;
+
+    // The truncated batches are no duplicates when the old leader leads again.
+    cluster.commit(&change(&topic, Some(0), BOTH, BOTH));
+    assert_eq!(send(&mut old, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut old, &topic, numbered(1), Some(MINUTE_MS)).await, (0, 2));
+    cluster.converge([0, 1], 3).await;
+
+    let epochs = (0..3).map(|epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch));
+    let wanted = OffsetForLeaderTopic::default().with_topic(topic.name.clone().into());
+    let request = OffsetForLeaderEpochRequest::default()
+        .with_topics(vec![wanted.with_partitions(epochs.collect())]);
+    let response = old.call(4, &request).await.unwrap();
+    assert!(response.topics[0].partitions.iter().map(|it| it.end_offset).eq([1, 2, 3]));
+
+    let (reopened, _directory) = cluster.reopen(0, &[]);
+    let replica = reopened.topics().partition("orders", 0).cloned().unwrap();
+    assert!(batches(&replica) == batches(&cluster.nodes[1].replica()));
+    assert_eq!(replica.log().leader_epochs().entries().len(), 3);
+}
+
+#[tokio::test]
+async fn followers_and_other_brokers_name_the_leader() {
+    let mut cluster = Cluster::start(&[&[], &[], &[]]).await;
+    let topic = cluster.create(BOTH, &[]);
+    let port = i32::from(cluster.nodes[0].address.port());
+    for node in &cluster.nodes[1..] {
+        let response = node.client().await.call(12, &produce(&topic, 0, record())).await.unwrap();
+        let partition = &response.responses[0].partition_responses[0];
+        assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.code());
+        assert_eq!(
+            (*partition.current_leader.leader_id, response.node_endpoints[0].port),
+            (0, port)
+        );
+    }
+    let response = consume(&mut cluster.nodes[2].client().await, &topic, "").await;
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!((*partition.current_leader.leader_id, response.node_endpoints[0].port), (0, port));
+}
+
+#[tokio::test]
+async fn a_consumer_is_sent_to_the_follower_in_its_rack() {
+    let selector =
+        "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    let mut cluster = Cluster::start(&[&["--config", selector], &[]]).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.nodes[1].start_fetching();
+    let mut leader = cluster.nodes[0].client().await;
+    assert_eq!(send(&mut leader, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
+    cluster.converge([0, 1], 1).await;
+    let response = consume(&mut leader, &topic, "1").await;
+    assert_eq!(*response.responses[0].partitions[0].preferred_read_replica, 1);
+    let response = consume(&mut cluster.nodes[1].client().await, &topic, "1").await;
+    let records = response.responses[0].partitions[0].records.clone().unwrap();
+    assert!(records == batches(&cluster.nodes[0].replica()));
+}
+
+#[tokio::test]
+async fn deleted_records_go_from_followers_and_a_new_replica_starts_after_them() {
+    let mut cluster = Cluster::start(&[&[], &[], &[]]).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
+    let mut client = cluster.nodes[0].client().await;
+    // The log start offset will be inside the second batch.
+    for offset in [0, 2, 4] {
+        let records = batch(&[1, 1], 10).unwrap();
+        assert_eq!(send(&mut client, &topic, records, Some(MINUTE_MS)).await, (0, offset));
+    }
+    assert_eq!(delete_records(&mut client, &topic, 3).await, (0, 3));
+    let (reopened, _directory) = cluster.reopen(1, &[]);
+    assert_eq!(reopened.topics().partition("orders", 0).unwrap().log().start(), 3);
+    let refused = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
+    assert_eq!(refused, (ErrorCode::NotLeaderOrFollower.code(), -1));
+
+    cluster.commit(&change(&topic, None, &[0, 1, 2], BOTH));
+    cluster.converge([0, 2], 6).await;
+    assert_eq!(cluster.nodes[2].replica().log().start(), 3);
+}
+
+#[tokio::test]
+async fn a_follower_without_room_pauses_and_then_catches_up() {
+    let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "100000"]]).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let mut client = cluster.nodes[0].client().await;
+    for offset in 0..15 {
+        let records = batch(&[1], 10_000).unwrap();
+        assert_eq!(send(&mut client, &topic, records, Some(MINUTE_MS)).await, (0, offset));
+    }
+    cluster.nodes[1].start_fetching();
+    let (follower, leader) = (cluster.nodes[1].replica(), &cluster.nodes[0].broker);
+    let fetches = || leader.stats.fetches.full.value() + leader.stats.fetches.incremental.value();
+    until("further attempts", || fetches() > 5).await;
+    assert!((5..10).contains(&follower.log().end()));
+    let is_proposed = |it: &kafka_coordination::partition::Partition| it.has_pending_isr_change();
+    assert!(!leader.replicas.inspect(|it| it.manager().partitions().any(is_proposed)));
+
+    assert_eq!(delete_records(&mut client, &topic, 12).await, (0, 12));
+    cluster.converge([0, 1], 15).await;
+}
+
+#[tokio::test]
+async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
+    let mut cluster = Cluster::start(TWO).await;
+    let old = cluster.create(BOTH, &[]);
+    cluster.nodes[1].start_fetching();
+    let mut client = cluster.nodes[0].client().await;
+    assert_eq!(send(&mut client, &old, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+
+    let new = orders(8);
+    let mut records = topic_records(&new, BOTH, &[]);
+    records.insert(0, RemoveTopicRecord { topic_id: old.id }.into());
+    // The leader's metadata lags behind that of its follower and of a consumer.
+    cluster.nodes[1].apply(&records);
+    let mut consumer = Fetcher::connect(cluster.nodes[0].address, 18).await.unwrap();
+    let unknown = consumer.fetch(&[(&new, 0, 0)]).await.unwrap();
+    assert_eq!(unknown.errors(), [(0, ErrorCode::UnknownTopicId.code())]);
+    cluster.nodes[0].apply(&records);
+    assert_eq!(send(&mut client, &new, record(), Some(MINUTE_MS)).await, (0, 0));
+    cluster.converge([0, 1], 1).await;
+    let resolved = consumer.fetch(&[]).await.unwrap();
+    assert_eq!((resolved.session_id, resolved.with_records()), (unknown.session_id, vec![0]));
+    for node in &cluster.nodes {
+        assert!(!node.directory.path().join(format!("topics/{}", old.id)).exists());
+    }
+}
+
+#[tokio::test]
+async fn a_replica_that_is_moved_away_is_deleted_or_else_set_aside() {
+    let mut cluster = Cluster::start(TWO).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.nodes[1].start_fetching();
+    let mut client = cluster.nodes[0].client().await;
+    assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
+    let moved = change(&topic, Some(0), &[0], &[0]);
+
+    let (reopened, directory) = cluster.reopen(1, &moved);
+    assert!(reopened.topics().replicas().next().is_none());
+    assert!(directory.files("log").unwrap()[0].parent().unwrap().ends_with("0.stray"));
+    cluster.commit(&moved);
+    assert!(cluster.nodes[1].directory.files("log").unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_shutdown_is_clean_only_if_every_file_is_flushed() {
+    for successes in 0.. {
+        let mut cluster = Cluster::start(&[&[]]).await;
+        let topic = cluster.create(&[0], &[]);
+        let mut client = cluster.nodes[0].client().await;
+        assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
+        // The broker runs on the thread of the test.
+        injection::crash_after(successes);
+        let closed = cluster.nodes[0].broker.close();
+        injection::clear();
+        let refused = send(&mut client, &topic, record(), None).await;
+        assert_eq!(refused.0, ErrorCode::NotLeaderOrFollower.code());
+        if closed.is_ok() {
+            // The checkpoint, three files of the log, and its directories.
+            assert!(successes > 8, "{successes}");
+            let checkpoint =
+                cluster.nodes[0].directory.path().join("replication-offset-checkpoint");
+            assert_eq!(std::fs::read_to_string(checkpoint).unwrap(), "0\n1\norders 0 1\n");
+            return;
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Records that go, what they leave behind, and what is reported of logs.
+
+use super::client::{Client, Failure, Named, batch};
+use super::configs::create_with;
+use super::fetcher::Fetcher;
+use super::{BY_ID, Checks, Subject};
+use crate::scheduler;
+use bytes::Bytes;
+use kafka_coordination::Timestamp;
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, FetchRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+const OUT_OF_RANGE: i16 = 1;
+const UNKNOWN_TOPIC: i16 = 3;
+const POLICY_VIOLATION: i16 = 44;
+
+pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+    let mut client = Client::connect(subject.address).await?;
+    compacted(checks, subject, &mut client).await?;
+    expired(checks, subject, &mut client).await?;
+    deleted(checks, &mut client).await?;
+    directories(checks, &mut client).await?;
+    pages(checks, &mut client).await
+}
+
+/// The offsets and keys of all records in partition 0.
+async fn keys(client: &mut Client, topic: &Named) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
+    let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+    let wanted = FetchTopic::default()
+        .with_topic(topic.name.clone().into())
+        .with_partitions(vec![partition]);
+    let request = FetchRequest::default()
+        .with_replica_id((-1).into())
+        .with_max_bytes(1 << 20)
+        .with_session_epoch(-1)
+        .with_topics(vec![wanted]);
+    let response = client.call(12, &request).await?;
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let mut found = Vec::new();
+    for records in partitions.filter_map(|partition| partition.records.as_ref()) {
+        let mut rest = &records[..];
+        while !rest.is_empty() {
+            let (batch, behind) = RecordBatch::read_first(rest)?;
+            for record in batch.records()? {
+                let record = record?;
+                let offset = batch.header().base_offset + i64::from(record.offset_delta);
+                found.push((offset, record.key.unwrap_or_default().to_vec()));
+            }
+            rest = behind;
+        }
+    }
+    Ok(found)
+}
+
+/// A batch of one record, as its producer sends it.
+pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
+    let header = BatchHeader::new(Timestamp::from_millis(timestamp));
+    Ok(encode_records(header, [(key, Some(&b"value"[..]))])?.into())
+}
+
+async fn compacted(
+    checks: &mut Checks,
+    subject: &Subject,
+    client: &mut Client,
+) -> Result<(), Failure> {
+    // Each record is more than a millisecond later than the one before, and begins a segment.
+    let settings = [("cleanup.policy", "compact"), ("segment.ms", "1")];
+    let topic = create_with(client, "compacted", &settings).await?;
+    let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
+    checks.equal(error, 87, "a compacted topic refuses a record without a key");
+    for (number, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
+        client.produce(&topic, 0, keyed(key, 10 * number)?).await?;
+    }
+    scheduler::compact_logs(&subject.broker.topics());
+    let expected = [(2, b"a".to_vec()), (3, b"b".to_vec()), (4, b"a".to_vec())];
+    checks.equal(
+        keys(client, &topic).await?,
+        expected.to_vec(),
+        "of each key the last value stays, beside those in the last segment",
+    );
+    let (error, _) = delete(client, 2, &topic, 1).await?;
+    checks.equal(error, POLICY_VIOLATION, "no client deletes records there");
+    Ok(())
+}
+
+async fn expired(
+    checks: &mut Checks,
+    subject: &Subject,
+    client: &mut Client,
+) -> Result<(), Failure> {
+    let topic = create_with(client, "expired", &[("retention.ms", "60000")]).await?;
+    client.produce(&topic, 0, keyed(b"old", 1)?).await?;
+    scheduler::enforce_retention(&subject.broker.topics());
+    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
+    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records go when they reach their age");
+    let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
+    checks.equal(reply, (0, 1), "and the next one has the next offset");
+    Ok(())
+}
+
+/// Deletes the records below an offset; the error, and where the log begins.
+async fn delete(
+    client: &mut Client,
+    version: i16,
+    topic: &Named,
+    offset: i64,
+) -> Result<(i16, i64), Failure> {
+    let partition = DeleteRecordsPartition::default().with_offset(offset);
+    let wanted = DeleteRecordsTopic::default()
+        .with_name(topic.name.clone().into())
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![wanted]);
+    let response = client.call(version, &request).await?;
+    let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let reply = answers.next().ok_or("no partition was answered")?;
+    Ok((reply.error_code, reply.low_watermark))
+}
+
+async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let topic = client.create("deleted", 1).await?;
+    for _ in 0..5 {
+        client.produce(&topic, 0, keyed(b"key", 1)?).await?;
+    }
+    for (version, offset) in (0..).zip([1, 3, 2]) {
+        let reply = delete(client, version, &topic, offset).await?;
+        let start = offset.max(if version == 2 { 3 } else { 0 });
+        let what = format_args!("DeleteRecords {version} deletes up to {offset}");
+        checks.equal(reply, (0, start), what);
+    }
+    let mut fetcher = Fetcher::connect(client.address()?, BY_ID).await?;
+    for (offset, error, is_there) in [(2, OUT_OF_RANGE, false), (3, 0, true)] {
+        let reply = fetcher.fetch(&[(&topic, 0, offset)]).await?;
+        let found = (reply.errors(), reply.with_records() == [0]);
+        checks.equal(
+            found,
+            (vec![(0, error)], is_there),
+            format_args!("a reader of {offset} sees it"),
+        );
+    }
+    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "not beyond the end");
+    checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
+    let unknown = Named { name: StrBytes::from_static_str("no-such"), ..topic };
+    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "of a topic that exists");
+    Ok(())
+}
+
+async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let topic = client.create("sized", 2).await?;
+    let records = keyed(b"key", 1)?;
+    client.produce(&topic, 1, records.clone()).await?;
+    let size = i64::try_from(records.len())?;
+    let wanted = DescribableLogDirTopic::default()
+        .with_topic(topic.name.clone().into())
+        // The last one does not exist.
+        .with_partitions(vec![0, 1, 2]);
+    let one = DescribeLogDirsRequest::default().with_topics(Some(vec![wanted]));
+    let all = DescribeLogDirsRequest::default().with_topics(None);
+    for version in 1..=4 {
+        for request in [&one, &all] {
+            let response = client.call(version, request).await?;
+            let topics = response.results.iter().flat_map(|directory| &directory.topics);
+            let partitions =
+                topics.filter(|it| *it.name == topic.name).flat_map(|it| &it.partitions);
+            let sizes: Vec<_> =
+                partitions.map(|it| (it.partition_index, it.partition_size)).collect();
+            let what = format_args!("DescribeLogDirs {version} has the size of each partition");
+            checks.equal(sizes, vec![(0, 0), (1, size)], what);
+        }
+    }
+    Ok(())
+}
+
+async fn pages(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    client.create("paged-1", 3).await?;
+    client.create("paged-2", 2).await?;
+    let names = ["paged-2", "paged-0", "paged-1"].map(StrBytes::from_static_str);
+    let topics = names.map(|name| TopicRequest::default().with_name(name.into()));
+    let mut request = DescribeTopicPartitionsRequest::default()
+        .with_topics(topics.to_vec())
+        .with_response_partition_limit(2);
+    let mut pages = Vec::new();
+    loop {
+        let response = client.call(0, &request).await?;
+        let topics = response.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| it.partition_index).collect();
+            let name = topic.name.as_ref().map(|name| name.to_string());
+            (name.unwrap_or_default(), topic.error_code, partitions)
+        });
+        pages.push(topics.collect::<Vec<(String, i16, Vec<i32>)>>());
+        let Some(next) = response.next_cursor.filter(|_| pages.len() < 9) else { break };
+        request.cursor = Some(
+            Cursor::default()
+                .with_topic_name(next.topic_name)
+                .with_partition_index(next.partition_index),
+        );
+    }
+    let topic =
+        |name: &str, error, partitions: &[i32]| (name.to_owned(), error, partitions.to_vec());
+    let expected = vec![
+        vec![topic("paged-0", UNKNOWN_TOPIC, &[]), topic("paged-1", 0, &[0, 1])],
+        vec![topic("paged-1", 0, &[2]), topic("paged-2", 0, &[0])],
+        vec![topic("paged-2", 0, &[1])],
+    ];
+    checks.equal(pages, expected, "DescribeTopicPartitions goes on where its last page ended");
+    Ok(())
+}

@@ -1,0 +1,319 @@
+//! Whole brokers whose memory is full, whose disk fails, or whose files were changed.
+
+use super::Subject;
+use super::client::{Client, Named, batch, encode};
+use super::configs::create_with;
+use super::crash::Directory;
+use super::retention::keyed;
+use super::transactional::Transactional;
+use super::transactions::{committed, seen};
+use crate::args::Args;
+use crate::broker::Broker;
+use crate::internal::GROUPS;
+use crate::storage::disk::{BLOCK, injection};
+use crate::{fields, records, scheduler};
+use kafka_coordination::producer::{Compression, Record, RecordBatch};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, GroupId, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::fs;
+
+const MIB: usize = 1 << 20;
+
+fn stored(directory: &Directory) -> Args {
+    Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
+}
+
+fn small() -> Args {
+    Args { memory_bytes: Some(MIB), ..Args::default() }
+}
+
+async fn start(args: Args) -> (Subject, Client) {
+    let (subject, _server) = Subject::start(args).await.unwrap();
+    let client = Client::connect(subject.address).await.unwrap();
+    (subject, client)
+}
+
+fn group(id: &str) -> GroupId {
+    StrBytes::from_string(id.to_owned()).into()
+}
+
+/// Commits an offset with 4,000 bytes of metadata for so many partitions. Whether it succeeded.
+async fn commit(client: &mut Client, id: &str, topic: &Named, count: i32, offset: i64) -> bool {
+    let partition = OffsetCommitRequestPartition::default()
+        .with_committed_offset(offset)
+        .with_committed_metadata(Some(StrBytes::from_string("m".repeat(4_000))));
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic.name.clone().into())
+        .with_partitions((0..count).map(|it| partition.clone().with_partition_index(it)).collect());
+    let request = OffsetCommitRequest::default().with_group_id(group(id)).with_topics(vec![topic]);
+    client.call(8, &request).await.unwrap().topics[0].partitions[0].error_code == 0
+}
+
+fn fetch_all(id: &str) -> OffsetFetchRequest {
+    OffsetFetchRequest::default().with_group_id(group(id)).with_topics(None)
+}
+
+async fn offsets(client: &mut Client, id: &str) -> Vec<i64> {
+    let topics = client.call(7, &fetch_all(id)).await.unwrap().topics;
+    topics.iter().flat_map(|it| &it.partitions).map(|it| it.committed_offset).collect()
+}
+
+async fn delete(client: &mut Client, id: &str) -> bool {
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![group(id)]);
+    client.call(2, &request).await.unwrap().results[0].error_code == 0
+}
+
+/// The broker runs on the thread of the test, so that its file operations can be made to fail.
+#[test]
+fn a_write_counts_if_and_only_if_it_is_acknowledged() {
+    for (successes, failures) in (0..30).flat_map(|it| [(it, 1), (it, 1_000)]) {
+        // The brokers end with their runtime.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(write_while_failing(successes, failures));
+    }
+}
+
+async fn write_while_failing(successes: usize, failures: usize) {
+    let directory = Directory::new("acknowledged").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", 1).await.unwrap();
+    assert!(commit(&mut client, "g", &topic, 1, 10).await);
+    assert!(commit(&mut client, "keep", &topic, 1, 7).await);
+    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    producer.write(&topic, 0).await.unwrap();
+    assert_eq!(producer.commit_offset("g", &topic, 50).await.unwrap(), 0);
+
+    injection::fail_after(successes, failures);
+    let is_aborted = producer.end(false).await.unwrap() == 0;
+    let is_committed = commit(&mut client, "g", &topic, 1, 99).await;
+    let is_deleted = delete(&mut client, "keep").await;
+    let is_produced = client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0 == 0;
+    injection::clear();
+
+    let image = directory.crash("acknowledged-image").unwrap();
+    let (subject, mut client) = start(stored(&image)).await;
+    let what = format!("{failures} failures after {successes} changes");
+    assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
+    assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
+    // A restart may repeat a marker, so the offsets prove nothing.
+    let read =
+        subject.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
+    let (bytes, mut plain) = (read.pieces.concat(), 0);
+    let mut rest = &bytes[..];
+    while let Ok((batch, behind)) = RecordBatch::read_first(rest) {
+        (plain, rest) = (plain + usize::from(!batch.header().is_transactional), behind);
+    }
+    assert_eq!(plain, usize::from(is_produced), "{what}");
+    if is_aborted {
+        let (_, _, aborted) = seen(&committed(&subject, &topic).await.unwrap()).unwrap();
+        assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
+    }
+}
+
+/// Leaves no disk space but the reserve. Returns the topic whose records were refused.
+async fn fill_disk(client: &mut Client, directory: &Directory) -> Named {
+    let topic = client.create("filler", 1).await.unwrap();
+    assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
+    injection::fill_disk(directory.path());
+    // Records first take what the file has beyond all claims, which may be as much again.
+    for _ in 0..1_000 {
+        match client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0 {
+            0 => {}
+            56 => return topic,
+            code => panic!("error {code}"),
+        }
+    }
+    panic!("the disk does not fill");
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
+    let directory = Directory::new("reserve-groups").unwrap();
+    let (_subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", 200).await.unwrap();
+    // The tombstones repeat the id, and take more than the base of the reserve.
+    let id = "g".repeat(500);
+    assert!(commit(&mut client, &id, &topic, 200, 1).await);
+    let filler = fill_disk(&mut client, &directory).await;
+    assert!(!commit(&mut client, "new", &topic, 10, 1).await);
+
+    assert!(delete(&mut client, &id).await);
+    assert!(commit(&mut client, "new", &topic, 10, 2).await);
+    super::topics::delete(&mut client, &filler).await.unwrap();
+    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 0));
+    injection::clear();
+
+    let image = directory.crash("reserve-groups-image").unwrap();
+    let (subject, mut client) = start(stored(&image)).await;
+    assert!(offsets(&mut client, &id).await.is_empty());
+    assert_eq!(offsets(&mut client, "new").await, [2; 10]);
+    assert!(subject.broker.topics().by_name("filler").is_none());
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transaction() {
+    const PARTITIONS: i32 = 40;
+    let directory = Directory::new("reserve-records").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", PARTITIONS).await.unwrap();
+    for partition in 0..PARTITIONS {
+        let records = batch(&[1, 2], BLOCK).unwrap();
+        assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
+    }
+    let open = client.create("open", 1).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
+    fill_disk(&mut client, &directory).await;
+
+    let topics = subject.broker.topics();
+    let delete_before = |offset| {
+        for index in 0..PARTITIONS {
+            let partition = topics.partition("t", index).unwrap();
+            assert_eq!(partition.delete_records(offset, 0).map(drop), Ok(()));
+            assert_eq!(partition.log().start(), offset);
+        }
+    };
+    // This frees no segment.
+    delete_before(1);
+    assert_eq!(producer.end(false).await.unwrap(), 0);
+    let found = seen(&committed(&subject, &open).await.unwrap());
+    assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
+    delete_before(2);
+    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 2));
+    injection::clear();
+}
+
+#[tokio::test]
+async fn a_full_disk_allows_compaction() {
+    const KEY: usize = 5 * BLOCK;
+    let directory = Directory::new("reserve-compaction").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
+    let topic = create_with(&mut client, "t", &configs).await.unwrap();
+    // Ten keys twice in one segment, and one more in the next.
+    for (key, timestamp) in (0..20).map(|it| (it % 10, 1)).chain([(10, 10)]) {
+        let records = keyed(&vec![key; KEY], timestamp).unwrap();
+        assert_eq!(client.produce(&topic, 0, records).await.unwrap().0, 0);
+    }
+    let filler = fill_disk(&mut client, &directory).await;
+
+    scheduler::compact_logs(&subject.broker.topics());
+    assert_eq!(subject.broker.topics().partition("t", 0).unwrap().log().size() / KEY, 11);
+    assert_eq!(client.produce(&filler, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0, 0);
+    injection::clear();
+}
+
+#[tokio::test]
+async fn a_broker_that_groups_have_filled_goes_on_and_gets_room_again() {
+    let (subject, mut client) = start(small()).await;
+    let topic = client.create("t", 10).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    producer.write(&topic, 0).await.unwrap();
+    let mut groups = 0;
+    while commit(&mut client, &groups.to_string(), &topic, 10, 1).await {
+        groups += 1;
+        assert!(groups < 200, "8 MB of offsets");
+    }
+    assert_eq!(producer.end(true).await.unwrap(), 0);
+    assert_eq!(client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0, 0);
+    // More than the log holds, which is compacted as it fills.
+    for offset in 0..200 {
+        assert!(commit(&mut client, "0", &topic, 10, offset).await, "commit {offset}");
+    }
+    for id in 0..groups {
+        assert!(delete(&mut client, &id.to_string()).await);
+    }
+    for id in 0..groups / 2 {
+        assert!(commit(&mut client, &format!("new-{id}"), &topic, 10, 1).await);
+    }
+}
+
+#[tokio::test]
+async fn responses_that_are_not_read_lock_no_reader_out() {
+    let (subject, mut client) = start(small()).await;
+    let topic = client.create("t", 500).await.unwrap();
+    assert!(commit(&mut client, "g", &topic, 500, 1).await);
+    let request = encode(7, 1, &fetch_all("g")).unwrap();
+    let mut idle = Vec::new();
+    for _ in 0..4 {
+        let mut client = Client::connect(subject.address).await.unwrap();
+        // More than the buffers of the sockets take.
+        for _ in 0..10 {
+            client.send(&request).await.unwrap();
+        }
+        idle.push(client);
+    }
+    while subject.broker.stats.broken_connections.value() == 0 {
+        assert_eq!(offsets(&mut client, "g").await.len(), 500);
+    }
+}
+
+#[tokio::test]
+async fn requests_and_topics_that_do_not_fit_are_refused() {
+    let (_subject, mut client) = start(small()).await;
+    assert!(client.create("wide", 10_000).await.unwrap_err().to_string().ends_with("error 44"));
+    let names =
+        MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default(); 50_000]));
+    assert!(client.call(1, &names).await.is_err());
+}
+
+#[tokio::test]
+async fn logs_that_the_journal_lacks_are_named_and_kept() {
+    let directory = Directory::new("journal").unwrap();
+    let (_subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("last", 1).await.unwrap();
+    client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap();
+    let image = directory.crash("journal-image").unwrap();
+    let path = image.path().join("metadata.journal");
+    let whole = fs::read_to_string(&path).unwrap();
+    let last_line = whole.trim_end().rfind('\n').unwrap() + 1;
+    let changed = whole.replace("\"partitions\":1", "\"partitions\":2");
+    for text in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
+        fs::write(&path, text).unwrap();
+        let before = image.contents();
+        let error = Broker::new(stored(&image)).map(drop).unwrap_err().to_string();
+        assert!(error.contains("metadata.journal") && image.contents() == before, "{error}");
+    }
+    fs::write(&path, whole.trim_end()).unwrap();
+    let topics = Broker::new(stored(&image)).unwrap().topics();
+    assert_eq!(topics.partition("last", 0).unwrap().log().end(), 1);
+}
+
+#[tokio::test]
+async fn compressed_batches_of_groups_are_loaded() {
+    let directory = Directory::new("compressed").unwrap();
+    let (subject, mut client) = start(stored(&directory)).await;
+    let topic = client.create("t", 1).await.unwrap();
+    assert!(commit(&mut client, "g", &topic, 1, 10).await);
+    let id = subject.broker.topics().by_name(GROUPS).unwrap().id;
+    let image = directory.crash("compressed-image").unwrap();
+    let path = image.path().join(format!("topics/{id}/0/00000000000000000000.log"));
+    let plain = fs::read(&path).unwrap();
+    let batch = RecordBatch::read(&plain).unwrap();
+    let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put(out, record, 0, 0);
+    let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
+    fields::seal(&mut compressed);
+    fs::write(&path, compressed).unwrap();
+    assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
+}
+
+/// Each record has all partitions so far, which is twice what the log of transactions holds.
+#[tokio::test]
+async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
+    let (subject, mut client) = start(small()).await;
+    let topic = client.create("t", 1_500).await.unwrap();
+    let mut producer = Transactional::init(subject.address, "id", 600_000).await.unwrap();
+    for partition in 0..1_500 {
+        assert_eq!(producer.add(&topic, partition).await.unwrap(), 0, "partition {partition}");
+    }
+    assert_eq!(producer.end(true).await.unwrap(), 0);
+    let topics = subject.broker.topics();
+    assert!((0..1_500).all(|index| topics.partition("t", index).unwrap().log().end() == 1));
+    assert_eq!(producer.add(&topic, 0).await.unwrap(), 0, "the next one begins");
+}

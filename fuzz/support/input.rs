@@ -1,0 +1,25 @@
+//! Draws the values of operations from a fuzzer's bytes.
+
+/// The unread bytes. Once they are exhausted, every byte is 0.
+pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
+
+impl Input<'_> {
+    pub(crate) fn byte(&mut self) -> u8 {
+        let Some((&byte, rest)) = self.0.split_first() else { return 0 };
+        self.0 = rest;
+        byte
+    }
+
+    pub(crate) fn wide(&mut self) -> i64 {
+        i64::from_be_bytes(std::array::from_fn(|_| self.byte()))
+    }
+
+    /// Mostly small, sometimes just below `edge`, sometimes any.
+    pub(crate) fn small_or_near(&mut self, edge: i64) -> i64 {
+        match self.byte() {
+            255 => self.wide(),
+            254 => edge - i64::from(self.byte()),
+            small => i64::from(small) - 2,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Which internal topics of streams groups the host creates.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt::Write as _;
+use tracing::warn;
+
+use crate::group::streams::{StatusCode, StreamsHeartbeatResponse};
+use crate::group_record::InternalTopic;
+use crate::time::Monotonic;
+
+/// The most topics that are remembered. Others are attempted with each heartbeat.
+const MAX_ATTEMPTS: usize = 1_000;
+/// The most errors that one response names.
+const MAX_ERRORS: usize = 3;
+
+/// The attempts of one broker to create changelog and repartition topics. Kafka:
+/// `AutoTopicCreationManager.createStreamsInternalTopics`.
+///
+/// Each heartbeat response names the topics that its group misses. This type limits the attempts to
+/// one in two heartbeat intervals, and reports the errors to the application.
+#[derive(Debug, Default)]
+pub struct InternalTopics {
+    attempts: BTreeMap<String, Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    backoff_ms: i64,
+    retry_at: Monotonic,
+    error: Option<String>,
+}
+
+impl InternalTopics {
+    /// The topics to create now, as `CreateTopics` of the heartbeat's client would. The response
+    /// need not wait for them. Recent errors are added to its status. O(missing topics + 1,000);
+    /// O(1) if none is missing.
+    #[must_use = "the group waits for these topics"]
+    pub fn to_create(
+        &mut self,
+        response: &mut StreamsHeartbeatResponse,
+        now: Monotonic,
+    ) -> Vec<InternalTopic> {
+        if response.topics_to_create.is_empty() {
+            return Vec::new();
+        }
+        self.attempts.retain(|_, attempt| now < attempt.retry_at);
+        let backoff_ms = 2 * i64::from(response.heartbeat_interval_ms);
+        let (mut due, mut errors) = (Vec::new(), Vec::new());
+        for topic in &response.topics_to_create {
+            if let Some(attempt) = self.attempts.get(&topic.name) {
+                errors.extend(attempt.error.clone().map(|error| (&topic.name, error)));
+                continue;
+            }
+            due.push(topic.clone());
+            if self.attempts.len() < MAX_ATTEMPTS {
+                let retry_at = now.saturating_add(backoff_ms);
+                let attempt = Attempt { backoff_ms, retry_at, error: None };
+                self.attempts.insert(topic.name.clone(), attempt);
+            }
+        }
+        let mut statuses = response.status.iter_mut();
+        if let Some(status) = statuses.find(|it| it.code == StatusCode::MissingInternalTopics)
+            && !errors.is_empty()
+        {
+            for (index, (name, error)) in errors.iter().take(MAX_ERRORS).enumerate() {
+                let separator = if index == 0 { "; Creation failed: " } else { ", " };
+                _ = write!(status.detail, "{separator}{name} ({error})");
+            }
+            if errors.len() > MAX_ERRORS {
+                _ = write!(status.detail, " and {} more", errors.len() - MAX_ERRORS);
+            }
+            status.detail.push('.');
+        }
+        due
+    }
+
+    /// Reports that a topic could not be created. One that exists already has not failed.
+    /// O(log topics).
+    pub fn failed(&mut self, topic: &str, message: &str, now: Monotonic) {
+        warn!(topic, error = message, "internal topic of a streams group not created");
+        if let Some(attempt) = self.attempts.get_mut(topic) {
+            attempt.retry_at = now.saturating_add(attempt.backoff_ms);
+            attempt.error = Some(message.into());
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! A follower's requests, and the fetch session with each leader.
+
+use super::Replication;
+use super::storage::FollowerUpdate;
+use crate::broker::log::PartitionLog;
+use crate::codec::{RecordBatch, RecordBatchError};
+use crate::error_code::ErrorCode;
+use crate::fetch::{
+    AnsweredTopic, FetchParams, FetchPlan, FetcherSession, ResponseHead, ResponseVerdict,
+    SessionPartition,
+};
+use crate::partition::{
+    FetchedBatch, FetchedPartition, ListOffsetsTarget, PendingFetch, PendingListOffsets,
+    ReplicaManager,
+};
+use crate::time::Monotonic;
+use crate::topic::{TopicIdPartition, TopicName};
+use core::iter;
+
+/// A follower's fetch request that is in flight.
+#[derive(Debug)]
+#[must_use = "fetching from this leader stalls until it is passed to `finish_fetch` or `fail_fetch`"]
+pub struct ReplicaFetch {
+    pending: PendingFetch,
+    /// `None` until the session has seen the response.
+    verdict: Option<ResponseVerdict>,
+}
+
+impl ReplicaFetch {
+    /// The broker to which the request goes.
+    pub const fn leader_id(&self) -> i32 {
+        self.pending.leader_id()
+    }
+}
+
+/// One partition of a leader's `Fetch` response, with its batches verified.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchedRecords<'a> {
+    partition: FetchedPartition,
+    /// The whole batches before the first corrupt one.
+    valid: &'a [u8],
+    /// The leader epoch of the first corrupt batch, or -1 if its header cannot be read.
+    corrupt_epoch: Option<i32>,
+}
+
+impl<'a> FetchedRecords<'a> {
+    /// Verifies the checksums of a partition's records, which may end with a partial batch. It
+    /// needs no lock. O(bytes).
+    pub fn new(partition: FetchedPartition, records: &'a [u8]) -> Self {
+        let mut rest = records;
+        let corrupt_epoch = loop {
+            match RecordBatch::read_first(rest) {
+                Ok((batch, after)) if batch.check_checksum().is_ok() => rest = after,
+                Ok((batch, _)) => break Some(batch.header().partition_leader_epoch),
+                Err(RecordBatchError::Incomplete { .. }) => break None,
+                Err(_) => break Some(-1),
+            }
+        };
+        let (valid, _) = records.split_at(records.len() - rest.len());
+        Self { partition, valid, corrupt_epoch }
+    }
+
+    fn headers(&self) -> impl Iterator<Item = FetchedBatch> {
+        let valid = batches(self.valid).map(|batch| FetchedBatch {
+            base_offset: batch.header().base_offset,
+            last_offset: batch.header().last_offset(),
+            leader_epoch: batch.header().partition_leader_epoch,
+            is_valid: true,
+        });
+        valid.chain(self.corrupt_epoch.map(|leader_epoch| FetchedBatch {
+            base_offset: -1,
+            last_offset: -1,
+            leader_epoch,
+            is_valid: false,
+        }))
+    }
+}
+
+/// The whole batches at the start of these bytes.
+pub(super) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
+    iter::from_fn(move || {
+        let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
+        bytes = rest;
+        Some(batch)
+    })
+}
+
+/// The `ListOffsets` request of a follower whose fetch offset is out of range.
+#[derive(Debug)]
+#[must_use = "the partition is not fetched until this is passed to `handle_list_offsets_response`"]
+pub struct ReplicaListOffsets {
+    /// The broker to which the request goes.
+    pub leader_id: i32,
+    /// This broker's id.
+    pub replica_id: i32,
+    /// The topic id and the partition index.
+    pub id: TopicIdPartition,
+    /// The topic name.
+    pub topic: TopicName,
+    /// The partition's leader epoch.
+    pub current_leader_epoch: i32,
+    /// The offset to request.
+    pub target: ListOffsetsTarget,
+    pending: PendingListOffsets,
+}
+
+impl ReplicaListOffsets {
+    pub(super) fn new(pending: PendingListOffsets, manager: &ReplicaManager) -> Option<Self> {
+        let partition = manager.partition(pending.key())?;
+        Some(Self {
+            leader_id: pending.leader_id(),
+            replica_id: manager.broker_id(),
+            id: partition.id(),
+            topic: partition.topic().clone(),
+            current_leader_epoch: pending.leader_epoch(),
+            target: pending.target(),
+            pending,
+        })
+    }
+}
+
+impl Replication {
+    /// Begins the next fetch request to a leader, and returns its session and partitions. Returns
+    /// `None` if one is in flight or no partition is ready;
+    /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) tells when that changes.
+    ///
+    /// O(partitions that have changed since the last request), without allocation, while the
+    /// session has the same partitions.
+    #[must_use = "fetching from this leader stalls until the request is finished"]
+    pub fn begin_fetch(
+        &mut self,
+        leader_id: i32,
+        now: Monotonic,
+    ) -> Option<(ReplicaFetch, FetchPlan<'_>)> {
+        let max_bytes = self.manager.config().replica_fetch_max_bytes;
+        let (pending, partitions) = self.manager.begin_fetch(leader_id, now)?;
+        let changed = partitions.changed().map(|it| SessionPartition {
+            id: it.id.topic_id,
+            topic: it.topic,
+            partition: it.id.partition,
+            params: FetchParams {
+                fetch_offset: it.fetch_offset,
+                log_start_offset: it.log_start_offset,
+                max_bytes,
+                leader_epoch: Some(it.current_leader_epoch),
+                last_fetched_epoch: it.last_fetched_epoch,
+            },
+        });
+        let session = self.sessions.entry(leader_id);
+        let session = session.or_insert_with(|| FetcherSession::new(self.hash_seed));
+        let plan = session.update(partitions.removed(), changed);
+        Some((ReplicaFetch { pending, verdict: None }, plan))
+    }
+
+    /// Checks a response against the session. Returns whether its partitions are to be passed to
+    /// [`handle_fetched`](Self::handle_fetched). O(partitions of the response).
+    #[must_use = "the partitions of a response that does not match its request are not used"]
+    pub fn handle_fetch_response<'t, P: IntoIterator<Item = i32>>(
+        &mut self,
+        fetch: &mut ReplicaFetch,
+        head: ResponseHead,
+        topics: impl IntoIterator<Item = AnsweredTopic<'t, P>>,
+    ) -> bool {
+        let session = self.sessions.get_mut(&fetch.leader_id());
+        fetch.verdict = session.map(|session| session.handle_response(head, topics));
+        fetch.verdict.is_some_and(ResponseVerdict::is_processable)
+    }
+
+    /// Handles one partition of the response. Returns what to do to its log, if anything: keep the
+    /// log locked, and pass it to [`PartitionLog::update`]. O(batches).
+    ///
+    /// Deviation: if the partition's high watermark cannot be used, because the response is stale
+    /// or has a diverging epoch, the next request is a full one. The leader's session counts that
+    /// high watermark as reported, so Kafka's follower learns it only with the next write.
+    #[must_use = "the partition is not fetched until its log is updated"]
+    pub fn handle_fetched<'a>(
+        &mut self,
+        fetch: &ReplicaFetch,
+        log: &mut PartitionLog,
+        records: &FetchedRecords<'a>,
+        now: Monotonic,
+    ) -> Option<FollowerUpdate<'a>> {
+        let is_processable = fetch.verdict.is_some_and(ResponseVerdict::is_processable);
+        let partition = self.partition(log).filter(|_| is_processable)?;
+        let (key, response) = (partition.key(), &records.partition);
+        let is_diverging = response.diverging_epoch.is_some_and(|end| end.epoch != -1);
+        if response.error == ErrorCode::None
+            && partition.leader_id() == Some(fetch.leader_id())
+            && (is_diverging || !partition.awaits(&fetch.pending))
+        {
+            self.reset_session(fetch.leader_id());
+        }
+        let update = self.manager.handle_fetch_response(
+            &fetch.pending,
+            key,
+            response,
+            records.headers(),
+            now,
+        );
+        self.refresh(log);
+        let update = update?.with_leader_start_offset(response.log_start_offset);
+        FollowerUpdate::new(update, records.valid, &self.manager)
+    }
+
+    /// Ends a fetch that got a response, after its partitions have been handled.
+    pub fn finish_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
+        match fetch.verdict {
+            // Without a backoff, a leader that responds wrongly would be asked in a busy loop.
+            None | Some(ResponseVerdict::Invalid(_)) => self.fail_fetch(fetch, now),
+            Some(ResponseVerdict::Failed(error)) => {
+                self.manager.finish_fetch(fetch.pending, error, now);
+            }
+            Some(_) => self.manager.finish_fetch(fetch.pending, ErrorCode::None, now),
+        }
+    }
+
+    /// Ends a fetch that could not be sent or got no response. Its partitions back off, and the
+    /// next request is a full one. O(partitions that are fetched from that leader).
+    pub fn fail_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
+        self.reset_session(fetch.leader_id());
+        self.manager.fail_fetch(fetch.pending, now);
+    }
+
+    /// Handles the result of a [`ReplicaListOffsets`]: the offset, or the error, which is
+    /// `NETWORK_EXCEPTION` if there was no response. Returns what to pass to
+    /// [`PartitionLog::update`], if anything.
+    #[must_use = "the partition is not fetched until its log is updated"]
+    pub fn handle_list_offsets_response(
+        &mut self,
+        request: ReplicaListOffsets,
+        result: Result<i64, ErrorCode>,
+        now: Monotonic,
+    ) -> Option<FollowerUpdate<'static>> {
+        let update = self.manager.handle_list_offsets_response(request.pending, result, now)?;
+        FollowerUpdate::new(update, &[], &self.manager)
+    }
+
+    fn reset_session(&mut self, leader_id: i32) {
+        if let Some(session) = self.sessions.get_mut(&leader_id) {
+            session.handle_error();
+        }
+    }
+}

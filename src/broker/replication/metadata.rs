@@ -1,0 +1,338 @@
+//! Metadata updates, turned into ordered steps. Kafka: `BrokerMetadataPublisher`.
+
+use super::effect::PartitionChange;
+use super::{OpenReplica, Replication};
+use crate::broker::log::PartitionLog;
+use crate::leader_epoch::LeaderEpochs;
+use crate::metadata::{
+    ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges, ImageUpdate, LocalChanges,
+    MetadataImage as _, PartitionRegistration,
+};
+use crate::partition::{
+    BrokerState, Changes, LogState, OpenError, Partition, Registration, RegistrationError,
+    RemovalReason,
+};
+use crate::time::Monotonic;
+use crate::topic::{TopicIdPartition, TopicName};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use thiserror::Error;
+
+/// The key for topics and for brokers.
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// One step of a metadata update. See [`Replication::apply`].
+#[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute each")]
+#[must_use = "the broker acts on old metadata unless each step is executed"]
+pub enum MetadataStep {
+    /// Delete or set aside the stored logs that are [stray](Replication::is_stray). This is the
+    /// first step of the first update.
+    DeleteStrayLogs,
+    /// Call [`Replication::remove`] if the log is open, and then delete it.
+    Remove {
+        /// The topic id and the partition index.
+        id: TopicIdPartition,
+        /// The topic name.
+        topic: TopicName,
+        /// The argument of [`Replication::remove`].
+        reason: RemovalReason,
+    },
+    /// [Recover](PartitionLog::recover) the log, or create it and store its topic id. Then call
+    /// [`Replication::open`].
+    Open(ReplicaChange),
+    /// Call [`Replication::update`].
+    Update(ReplicaChange),
+    /// This broker does not lead this partition of a coordinator's topic. If there is a shard, poll
+    /// it to its end and drop it.
+    Resign {
+        /// The kind of the coordinator.
+        kind: CoordinatorType,
+        /// The partition index.
+        partition: u32,
+        /// The new leader epoch; `None` if the replica was removed.
+        leader_epoch: Option<i32>,
+    },
+    /// This broker leads this partition of a coordinator's topic in a new epoch. Poll the previous
+    /// shard to its end, replay the whole log into a new one, and call
+    /// [`end_replay`](crate::broker::Shard::end_replay). The replay need not finish before the next
+    /// step.
+    Elect {
+        /// The kind of the coordinator.
+        kind: CoordinatorType,
+        /// The partition index.
+        partition: u32,
+        /// The epoch of the new shard.
+        leader_epoch: i32,
+    },
+    /// Pass these changes to each group coordinator, also to those that are loading.
+    TopicsChanged(ImageChanges),
+}
+
+/// The new registration and config of a replica.
+#[derive(Clone, Debug)]
+#[must_use = "pass it to `Replication::open` or `Replication::update`"]
+pub struct ReplicaChange {
+    /// The topic id and the partition index.
+    pub id: TopicIdPartition,
+    /// The topic name.
+    pub topic: TopicName,
+    registration: PartitionRegistration,
+    min_insync_replicas: u32,
+}
+
+/// Why a [`ReplicaChange`] is not applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ReplicaError {
+    /// The log is that of another partition.
+    #[error("the log belongs to another partition")]
+    WrongLog,
+    /// The partition cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// No controller writes this registration. The partition keeps its previous one, if any.
+    #[error(transparent)]
+    Registration(#[from] RegistrationError),
+}
+
+impl Replication {
+    /// Applies the brokers of an update, and returns the steps for the rest of it. Execute them in
+    /// order, and before the next update. O(changes · log *n*).
+    ///
+    /// There are no steps until the image has this broker's registration with
+    /// [its epoch](Self::set_broker_epoch): older images would make it lead and delete replicas of
+    /// the past. The first update that has it is applied as a whole. If the epoch becomes known
+    /// after that update, pass the latest update again.
+    #[must_use = "the broker acts on old metadata unless each step is executed"]
+    pub fn apply(&mut self, update: &ImageUpdate, now: Monotonic) -> Vec<MetadataStep> {
+        let mut steps = Vec::new();
+        let own = update.image().broker(self.manager.broker_id());
+        if self.has_metadata {
+            self.plan(update, &mut steps, now);
+        } else if own.is_some_and(|own| own.epoch() == self.manager.broker_epoch()) {
+            self.has_metadata = true;
+            steps.push(MetadataStep::DeleteStrayLogs);
+            self.plan(&update.from_empty(), &mut steps, now);
+        }
+        steps
+    }
+
+    /// Whether a stored log is not a replica of this broker in the image, which must be the one
+    /// that was applied last. No log is stray before the first update is applied. O(log *n*).
+    pub fn is_stray(&self, image: &ClusterImage, id: TopicIdPartition) -> bool {
+        let partition = image.partition(id.topic_id, id.partition);
+        self.has_metadata
+            && !partition.is_some_and(|it| it.replicas().contains(&self.manager.broker_id()))
+    }
+
+    /// Executes [`MetadataStep::Open`]. From now on only this type changes the log's leader epoch,
+    /// high watermark and start offset. O(epochs).
+    ///
+    /// `epochs` is the content of `leader-epoch-checkpoint`, plus the epoch of each stored batch
+    /// that is above the latest one. It is empty for a new log.
+    ///
+    /// # Errors
+    /// [`ReplicaError`].
+    #[allow(clippy::needless_pass_by_value, reason = "the partition keeps the epochs")]
+    pub fn open(
+        &mut self,
+        change: ReplicaChange,
+        log: &mut PartitionLog,
+        epochs: LeaderEpochs,
+        now: Monotonic,
+    ) -> Result<(), ReplicaError> {
+        let own = log.partition();
+        if own.topic != change.topic || own.partition != change.id.partition {
+            return Err(ReplicaError::WrongLog);
+        }
+        let high_watermark = Some(log.high_watermark());
+        let state = LogState::recovered(
+            log.start_offset(),
+            log.end_offset(),
+            epochs.clone(),
+            high_watermark,
+        )?;
+        let is_trimmed = *state.epochs() != epochs;
+        let key = self.manager.open(change.id, change.topic.clone(), state, u32::MAX)?;
+        if is_trimmed {
+            // The file has epochs of lost records, which would look valid once the log has grown.
+            let changes = Changes { leader_epochs: true, ..Changes::default() };
+            let (id, topic) = (change.id, change.topic.clone());
+            self.changes.push_back(PartitionChange { id, topic, changes });
+        }
+        log.replica = self.manager.partition(key).map(OpenReplica::of);
+        self.update(change, log, now)
+    }
+
+    /// Executes [`MetadataStep::Update`]. O(replicas · log replicas + operations that complete).
+    ///
+    /// # Errors
+    /// [`ReplicaError`].
+    #[allow(clippy::needless_pass_by_value, reason = "a step is executed once")]
+    pub fn update(
+        &mut self,
+        change: ReplicaChange,
+        log: &mut PartitionLog,
+        now: Monotonic,
+    ) -> Result<(), ReplicaError> {
+        let partition = self.partition(log).ok_or(RegistrationError::NotOpen)?;
+        if partition.id() != change.id {
+            return Err(ReplicaError::WrongLog);
+        }
+        let key = partition.key();
+        let registration = Registration {
+            leader_id: change.registration.leader(),
+            leader_epoch: change.registration.leader_epoch(),
+            partition_epoch: change.registration.partition_epoch(),
+            replicas: change.registration.replicas(),
+            isr: change.registration.isr(),
+        };
+        self.sync(log, now);
+        // One update may change both the ISR and its minimum. Nothing may be committed by the new
+        // value of one and the old value of the other, so a full ISR is required in between.
+        let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
+        let applied = self.manager.apply_registration(key, &registration, now);
+        let _ = self.manager.set_min_insync_replicas(key, change.min_insync_replicas, now);
+        self.refresh(log);
+        applied.map(drop).map_err(ReplicaError::from)
+    }
+
+    /// Executes [`MetadataStep::Remove`], or gives up a log whose storage has failed. Requests that
+    /// wait for the partition fail, and its coordinator shard closes when it is polled.
+    ///
+    /// If the partition is still a replica, it is opened again in its next leader epoch.
+    pub fn remove(&mut self, log: &mut PartitionLog, reason: RemovalReason) {
+        if let Some(partition) = self.partition(log) {
+            let (key, id, topic) = (partition.key(), partition.id(), partition.topic().clone());
+            let changes = Changes { leadership: true, ..Changes::default() };
+            self.changes.push_back(PartitionChange { id, topic, changes });
+            self.manager.remove(key, reason);
+        }
+        self.refresh(log);
+    }
+
+    fn plan(&mut self, update: &ImageUpdate, steps: &mut Vec<MetadataStep>, now: Monotonic) {
+        let image = update.image();
+        for id in update.brokers() {
+            let state = image.broker(id).map(|broker| BrokerState {
+                epoch: broker.epoch(),
+                is_fenced: broker.is_fenced(),
+                is_shutting_down: broker.is_in_controlled_shutdown(),
+                rack: broker.rack(),
+            });
+            self.manager.update_broker(id, state, now);
+        }
+        let local = update.local(self.manager.broker_id());
+        for replica in &local.deleted {
+            let is_deleted = image.topic_by_id(replica.topic_id).is_none();
+            steps.push(MetadataStep::Remove {
+                id: TopicIdPartition::new(replica.topic_id, replica.partition),
+                topic: replica.topic.clone(),
+                reason: if is_deleted {
+                    RemovalReason::TopicDeleted
+                } else {
+                    RemovalReason::NotReplica
+                },
+            });
+        }
+        self.plan_replicas(update, &local, steps);
+        for kind in [CoordinatorType::Group, CoordinatorType::Transaction] {
+            plan_coordinators(kind, &local, steps);
+        }
+        let topics = update.topics();
+        if !topics.is_empty() {
+            steps.push(MetadataStep::TopicsChanged(topics));
+        }
+    }
+
+    fn plan_replicas(
+        &self,
+        update: &ImageUpdate,
+        local: &LocalChanges<'_>,
+        steps: &mut Vec<MetadataStep>,
+    ) {
+        let image = update.image();
+        let change = |id, topic: &TopicName, registration: &PartitionRegistration| ReplicaChange {
+            id,
+            topic: topic.clone(),
+            registration: registration.clone(),
+            min_insync_replicas: self.min_insync_replicas(image, Some(topic)),
+        };
+        let mut reconfigured = self.reconfigured(update);
+        for replica in local.leaders.iter().chain(&local.followers) {
+            let id = TopicIdPartition::new(replica.topic_id, replica.partition);
+            reconfigured.remove(&id);
+            let change = change(id, replica.topic, replica.registration);
+            if self.manager.find(id).is_some() {
+                steps.push(MetadataStep::Update(change));
+            } else if replica.has_new_leader_epoch || self.is_stray(update.previous(), id) {
+                // A log that has failed may have lost records of its leader epoch.
+                steps.push(MetadataStep::Open(change));
+            }
+        }
+        for id in reconfigured.into_iter().filter(|id| !self.is_stray(image, *id)) {
+            let registration = image.partition(id.topic_id, id.partition);
+            if let Some((partition, registration)) = self.manager.find(id).zip(registration) {
+                steps.push(MetadataStep::Update(change(id, partition.topic(), registration)));
+            }
+        }
+    }
+
+    /// The partitions whose `min.insync.replicas` may have changed.
+    fn reconfigured(&self, update: &ImageUpdate) -> BTreeSet<TopicIdPartition> {
+        let image = update.image();
+        let has_changed = |topic| {
+            self.min_insync_replicas(update.previous(), topic)
+                != self.min_insync_replicas(image, topic)
+        };
+        let mut partitions = BTreeSet::new();
+        for (kind, name) in update.configs() {
+            if kind == ConfigResourceType::BROKER && has_changed(None) {
+                return self.manager.partitions().map(Partition::id).collect();
+            }
+            if kind == ConfigResourceType::TOPIC
+                && has_changed(Some(name))
+                && let Some(topic) = image.topic_by_name(name)
+            {
+                let indexes = 0..topic.partition_count();
+                partitions.extend(indexes.map(|index| TopicIdPartition::new(topic.id(), index)));
+            }
+        }
+        partitions
+    }
+
+    /// The config of a topic, or the default for topics without one.
+    fn min_insync_replicas(&self, image: &ClusterImage, topic: Option<&str>) -> u32 {
+        topic
+            .and_then(|topic| image.config(ConfigResourceType::TOPIC, topic, MIN_INSYNC_REPLICAS))
+            .or_else(|| image.broker_config(self.manager.broker_id(), MIN_INSYNC_REPLICAS))
+            .and_then(|value| value.trim().parse().ok())
+            .unwrap_or_else(|| self.manager.config().min_insync_replicas)
+    }
+}
+
+/// A change of the ISR alone concerns no coordinator (KAFKA-15468).
+fn plan_coordinators(
+    kind: CoordinatorType,
+    local: &LocalChanges<'_>,
+    steps: &mut Vec<MetadataStep>,
+) {
+    let is_of_kind = |topic: &TopicName| topic.as_str() == kind.topic();
+    for replica in local.deleted.iter().filter(|it| is_of_kind(it.topic)) {
+        let partition = replica.partition.cast_unsigned();
+        steps.push(MetadataStep::Resign { kind, partition, leader_epoch: None });
+    }
+    for replica in local.elected().filter(|it| is_of_kind(it.topic)) {
+        let partition = replica.partition.cast_unsigned();
+        let leader_epoch = replica.registration.leader_epoch();
+        steps.push(MetadataStep::Elect { kind, partition, leader_epoch });
+    }
+    for replica in local.followers.iter().filter(|it| it.has_new_leader_epoch) {
+        if is_of_kind(replica.topic) {
+            let partition = replica.partition.cast_unsigned();
+            let leader_epoch = Some(replica.registration.leader_epoch());
+            steps.push(MetadataStep::Resign { kind, partition, leader_epoch });
+        }
+    }
+}

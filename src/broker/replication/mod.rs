@@ -1,0 +1,208 @@
+//! Replication joined to the logs, the fetch sessions and the metadata of one broker.
+
+mod effect;
+mod fetcher;
+mod metadata;
+mod read;
+mod storage;
+mod write;
+
+pub use effect::{PartitionChange, ReplicationEffect};
+pub use fetcher::{FetchedRecords, ReplicaFetch, ReplicaListOffsets};
+pub use metadata::{MetadataStep, ReplicaChange, ReplicaError};
+pub use read::{FetchOrigin, FetchResult, ListOffsetsQuery, PendingRead, ReadRecords};
+pub use storage::{FollowerUpdate, LogStorage, UpdatedLog};
+
+use super::log::PartitionLog;
+use crate::error_code::ErrorCode;
+use crate::fetch::FetcherSession;
+use crate::partition::{
+    AcceptedIsr, Acks, ConfigError, Partition, PartitionError, PartitionKey, ReplicaManager,
+    ReplicationConfig,
+};
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+use crate::topic::TopicIdPartition;
+use alloc::collections::{BTreeMap, VecDeque};
+
+/// The replicas of one broker (feature `cluster`): a [`ReplicaManager`] that keeps each
+/// [`PartitionLog`] in step with it, and a fetch session with each leader.
+///
+/// A host keeps one, behind one lock. A call that takes a log needs that log's lock too, which is
+/// taken first. No call does I/O: storage is accessed by methods of the log, between two calls.
+///
+/// | when | call |
+/// | --- | --- |
+/// | the broker has registered | [`set_broker_epoch`](Self::set_broker_epoch) |
+/// | a metadata update | [`apply`](Self::apply), then execute each [`MetadataStep`] |
+/// | `Produce`, a marker | [`begin_append`](Self::begin_append), the log's append, [`appended`](Self::appended) |
+/// | a coordinator shard was polled | [`sync`](Self::sync) |
+/// | `Fetch` | for each partition [`read`](Self::read) and [`PartitionLog::read`], then [`finish_read`](Self::finish_read) |
+/// | other requests | [`list_offsets`](Self::list_offsets), [`offset_for_leader_epoch`](Self::offset_for_leader_epoch), [`delete_records`](Self::delete_records) |
+/// | retention | [`advance_log_start_offset`](Self::advance_log_start_offset) |
+/// | fetching from a leader | [`begin_fetch`](Self::begin_fetch), [`handle_fetch_response`](Self::handle_fetch_response), for each partition [`handle_fetched`](Self::handle_fetched), [`PartitionLog::update`] and [`log_updated`](Self::log_updated), then [`finish_fetch`](Self::finish_fetch) |
+/// | after each of these | [`poll_effect`](Self::poll_effect), [`next_deadline`](Self::next_deadline) |
+/// | shutdown | [`begin_controlled_shutdown`](Self::begin_controlled_shutdown), [`close`](Self::close) |
+///
+/// `examples/replication.rs` is a small host.
+#[derive(Debug)]
+pub struct Replication {
+    manager: ReplicaManager,
+    /// By the id of the leader.
+    sessions: BTreeMap<i32, FetcherSession>,
+    hash_seed: u64,
+    /// Whether an image with this broker's registration has been applied.
+    has_metadata: bool,
+    /// The changes by opening and removing partitions, which the manager does not report.
+    changes: VecDeque<PartitionChange>,
+}
+
+/// What a log knows about its partition in a [`Replication`], as of the last call that took it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OpenReplica {
+    key: PartitionKey,
+    /// Also on a follower.
+    leader_epoch: i32,
+    pub(super) is_under_min_isr: bool,
+}
+
+impl Replication {
+    /// The replication of the broker with this id, without partitions. `hash_seed` is for the hash
+    /// tables of its fetch sessions.
+    ///
+    /// # Errors
+    /// The config is [invalid](ReplicationConfig::validate).
+    pub fn new(
+        config: ReplicationConfig,
+        broker_id: i32,
+        hash_seed: u64,
+        now: Monotonic,
+    ) -> Result<Self, ConfigError> {
+        Ok(Self {
+            manager: ReplicaManager::new(config, broker_id, now)?,
+            sessions: BTreeMap::new(),
+            hash_seed,
+            has_metadata: false,
+            changes: VecDeque::new(),
+        })
+    }
+
+    /// Sets this broker's epoch, once it has registered. No metadata is applied before.
+    pub const fn set_broker_epoch(&mut self, broker_epoch: i64) {
+        self.manager.set_broker_epoch(broker_epoch);
+    }
+
+    /// The state of all partitions, for checkpoint files and metrics.
+    pub const fn manager(&self) -> &ReplicaManager {
+        &self.manager
+    }
+
+    /// The leader, the ISR and the leader epochs of a log's partition, if it is open. O(1).
+    pub fn partition(&self, log: &PartitionLog) -> Option<&Partition> {
+        self.manager.partition(log.replica?.key)
+    }
+
+    /// Reports what a coordinator shard has appended to the log, and updates the log's leader
+    /// epoch, high watermark and start offset. O(replicas).
+    ///
+    /// Returns whether the log's high watermark or leader epoch has changed. If so, poll the shard
+    /// and call this again. Every other call that takes a `&mut PartitionLog` updates it too.
+    pub fn sync(&mut self, log: &mut PartitionLog, now: Monotonic) -> bool {
+        if let Ok(append) = self.begin_append(log, Acks::Leader)
+            && append.base_offset() < log.end_offset()
+        {
+            let appended = self.manager.appended(append, log.end_offset() - 1, now);
+            debug_assert_eq!(appended, Ok(()), "the append has just begun");
+        }
+        self.refresh(log)
+    }
+
+    /// Handles the result of a [`ReplicationEffect::AlterPartition`]: that of each partition, or
+    /// the error of the whole request, which is `NETWORK_EXCEPTION` if there was no response.
+    ///
+    /// Close the connection before reporting a timeout: the request must not reach the controller
+    /// after its retry.
+    pub fn handle_alter_partition_response(
+        &mut self,
+        request: RequestId,
+        response: Result<
+            impl IntoIterator<Item = (TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>,
+            ErrorCode,
+        >,
+        now: Monotonic,
+    ) {
+        match response {
+            Ok(results) => self.manager.handle_alter_partition_response(request, results, now),
+            Err(error) => {
+                tracing::warn!(?error, "AlterPartition failed");
+                self.manager.handle_alter_partition_error(request, now);
+            }
+        }
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout). `None` while all partitions are idle.
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.manager.next_deadline()
+    }
+
+    /// Runs everything that is due, as [`ReplicaManager::handle_timeout`] does.
+    pub fn handle_timeout(&mut self, now: Monotonic) {
+        self.manager.handle_timeout(now);
+    }
+
+    /// Whether `replication-offset-checkpoint` is out of date, as
+    /// [`ReplicaManager::take_checkpoint_due`] returns it.
+    pub fn take_checkpoint_due(&mut self) -> bool {
+        self.manager.take_checkpoint_due()
+    }
+
+    /// Begins a controlled shutdown: a follower that has left the ISR stops fetching.
+    pub const fn begin_controlled_shutdown(&mut self) {
+        self.manager.begin_controlled_shutdown();
+    }
+
+    /// Removes all partitions. Write the last checkpoints before, and poll the effects afterwards.
+    /// A log stops leading with its next [`sync`](Self::sync).
+    pub fn close(&mut self) {
+        self.manager.close();
+    }
+
+    /// Copies the partition's state into its log. Returns whether a shard has to be polled.
+    fn refresh(&self, log: &mut PartitionLog) -> bool {
+        if log.replica.is_none() {
+            return false;
+        }
+        let before = (log.leader_epoch(), log.high_watermark());
+        let partition = self.partition(log);
+        // Detached meanwhile, since the log accepts these calls only while it is not open.
+        log.replica = None;
+        log.set_leader_epoch(partition.filter(|it| it.is_leader()).map(Partition::leader_epoch));
+        if let Some(partition) = partition {
+            let state = partition.log();
+            if state.start_offset() > log.start_offset() {
+                log.advance_start_offset(state.start_offset());
+            }
+            // A follower's may move down.
+            log.high_watermark = log.high_watermark.min(state.high_watermark());
+            log.advance_high_watermark(state.high_watermark());
+            log.replica = Some(OpenReplica::of(partition));
+        }
+        before != (log.leader_epoch(), log.high_watermark())
+    }
+}
+
+impl OpenReplica {
+    fn of(partition: &Partition) -> Self {
+        Self {
+            key: partition.key(),
+            leader_epoch: partition.leader_epoch(),
+            is_under_min_isr: partition.is_under_min_isr(),
+        }
+    }
+}
+
+impl PartitionLog {
+    fn key(&self) -> Result<PartitionKey, PartitionError> {
+        self.replica.map(|replica| replica.key).ok_or(PartitionError::NotOpen)
+    }
+}

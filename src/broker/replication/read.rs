@@ -1,0 +1,318 @@
+//! Serving `Fetch`, `ListOffsets` and `OffsetForLeaderEpoch`.
+
+use super::Replication;
+use crate::broker::log::{AbortedTransaction, IsolationLevel, PartitionLog};
+use crate::error_code::ErrorCode;
+use crate::fetch::{FetchParams, PartitionRead, Slot};
+use crate::leader_epoch::OffsetAndEpoch;
+use crate::partition::{
+    ConsumerFetch, FetchData, FetchRead, FollowerFetch, ListOffsets, OffsetSpec, PartitionError,
+};
+use crate::time::Monotonic;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
+use core::ops::Range;
+use foldhash::fast::FixedState;
+
+/// The first version of `Fetch` in which followers serve consumers (KIP-392).
+const FOLLOWER_READS_VERSION: i16 = 11;
+/// The first version of `Fetch` whose errors name the current leader (KIP-951).
+const CURRENT_LEADER_VERSION: i16 = 16;
+
+/// The sender of one `Fetch` request, and what all its partitions have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchOrigin {
+    version: i16,
+    sender: Sender,
+    /// Whether the request has been read before, and has waited since.
+    is_delayed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Sender {
+    Follower { replica_id: i32, broker_epoch: i64 },
+    Consumer { is_read_committed: bool, rack: Option<Box<str>> },
+}
+
+impl FetchOrigin {
+    /// A follower's request. Below version 15 the broker epoch is -1.
+    pub const fn follower(version: i16, replica_id: i32, broker_epoch: i64) -> Self {
+        Self { version, sender: Sender::Follower { replica_id, broker_epoch }, is_delayed: false }
+    }
+
+    /// A consumer's request. The rack may be empty.
+    pub fn consumer(version: i16, isolation: IsolationLevel, rack: &str) -> Self {
+        let is_read_committed = isolation == IsolationLevel::ReadCommitted;
+        let rack = (version >= FOLLOWER_READS_VERSION).then(|| rack.into());
+        Self { version, sender: Sender::Consumer { is_read_committed, rack }, is_delayed: false }
+    }
+
+    /// A fingerprint for [`Profile::host`](crate::fetch::Profile::host), so that a session is read
+    /// whole when its sender changes.
+    pub fn profile(&self) -> u64 {
+        FixedState::default().hash_one(&self.sender)
+    }
+}
+
+/// What a fetch may read of one partition. Keep the log locked until it is passed to
+/// [`PartitionLog::read`].
+#[derive(Debug)]
+#[must_use = "pass it to `PartitionLog::read`"]
+pub struct PendingRead {
+    result: Result<FetchRead, ErrorCode>,
+    is_read_committed: bool,
+    current_leader: Option<(i32, i32)>,
+}
+
+/// The batches that a host has read for a fetch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
+pub struct ReadRecords<R> {
+    /// The batches, or their position in a file.
+    pub records: R,
+    /// Their size.
+    pub size_bytes: u32,
+    /// The offset after the last batch; the fetch offset if there is none.
+    pub end_offset: i64,
+}
+
+/// One partition of a `Fetch` response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
+pub struct FetchResult<R> {
+    /// The partition's error.
+    pub error: ErrorCode,
+    /// The high watermark, or -1.
+    pub high_watermark: i64,
+    /// The last stable offset, or -1.
+    pub last_stable_offset: i64,
+    /// The log start offset, or -1.
+    pub log_start_offset: i64,
+    /// What the host has read. `None` if there was nothing to read.
+    pub records: Option<R>,
+    /// The size of the records.
+    pub size_bytes: u32,
+    /// For `read_committed`, the transactions among the records that the consumer skips.
+    pub aborted_transactions: Option<Vec<AbortedTransaction>>,
+    /// Where the fetcher's log differs from this one (KIP-595).
+    pub diverging_epoch: Option<OffsetAndEpoch>,
+    /// The broker from which the consumer should fetch (KIP-392).
+    pub preferred_read_replica: Option<i32>,
+    /// The leader's id, or -1, and its epoch, with an error that calls for them (KIP-951).
+    pub current_leader: Option<(i32, i32)>,
+    revisit: bool,
+}
+
+impl<R> FetchResult<R> {
+    /// A partition that cannot be read. One without a log on this broker gets
+    /// `NOT_LEADER_OR_FOLLOWER` if the metadata has it, otherwise `UNKNOWN_TOPIC_OR_PARTITION`.
+    pub const fn failed(error: ErrorCode) -> Self {
+        Self {
+            error,
+            high_watermark: -1,
+            last_stable_offset: -1,
+            log_start_offset: -1,
+            records: None,
+            size_bytes: 0,
+            aborted_transactions: None,
+            diverging_epoch: None,
+            preferred_read_replica: None,
+            current_leader: None,
+            revisit: false,
+        }
+    }
+
+    /// Whether the fetch is responded to at once, however few bytes it has.
+    pub fn completes_fetch(&self) -> bool {
+        self.error != ErrorCode::None
+            || self.diverging_epoch.is_some()
+            || self.preferred_read_replica.is_some()
+    }
+
+    /// This result for [`FetchCache::finish`](crate::fetch::FetchCache::finish).
+    pub fn session_read(&self, slot: Slot) -> PartitionRead {
+        let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start_offset)
+            .with_error(self.error)
+            .with_records(self.size_bytes);
+        if let Some(aborted) = &self.aborted_transactions {
+            read = read.with_aborted_transactions(aborted.len().try_into().unwrap_or(u32::MAX));
+        }
+        if self.diverging_epoch.is_some() {
+            read = read.with_diverging_epoch();
+        }
+        if self.preferred_read_replica.is_some() {
+            read = read.with_preferred_replica();
+        }
+        if self.current_leader.is_some() {
+            read = read.with_current_leader();
+        }
+        if self.revisit { read.with_revisit() } else { read }
+    }
+}
+
+/// One partition of a `ListOffsets` request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+pub struct ListOffsetsQuery {
+    /// The version of the request.
+    pub version: i16,
+    /// A follower's broker id; -1 for a consumer; -2 for a tool.
+    pub replica_id: i32,
+    /// The leader epoch in the client's metadata.
+    pub current_leader_epoch: Option<i32>,
+    /// What a consumer may see.
+    pub isolation: IsolationLevel,
+    /// The offset that is requested.
+    pub spec: OffsetSpec,
+}
+
+impl Replication {
+    /// Decides what a fetch may read of one partition. The first read of a follower's request
+    /// acknowledges the records below its offset. O(replicas + operations that complete), without
+    /// allocation unless the ISR changes.
+    pub fn read(
+        &mut self,
+        log: &mut PartitionLog,
+        origin: &FetchOrigin,
+        params: &FetchParams,
+        now: Monotonic,
+    ) -> PendingRead {
+        let is_read_committed =
+            matches!(origin.sender, Sender::Consumer { is_read_committed: true, .. });
+        let result = self.decide_read(log, origin, params, now).map_err(PartitionError::code);
+        let names_leader = origin.version >= CURRENT_LEADER_VERSION
+            && matches!(result, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
+        let partition = self.partition(log).filter(|_| names_leader);
+        let current_leader = partition.map(|it| (it.leader_id().unwrap_or(-1), it.leader_epoch()));
+        PendingRead { result, is_read_committed, current_leader }
+    }
+
+    /// Ends one pass over the partitions of a fetch, even one that visited none. O(log brokers).
+    ///
+    /// It keeps a follower in sync in the idle partitions that its session does not visit. Later
+    /// passes acknowledge nothing, since the follower may have died while its request waited.
+    pub fn finish_read(&mut self, origin: &mut FetchOrigin, now: Monotonic) {
+        if let Sender::Follower { replica_id, broker_epoch } = origin.sender
+            && !origin.is_delayed
+        {
+            self.manager.record_fetch_request(replica_id, broker_epoch, now);
+        }
+        origin.is_delayed = true;
+    }
+
+    /// Handles one partition of `ListOffsets`. O(1).
+    ///
+    /// # Errors
+    /// As [`ReplicaManager::list_offsets`](crate::partition::ReplicaManager::list_offsets).
+    pub fn list_offsets(
+        &self,
+        log: &mut PartitionLog,
+        query: ListOffsetsQuery,
+    ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
+        self.refresh(log);
+        let ListOffsetsQuery { version, replica_id, current_leader_epoch, isolation, spec } = query;
+        let last_stable_offset = Some(log.latest_offset(isolation));
+        let request =
+            ListOffsets { version, replica_id, current_leader_epoch, last_stable_offset, spec };
+        self.manager.list_offsets(log.key()?, &request)
+    }
+
+    /// Handles one partition of `OffsetForLeaderEpoch`. O(log epochs).
+    ///
+    /// # Errors
+    /// The partition's error.
+    pub fn offset_for_leader_epoch(
+        &self,
+        log: &PartitionLog,
+        current_leader_epoch: Option<i32>,
+        leader_epoch: i32,
+    ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
+        self.manager.offset_for_leader_epoch(log.key()?, current_leader_epoch, leader_epoch)
+    }
+
+    fn decide_read(
+        &mut self,
+        log: &mut PartitionLog,
+        origin: &FetchOrigin,
+        params: &FetchParams,
+        now: Monotonic,
+    ) -> Result<FetchRead, PartitionError> {
+        // The last stable offset of the response belongs to the high watermark before this fetch.
+        self.refresh(log);
+        let key = log.key()?;
+        let FetchParams { fetch_offset, log_start_offset, .. } = *params;
+        let current_leader_epoch = params.leader_epoch.filter(|epoch| *epoch >= 0);
+        let last_fetched_epoch = params.last_fetched_epoch.filter(|epoch| *epoch >= 0);
+        match &origin.sender {
+            &Sender::Follower { replica_id, broker_epoch } => {
+                let fetch = FollowerFetch {
+                    replica_id,
+                    broker_epoch,
+                    fetch_offset,
+                    log_start_offset,
+                    current_leader_epoch,
+                    last_fetched_epoch,
+                };
+                if origin.is_delayed {
+                    self.manager.delayed_follower_fetch(key, &fetch)
+                } else {
+                    self.manager.follower_fetch(key, &fetch, now)
+                }
+            }
+            Sender::Consumer { is_read_committed, rack } => {
+                let fetch = ConsumerFetch {
+                    fetch_offset,
+                    current_leader_epoch,
+                    last_fetched_epoch,
+                    rack: rack.as_deref(),
+                    last_stable_offset: is_read_committed
+                        .then(|| log.latest_offset(IsolationLevel::ReadCommitted)),
+                };
+                self.manager.consumer_fetch(key, &fetch)
+            }
+        }
+    }
+}
+
+impl PartitionLog {
+    /// Completes a [read](Replication::read). `read` is called unless there is nothing to read. It
+    /// returns whole batches within the request's byte limits: from the one that contains the first
+    /// of the offsets, and none that ends beyond them.
+    #[allow(clippy::needless_pass_by_value, reason = "a decision holds for one read")]
+    pub fn read<R>(
+        &self,
+        pending: PendingRead,
+        read: impl FnOnce(Range<i64>) -> ReadRecords<R>,
+    ) -> FetchResult<R> {
+        let PendingRead { result, is_read_committed, current_leader } = pending;
+        let FetchRead { high_watermark, log_start_offset, data, revisit } = match result {
+            Ok(decision) => decision,
+            Err(error) => return FetchResult { current_leader, ..FetchResult::failed(error) },
+        };
+        let mut result = FetchResult {
+            high_watermark,
+            last_stable_offset: self.latest_offset(IsolationLevel::ReadCommitted),
+            log_start_offset,
+            revisit,
+            ..FetchResult::failed(ErrorCode::None)
+        };
+        match data {
+            FetchData::DivergingEpoch(end) => result.diverging_epoch = Some(end),
+            FetchData::PreferredReadReplica(id) => result.preferred_read_replica = Some(id),
+            FetchData::Records(offsets) => {
+                let mut end_offset = offsets.start;
+                if !offsets.is_empty() {
+                    let found = read(offsets.clone());
+                    (result.records, result.size_bytes) = (Some(found.records), found.size_bytes);
+                    end_offset = found.end_offset;
+                    result.revisit |= end_offset < offsets.end;
+                }
+                result.aborted_transactions =
+                    is_read_committed.then(|| self.aborted_between(offsets.start, end_offset));
+            }
+        }
+        result
+    }
+}

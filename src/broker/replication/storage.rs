@@ -1,0 +1,276 @@
+//! A follower's appends and truncations, and the recovery of a log from its storage.
+
+use super::Replication;
+use super::fetcher::batches;
+use crate::broker::batch::LogError;
+use crate::broker::log::{Checkpoint, PartitionLog};
+use crate::codec::RecordBatch;
+use crate::error_code::ErrorCode;
+use crate::leader_epoch::EpochEntry;
+use crate::partition::{LogOperation, LogUpdate, RemovalReason, ReplicaManager};
+use crate::time::{Monotonic, Timestamp};
+use crate::topic::{TopicIdPartition, TopicName};
+use core::mem;
+use tracing::warn;
+
+/// The stored batches and checkpoints of one partition (feature `cluster`). Nothing has to be
+/// flushed before a method returns.
+pub trait LogStorage {
+    /// Appends a fetched batch as it is, whatever its size. Its base offset may be above the log
+    /// end offset. `log` has the state before the batch, for a checkpoint at the end of a segment.
+    ///
+    /// # Errors
+    /// The batch is not stored. The follower backs off and fetches it again, so a lack of space
+    /// only pauses it.
+    fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode>;
+
+    /// Removes each batch that has a record at or above `end_offset`, and each checkpoint above it.
+    ///
+    /// # Errors
+    /// Nothing is removed. The follower backs off and tries again.
+    fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode>;
+
+    /// Removes all batches and checkpoints. The log then starts at `start_offset`.
+    ///
+    /// # Errors
+    /// Nothing is removed. The follower backs off and tries again.
+    fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode>;
+
+    /// A checkpoint at or below this offset after which no batch has been deleted, if there is one.
+    ///
+    /// Keep one at the first stored batch, or the producers of deleted batches are forgotten. A
+    /// checkpoint has only the last batch of each producer, so an older one recognizes more retries.
+    /// Its aborted transactions are used only at startup.
+    fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint>;
+
+    /// Calls `each` with the stored batches from this offset on, in order, including any below the
+    /// log start offset.
+    ///
+    /// # Errors
+    /// The storage has failed.
+    fn read_from(
+        &mut self,
+        offset: i64,
+        each: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> Result<(), ErrorCode>;
+}
+
+/// The decision to append to a follower's log, or to truncate it.
+#[derive(Debug)]
+#[must_use = "the partition is not fetched until this is passed to `PartitionLog::update`"]
+pub struct FollowerUpdate<'a> {
+    id: TopicIdPartition,
+    topic: TopicName,
+    update: LogUpdate,
+    records: &'a [u8],
+}
+
+impl<'a> FollowerUpdate<'a> {
+    pub(super) fn new(
+        update: LogUpdate,
+        records: &'a [u8],
+        manager: &ReplicaManager,
+    ) -> Option<Self> {
+        let partition = manager.partition(update.key())?;
+        Some(Self { id: partition.id(), topic: partition.topic().clone(), update, records })
+    }
+
+    /// The topic id and the partition index.
+    pub const fn id(&self) -> TopicIdPartition {
+        self.id
+    }
+
+    /// The topic name.
+    pub const fn topic(&self) -> &TopicName {
+        &self.topic
+    }
+
+    /// What the update does.
+    pub const fn operation(&self) -> LogOperation {
+        self.update.operation()
+    }
+
+    /// The leader epochs that the appended batches start. A host that does not recover epochs from
+    /// its batches must store these first.
+    pub fn new_epochs(&self) -> &[EpochEntry] {
+        self.update.new_epochs()
+    }
+}
+
+/// The result of [`PartitionLog::update`]. Keep the log locked until it is passed to
+/// [`Replication::log_updated`].
+#[derive(Debug)]
+#[must_use = "the partition is not fetched until this is passed to `Replication::log_updated`"]
+pub struct UpdatedLog {
+    update: LogUpdate,
+    outcome: Outcome,
+}
+
+#[derive(Debug)]
+enum Outcome {
+    Complete,
+    /// A batch was not appended; those before it were.
+    Incomplete,
+    /// The storage has refused a truncation. The log is unchanged.
+    Refused,
+    /// The partition has a new leader epoch or has been removed. The log is unchanged.
+    Superseded,
+    /// The log and its storage may disagree.
+    Failed(ErrorCode),
+}
+
+impl PartitionLog {
+    /// Rebuilds a log that is not open from its storage, at startup: from a checkpoint, and the
+    /// batches after it. `high_watermark` is that of the checkpoint file, of any age. O(bytes after
+    /// the checkpoint).
+    ///
+    /// # Errors
+    /// [`LogError`], if the storage fails or a batch is corrupt. The log is unchanged.
+    pub fn recover(
+        &mut self,
+        storage: &mut impl LogStorage,
+        start_offset: i64,
+        high_watermark: i64,
+        now: Timestamp,
+    ) -> Result<(), LogError> {
+        let high_watermark = high_watermark.max(start_offset);
+        let mut log = self.restore_from(storage, high_watermark, now);
+        let mut replayed = Ok(());
+        let read = storage.read_from(log.end_offset(), &mut |batch| {
+            if replayed.is_ok() {
+                replayed = log.replay(batch, now);
+            }
+        });
+        read.map_err(|code| LogError::Storage { code }).and(replayed)?;
+        log.advance_start_offset(start_offset);
+        log.advance_high_watermark(high_watermark);
+        log.replica = self.replica;
+        *self = log;
+        Ok(())
+    }
+
+    /// Executes a follower's update on the storage, and on the producers and the aborted
+    /// transactions. O(batches); a truncation [recovers](Self::recover) the log.
+    pub fn update(
+        &mut self,
+        update: FollowerUpdate<'_>,
+        storage: &mut impl LogStorage,
+        now: Timestamp,
+    ) -> UpdatedLog {
+        let FollowerUpdate { update, records, .. } = update;
+        let is_current = self
+            .replica
+            .is_some_and(|it| (it.key, it.leader_epoch) == (update.key(), update.leader_epoch()));
+        if !is_current {
+            return UpdatedLog { update, outcome: Outcome::Superseded };
+        }
+        let (truncated, count) = match update.operation() {
+            LogOperation::Append { batches } => (Ok(()), batches),
+            LogOperation::Truncate { end_offset } => (self.truncate(storage, end_offset, now), 0),
+            LogOperation::TruncateFully { start_offset, batches } => {
+                (self.truncate_fully(storage, start_offset), batches)
+            }
+        };
+        if let Err(outcome) = truncated {
+            warn!(partition = ?self.partition(), ?outcome, "the log was not truncated");
+            return UpdatedLog { update, outcome };
+        }
+        let appended = batches(records).take(count).try_for_each(|batch| {
+            self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
+        });
+        if let Err(error) = appended {
+            warn!(partition = ?self.partition(), %error, "a fetched batch was not appended");
+            return UpdatedLog { update, outcome: Outcome::Incomplete };
+        }
+        UpdatedLog { update, outcome: Outcome::Complete }
+    }
+
+    fn truncate(
+        &mut self,
+        storage: &mut impl LogStorage,
+        end_offset: i64,
+        now: Timestamp,
+    ) -> Result<(), Outcome> {
+        if end_offset < self.start_offset() {
+            return self.truncate_fully(storage, end_offset);
+        }
+        if end_offset < self.end_offset() {
+            storage.truncate(end_offset).map_err(|_| Outcome::Refused)?;
+            let mut aborted = mem::take(&mut self.aborted);
+            aborted.truncate(aborted.partition_point(|it| it.last_offset < end_offset));
+            let high_watermark = self.high_watermark().min(end_offset);
+            self.recover(storage, self.start_offset(), high_watermark, now)
+                .map_err(|error| Outcome::Failed(error.code()))?;
+            // The last batch may end below the offset, as in a compacted log.
+            (self.aborted, self.end_offset) = (aborted, end_offset);
+        }
+        Ok(())
+    }
+
+    fn truncate_fully(
+        &mut self,
+        storage: &mut impl LogStorage,
+        start_offset: i64,
+    ) -> Result<(), Outcome> {
+        storage.truncate_fully(start_offset).map_err(|_| Outcome::Refused)?;
+        let mut log = Self::new(self.partition().clone(), self.producers.config().clone());
+        log.advance_start_offset(start_offset);
+        log.replica = self.replica;
+        *self = log;
+        Ok(())
+    }
+
+    /// This log at the storage's latest checkpoint that is not corrupt, or else empty.
+    fn restore_from(
+        &self,
+        storage: &mut impl LogStorage,
+        high_watermark: i64,
+        now: Timestamp,
+    ) -> Self {
+        let (partition, config) = (self.partition(), self.producers.config());
+        let mut at_most = high_watermark;
+        while let Some(checkpoint) =
+            storage.checkpoint(at_most).filter(|it| (0..=at_most).contains(&it.offset))
+        {
+            at_most = checkpoint.offset - 1;
+            match Self::restore(partition.clone(), config.clone(), checkpoint, high_watermark, now)
+            {
+                Ok(log) => return log,
+                Err(error) => warn!(?partition, %error, "checkpoint skipped"),
+            }
+        }
+        Self::new(partition.clone(), config.clone())
+    }
+}
+
+impl Replication {
+    /// Reports the result of [`PartitionLog::update`]. O(log brokers).
+    ///
+    /// # Errors
+    /// The log could not be recovered after a truncation. The partition is [removed](Self::remove).
+    pub fn log_updated(
+        &mut self,
+        updated: UpdatedLog,
+        log: &mut PartitionLog,
+        now: Monotonic,
+    ) -> Result<(), ErrorCode> {
+        let UpdatedLog { update, outcome } = updated;
+        let result = match outcome {
+            Outcome::Complete => self.manager.log_updated(update),
+            Outcome::Incomplete => self.manager.log_partly_updated(update, log.end_offset(), now),
+            Outcome::Refused => {
+                self.manager.log_update_refused(update, now);
+                Ok(())
+            }
+            Outcome::Superseded => Ok(()),
+            Outcome::Failed(error) => {
+                self.remove(log, RemovalReason::StorageFailure);
+                return Err(error);
+            }
+        };
+        // After `close` there is no partition to report to.
+        debug_assert!(result.is_ok() || self.partition(log).is_none(), "the log was kept locked");
+        self.refresh(log);
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! The leader's appends and deletions.
+
+use super::Replication;
+use crate::broker::log::{Appended, PartitionLog};
+use crate::partition::{Acks, LogWriteError, PartitionError, PendingAppend};
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+
+impl Replication {
+    /// Decides whether a produced batch or a marker may be appended. Keep the log locked until the
+    /// result is passed to [`appended`](Self::appended), or dropped. O(replicas).
+    ///
+    /// A marker is written with [`Acks::All`]. Each partition of a request needs an id of its own.
+    ///
+    /// # Errors
+    /// As [`ReplicaManager::begin_append`](crate::partition::ReplicaManager::begin_append).
+    pub fn begin_append(
+        &self,
+        log: &PartitionLog,
+        acks: Acks,
+    ) -> Result<PendingAppend, PartitionError> {
+        self.manager.begin_append(log.key()?, acks, None)
+    }
+
+    /// Reports the result of [`PartitionLog::append`] or [`PartitionLog::append_marker`]. With
+    /// [`Acks::All`] one [`ProduceResponse`](super::ReplicationEffect::ProduceResponse) follows,
+    /// also for a duplicate. O(replicas + log delayed operations), without allocation.
+    ///
+    /// # Errors
+    /// [`LogWriteError`], if the log was not kept locked. No response follows.
+    pub fn appended(
+        &mut self,
+        append: PendingAppend,
+        log: &mut PartitionLog,
+        appended: &Appended,
+        now: Monotonic,
+    ) -> Result<(), LogWriteError> {
+        let (base_offset, last_offset) = (appended.offsets.start, appended.offsets.end - 1);
+        if appended.is_duplicate {
+            self.manager.duplicate(append, base_offset, last_offset, now)?;
+        } else if append.base_offset() == base_offset {
+            self.manager.appended(append, last_offset, now)?;
+        } else {
+            return Err(LogWriteError::Superseded);
+        }
+        self.refresh(log);
+        Ok(())
+    }
+
+    /// Handles `DeleteRecords`. One
+    /// [`DeleteRecordsResponse`](super::ReplicationEffect::DeleteRecordsResponse) follows.
+    ///
+    /// # Errors
+    /// As [`ReplicaManager::delete_records`](crate::partition::ReplicaManager::delete_records).
+    pub fn delete_records(
+        &mut self,
+        request: RequestId,
+        log: &mut PartitionLog,
+        offset: i64,
+        timeout_ms: i32,
+        now: Monotonic,
+    ) -> Result<(), PartitionError> {
+        self.manager.delete_records(request, log.key()?, offset, timeout_ms, now)?;
+        self.refresh(log);
+        Ok(())
+    }
+
+    /// Raises the log start offset of a leader or a follower, before retention deletes records.
+    ///
+    /// # Errors
+    /// [`PartitionError::NotOpen`]; [`PartitionError::OffsetOutOfRange`] if the offset is above the
+    /// high watermark.
+    pub fn advance_log_start_offset(
+        &mut self,
+        log: &mut PartitionLog,
+        offset: i64,
+    ) -> Result<(), PartitionError> {
+        self.manager.advance_log_start_offset(log.key()?, offset)?;
+        self.refresh(log);
+        Ok(())
+    }
+}

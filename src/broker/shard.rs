@@ -1,0 +1,131 @@
+//! What the two coordinators have in common, so that one host loop serves both.
+
+use super::batch::{LogBatch, LogError};
+use super::log::PartitionLog;
+use super::validation::Decompress;
+use super::{GroupShard, TransactionShard};
+use crate::codec::RecordBatch;
+use crate::error_code::ErrorCode;
+use crate::group::{GroupEnv, GroupOutput};
+use crate::time::Monotonic;
+use crate::transaction::{TransactionEnv, TransactionOutput};
+
+/// A coordinator on one partition of its internal topic: a [`GroupShard`] or a
+/// [`TransactionShard`]. No other type can implement it.
+pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
+    /// The internal topic.
+    const TOPIC: &'static str;
+    /// What a call depends on beside the shard's state.
+    type Env<'a>;
+    /// What the host has to do.
+    type Output;
+
+    /// Replays the next stored batch.
+    ///
+    /// # Errors
+    /// [`LogError`], if the batch is corrupt.
+    fn replay(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        decompress: Decompress<'_>,
+    ) -> Result<(), LogError>;
+
+    /// Reports that every stored batch below this log end offset is replayed. Poll afterwards.
+    ///
+    /// The last batch may end below the log end offset, after a truncation into a gap that
+    /// compaction has left. Without this call the shard would then wait for more batches forever.
+    fn end_replay(&mut self, log_end_offset: i64);
+
+    /// Appends the coordinator's writes to `log`, and returns the next output. Poll until there is
+    /// none: after each call, and whenever the log's high watermark or leader epoch has changed.
+    fn poll(
+        &mut self,
+        log: &mut PartitionLog,
+        env: &mut Self::Env<'_>,
+        store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<Self::Output>;
+
+    /// When to call [`handle_timeout`](Self::handle_timeout). O(1).
+    fn next_deadline(&self) -> Option<Monotonic>;
+
+    /// Handles the earliest deadline, if it is due.
+    fn handle_timeout(&mut self, env: &mut Self::Env<'_>);
+}
+
+mod sealed {
+    #[allow(unnameable_types, reason = "it seals `Shard`")]
+    pub trait Sealed {}
+    impl Sealed for super::GroupShard {}
+    impl Sealed for super::TransactionShard {}
+}
+
+impl Shard for GroupShard {
+    const TOPIC: &'static str = "__consumer_offsets";
+    type Env<'a> = GroupEnv<'a>;
+    type Output = GroupOutput;
+
+    fn replay(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        decompress: Decompress<'_>,
+    ) -> Result<(), LogError> {
+        self.replay(batch, decompress)
+    }
+
+    fn end_replay(&mut self, log_end_offset: i64) {
+        self.end_replay(log_end_offset);
+    }
+
+    fn poll(
+        &mut self,
+        log: &mut PartitionLog,
+        env: &mut GroupEnv<'_>,
+        store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<GroupOutput> {
+        self.poll(log, env, store)
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.coordinator.next_deadline().into_iter().chain(self.descriptions.next_deadline()).min()
+    }
+
+    fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
+        self.coordinator.handle_timeout(env);
+        self.descriptions.handle_timeout(&mut self.coordinator, env);
+    }
+}
+
+impl Shard for TransactionShard {
+    const TOPIC: &'static str = "__transaction_state";
+    type Env<'a> = TransactionEnv<'a>;
+    type Output = TransactionOutput;
+
+    fn replay(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        decompress: Decompress<'_>,
+    ) -> Result<(), LogError> {
+        self.replay(batch, decompress)
+    }
+
+    fn end_replay(&mut self, log_end_offset: i64) {
+        self.end_replay(log_end_offset);
+    }
+
+    fn poll(
+        &mut self,
+        log: &mut PartitionLog,
+        env: &mut TransactionEnv<'_>,
+        store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<TransactionOutput> {
+        self.poll(log, env, store)
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.coordinator.next_deadline()
+    }
+
+    fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
+        self.coordinator.handle_timeout(env);
+    }
+}

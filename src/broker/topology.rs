@@ -1,0 +1,570 @@
+//! Joins the streams groups of a [`GroupShard`] to the barrier of [`topology`](crate::topology).
+//!
+//! The coordinator refuses to delete or convert a group whose description may be stored. The shard
+//! holds such a response back, has the plugin delete the description, and repeats the request.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+use super::GroupShard;
+use crate::error_code::ErrorCode;
+use crate::group::streams::{
+    DescriptionEpochs, DescriptionEvent, StreamsGroupDescription, StreamsGroupError,
+    StreamsHeartbeat, StreamsHeartbeatResponse, TopologyDescription, TopologyEpochs, TopologyNode,
+};
+use crate::group::{
+    ClassicGroupError, DeleteGroupError, GroupCoordinator, GroupEnv, GroupProtocol, GroupResponse,
+    JoinAnswer, JoinGroup,
+};
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+use crate::topology::{
+    Belief, BeliefWrite, ClassicJoin, DeleteCall, Describe, Described, Description, Ending,
+    GetEnding, Groups, Heartbeat, Life, OperationId, PushError, PushRequest, SetCall, StoredEpoch,
+    StreamsGroup, TopologyConfig, TopologyEffect, TopologyEpoch, TopologyManager,
+};
+
+/// A call of the plugin that stores topology descriptions (KIP-1331). Calls may run concurrently,
+/// and outside the shard's lock. Report the end of each to the shard, and poll it afterwards.
+#[derive(Debug, PartialEq, Eq)]
+#[must_use = "a request waits for the end of the call"]
+#[allow(clippy::exhaustive_enums, reason = "the methods of Kafka's plugin interface")]
+pub enum PluginCall {
+    /// Store the description, then call [`set_ended`](GroupShard::set_ended).
+    Set(SetCall, TopologyDescription),
+    /// Delete the group's description if there is one, then call
+    /// [`delete_ended`](GroupShard::delete_ended).
+    Delete(DeleteCall),
+    /// Read the description, then call [`get_ended`](GroupShard::get_ended).
+    Get(GetCall),
+}
+
+/// A call that reads the description of a group, if it is of this topology epoch.
+#[derive(Debug, PartialEq, Eq)]
+pub struct GetCall {
+    request: RequestId,
+    group_id: Box<str>,
+    epoch: TopologyEpoch,
+}
+
+impl GetCall {
+    /// The group.
+    pub fn group_id(&self) -> &str {
+        &self.group_id
+    }
+
+    /// The epoch of the description.
+    pub const fn epoch(&self) -> TopologyEpoch {
+        self.epoch
+    }
+}
+
+/// The barrier of one shard, and the requests that depend on it.
+#[derive(Debug)]
+pub(super) struct Descriptions {
+    manager: TopologyManager,
+    /// Requests that the coordinator has, whose responses concern the barrier.
+    watched: BTreeMap<RequestId, Watched>,
+    /// Requests that wait for an operation of the manager.
+    waiting: BTreeMap<OperationId, (RequestId, Waiting)>,
+    /// Groups that wait for a [`GetCall`].
+    described: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
+    calls: VecDeque<PluginCall>,
+    responses: VecDeque<(RequestId, GroupResponse)>,
+}
+
+type DeleteResults = Vec<(Box<str>, Result<(), DeleteGroupError>)>;
+
+#[derive(Debug)]
+enum Watched {
+    /// A heartbeat of a group whose description is not stored.
+    Heartbeat { group_id: Box<str>, version: i16, member_epoch: i32 },
+    /// A classic join of an empty streams group whose description may be stored.
+    Join(Box<OwnedJoin>),
+    /// The second attempt of a `DeleteGroups`, with the results of the first.
+    Deletion(DeleteResults),
+}
+
+#[derive(Debug)]
+enum Waiting {
+    /// With the description, until the plugin is called.
+    Push(Option<TopologyDescription>),
+    /// With the response of the first attempt.
+    Join(Box<OwnedJoin>, JoinAnswer),
+    /// With the results of the first attempt.
+    Deletion(DeleteResults),
+}
+
+impl GroupShard {
+    /// `StreamsGroupHeartbeat`. Unlike the coordinator's method, it asks a member for the
+    /// description of its topology if the plugin needs it. That adds O(1), and allocates nothing
+    /// while the description is stored.
+    pub fn streams_heartbeat(
+        &mut self,
+        request: RequestId,
+        heartbeat: &StreamsHeartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let StreamsHeartbeat { group_id, version, member_epoch, .. } = *heartbeat;
+        self.coordinator.streams_heartbeat(request, heartbeat, env);
+        if self.descriptions.manager.config().has_plugin()
+            && let Some(group) = Coordinated(&self.coordinator).latest(group_id)
+            && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
+        {
+            let heartbeat = Watched::Heartbeat { group_id: group_id.into(), version, member_epoch };
+            self.descriptions.watched.insert(request, heartbeat);
+        }
+    }
+
+    /// `JoinGroup`. Unlike the coordinator's method, it has the plugin delete the description of an
+    /// empty streams group, so that the group can become a classic group.
+    pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
+        let group = Coordinated(&self.coordinator).latest(join.group_id);
+        if group.is_some_and(|group| group.wants_cleanup()) {
+            self.descriptions.watched.insert(request, Watched::Join(OwnedJoin::new(join).into()));
+        }
+        self.coordinator.join(request, join, env);
+    }
+
+    /// `StreamsGroupTopologyDescriptionUpdate`. The response comes when the plugin has stored the
+    /// description, and the record of that is committed. O(n log n) in the description.
+    pub fn push_topology_description(
+        &mut self,
+        request: RequestId,
+        group_id: &str,
+        member_id: &str,
+        topology_epoch: i32,
+        mut description: TopologyDescription,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let Self { coordinator, descriptions, .. } = self;
+        if let Err(error) = coordinator.check_streams_available() {
+            return descriptions.respond_to_push(request, Err(PushError::Write(error.code())));
+        }
+        let checked = normalize(&mut description);
+        let push = PushRequest { group_id, member_id, topology_epoch, description: checked };
+        let operation =
+            descriptions.manager.push(&push, &Coordinated(coordinator), env.random, env.now);
+        descriptions.waiting.insert(operation, (request, Waiting::Push(Some(description))));
+        descriptions.run(coordinator, env);
+    }
+
+    /// One group of `StreamsGroupDescribe`. The response comes with the next poll, or after a
+    /// [`PluginCall::Get`] if the description of the topology is requested and stored.
+    pub fn describe_streams_group(
+        &mut self,
+        request: RequestId,
+        group_id: &str,
+        include_topology_description: bool,
+    ) {
+        let descriptions = &mut self.descriptions;
+        let mut group = match self.coordinator.describe_streams_group(group_id) {
+            Ok(group) => Box::new(group),
+            Err(error) => return descriptions.respond_to_describe(request, Err(error)),
+        };
+        let StreamsGroup { current, belief, .. } = streams_group(group.topology_epochs);
+        match descriptions.manager.describe(&Described {
+            is_requested: include_topology_description,
+            error: ErrorCode::None,
+            current,
+            stored: Some(belief.stored),
+        }) {
+            Describe::Answer(status) => {
+                group.topology_description_status = status.code();
+                descriptions.respond_to_describe(request, Ok(group));
+            }
+            Describe::Ask(epoch) => {
+                descriptions.described.insert(request, group);
+                let call = GetCall { request, group_id: group_id.into(), epoch };
+                descriptions.calls.push_back(PluginCall::Get(call));
+            }
+        }
+    }
+
+    /// The next call of the plugin. Check for one whenever [`poll`](Self::poll) has returned `None`.
+    /// There are none unless the shard was made [with a plugin](Self::with_topology). O(1).
+    pub fn poll_plugin_call(&mut self) -> Option<PluginCall> {
+        self.descriptions.calls.pop_front()
+    }
+
+    /// Reports the end of a [`PluginCall::Set`]. A call that has timed out is ignored.
+    pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
+        let groups = Coordinated(&self.coordinator);
+        self.descriptions.manager.set_ended(call, ending, &groups, env.random, env.now);
+        self.descriptions.run(&mut self.coordinator, env);
+    }
+
+    /// Reports the end of a [`PluginCall::Delete`]. A call that has timed out is ignored.
+    pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
+        let groups = Coordinated(&self.coordinator);
+        self.descriptions.manager.delete_ended(call, ending, &groups, env.random, env.now);
+        self.descriptions.run(&mut self.coordinator, env);
+    }
+
+    /// Reports the end of a [`PluginCall::Get`]: the description, `None` if the plugin has none of
+    /// that epoch, or the plugin's error, which is logged. After `None` a member is asked for the
+    /// description again. This call has no timeout in the shard.
+    pub fn get_ended(
+        &mut self,
+        call: GetCall,
+        result: Result<Option<TopologyDescription>, String>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let Self { coordinator, descriptions, .. } = self;
+        let GetCall { request, group_id, epoch } = call;
+        let Some(mut group) = descriptions.described.remove(&request) else { return };
+        let ending = match &result {
+            Ok(Some(_)) => GetEnding::Found,
+            Ok(None) => GetEnding::Missing,
+            Err(error) => {
+                tracing::warn!(group_id, error, "topology description not read");
+                GetEnding::Failed
+            }
+        };
+        let status =
+            descriptions.manager.described(&group_id, epoch, ending, &Coordinated(coordinator));
+        group.topology_description = result.unwrap_or_default();
+        group.topology_description_status = status.code();
+        descriptions.respond_to_describe(request, Ok(group));
+        descriptions.run(coordinator, env);
+    }
+
+    /// The barrier, for its [counters](TopologyManager::counters).
+    pub const fn topology(&self) -> &TopologyManager {
+        &self.descriptions.manager
+    }
+}
+
+impl Descriptions {
+    pub(super) fn new(config: TopologyConfig) -> Self {
+        Self {
+            manager: TopologyManager::new(config),
+            watched: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            described: BTreeMap::new(),
+            calls: VecDeque::new(),
+            responses: VecDeque::new(),
+        }
+    }
+
+    /// The log is replayed. Only the first call has an effect.
+    pub(super) fn loaded(&mut self, leader_epoch: i32, now: Monotonic) {
+        _ = self.manager.loaded(leader_epoch, now);
+    }
+
+    /// Fails every request that waits here. Calls in flight end unrecorded: their groups are
+    /// uncertain in the log, and the next coordinator repairs them.
+    pub(super) fn close(&mut self) {
+        let code = ErrorCode::NotCoordinator;
+        self.manager.unloaded();
+        self.calls.clear();
+        while let Some(&operation) = self.waiting.keys().next() {
+            self.refuse(operation, code);
+        }
+        while let Some((request, _)) = self.described.pop_first() {
+            self.respond_to_describe(request, Err(StreamsGroupError::Unavailable { code }));
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.manager.next_deadline()
+    }
+
+    pub(super) fn handle_timeout(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
+        self.manager.handle_timeout(&Coordinated(groups), env.random, env.now);
+        self.run(groups, env);
+    }
+
+    /// The next response that does not come from the coordinator.
+    pub(super) fn poll(
+        &mut self,
+        groups: &mut GroupCoordinator,
+        env: &mut GroupEnv<'_>,
+    ) -> Option<(RequestId, GroupResponse)> {
+        self.run(groups, env);
+        self.responses.pop_front()
+    }
+
+    /// Passes events and effects between the two until neither has any. It follows each call of the
+    /// manager, so that no request finds a group between a decision and its record.
+    fn run(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
+        loop {
+            if let Some(effect) = self.manager.poll_effect() {
+                self.execute(effect, groups, env);
+                continue;
+            }
+            match groups.poll_description_event() {
+                Some(DescriptionEvent::Changed { group_id }) => {
+                    self.manager.observe(&group_id, Coordinated(groups).latest(&group_id).as_ref());
+                }
+                Some(DescriptionEvent::Written { tag, result }) => {
+                    let (operation, groups) = (OperationId::from_number(tag), Coordinated(groups));
+                    self.manager.written(operation, result, &groups, env.random, env.now);
+                }
+                None => return,
+            }
+        }
+    }
+
+    fn execute(
+        &mut self,
+        effect: TopologyEffect,
+        groups: &mut GroupCoordinator,
+        env: &mut GroupEnv<'_>,
+    ) {
+        match effect {
+            TopologyEffect::Write { operation, beliefs, .. } => {
+                let epochs = beliefs.iter().map(|BeliefWrite { group_id, belief }| {
+                    let (stored, failed) = belief.to_record();
+                    (&**group_id, DescriptionEpochs { stored, failed })
+                });
+                groups.write_description_epochs(
+                    operation.number(),
+                    &epochs.collect::<Vec<_>>(),
+                    env,
+                );
+            }
+            TopologyEffect::AwaitCommit { operation } => {
+                groups.write_description_epochs(operation.number(), &[], env);
+            }
+            TopologyEffect::Set { operation, call } => {
+                if let Some((_, Waiting::Push(description))) = self.waiting.get_mut(&operation) {
+                    self.calls.extend(description.take().map(|it| PluginCall::Set(call, it)));
+                }
+            }
+            TopologyEffect::Delete(call) => self.calls.push_back(PluginCall::Delete(call)),
+            TopologyEffect::AnswerPush { operation, result } => {
+                if let Some((request, _)) = self.waiting.remove(&operation) {
+                    self.respond_to_push(request, result);
+                }
+            }
+            TopologyEffect::DeleteGroups { operation, remaining, .. } => {
+                // The groups whose call has failed keep their first result.
+                if let Some((request, Waiting::Deletion(first))) = self.waiting.remove(&operation) {
+                    self.watched.insert(request, Watched::Deletion(first));
+                    let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
+                    groups.delete_groups(request, &group_ids, env);
+                }
+            }
+            TopologyEffect::Join { operation, .. } => {
+                if let Some((request, Waiting::Join(join, _))) = self.waiting.remove(&operation) {
+                    join.with(|join| groups.join(request, join, env));
+                }
+            }
+            TopologyEffect::RefuseDeleteGroups { operation, code }
+            | TopologyEffect::RefuseJoin { operation, code } => self.refuse(operation, code),
+            TopologyEffect::CleanupEnded { .. } => {}
+        }
+    }
+
+    /// Takes a response of the coordinator. Returns it, unless its request goes on.
+    ///
+    /// Deviation: `DeleteGroups` deletes the groups without a description first. In Kafka they fail
+    /// too if the barrier of another group cannot be written.
+    pub(super) fn on_response(
+        &mut self,
+        request: RequestId,
+        mut response: GroupResponse,
+        groups: &mut GroupCoordinator,
+        env: &mut GroupEnv<'_>,
+    ) -> Option<GroupResponse> {
+        match (self.watched.remove(&request), &mut response) {
+            (
+                Some(Watched::Heartbeat { group_id, version, member_epoch }),
+                GroupResponse::StreamsGroupHeartbeat(Ok(heartbeat)),
+            ) => {
+                let StreamsHeartbeatResponse { status, topology_epochs, .. } = &*heartbeat;
+                let statuses: Vec<i8> = status.iter().map(|it| it.code.number()).collect();
+                let StreamsGroup { current, belief, .. } = streams_group(*topology_epochs);
+                let (group_id, error, statuses) = (&*group_id, ErrorCode::None, &*statuses);
+                let seen =
+                    Heartbeat { group_id, version, member_epoch, error, statuses, current, belief };
+                heartbeat.is_description_required =
+                    self.manager.heartbeat(&seen, &Coordinated(groups), env.random, env.now);
+            }
+            (Some(Watched::Join(join)), GroupResponse::JoinGroup(first))
+                if first.result == Err(ClassicGroupError::Rebalancing) =>
+            {
+                match self.manager.classic_join(&join.group_id, &Coordinated(groups), env.now) {
+                    ClassicJoin::Refused => return Some(response),
+                    // The group has changed while the response waited for a commit.
+                    ClassicJoin::Admitted => join.with(|join| groups.join(request, join, env)),
+                    ClassicJoin::Pending(operation) => {
+                        self.waiting
+                            .insert(operation, (request, Waiting::Join(join, first.clone())));
+                    }
+                }
+                return None;
+            }
+            (Some(Watched::Deletion(mut first)), GroupResponse::DeleteGroups(second)) => {
+                // Both are in the order of the request.
+                let mut repeated = second.drain(..).peekable();
+                for (group_id, result) in &mut first {
+                    if let Some((_, second)) = repeated.next_if(|(id, _)| id == group_id) {
+                        *result = second;
+                    }
+                }
+                return Some(GroupResponse::DeleteGroups(first));
+            }
+            (None, GroupResponse::DeleteGroups(first)) if first.iter().any(is_blocked) => {
+                let blocked = first.iter().filter(|it| is_blocked(it)).map(|(id, _)| &**id);
+                let operation = self.manager.delete_groups(blocked, &Coordinated(groups), env.now);
+                self.waiting
+                    .insert(operation, (request, Waiting::Deletion(core::mem::take(first))));
+                return None;
+            }
+            _ => {}
+        }
+        Some(response)
+    }
+
+    /// Fails the request that waits for an operation.
+    fn refuse(&mut self, operation: OperationId, code: ErrorCode) {
+        match self.waiting.remove(&operation) {
+            Some((request, Waiting::Push(_))) => {
+                self.respond_to_push(request, Err(PushError::Write(code)));
+            }
+            Some((request, Waiting::Join(_, mut response))) => {
+                if code != ErrorCode::RebalanceInProgress {
+                    response.result = Err(ClassicGroupError::Coordinator { code });
+                }
+                self.responses.push_back((request, GroupResponse::JoinGroup(response)));
+            }
+            Some((request, Waiting::Deletion(mut results))) => {
+                for (_, result) in results.iter_mut().filter(|it| is_blocked(it)) {
+                    *result = Err(DeleteGroupError::Coordinator { code });
+                }
+                self.responses.push_back((request, GroupResponse::DeleteGroups(results)));
+            }
+            None => {}
+        }
+    }
+
+    fn respond_to_push(&mut self, request: RequestId, result: Result<(), PushError>) {
+        let code = result.as_ref().err().map_or(ErrorCode::None, PushError::code);
+        let message = result.err().and_then(|error| error.message());
+        let response = GroupResponse::StreamsGroupTopologyDescriptionUpdate { code, message };
+        self.responses.push_back((request, response));
+    }
+
+    fn respond_to_describe(
+        &mut self,
+        request: RequestId,
+        result: Result<Box<StreamsGroupDescription>, StreamsGroupError>,
+    ) {
+        self.responses.push_back((request, GroupResponse::StreamsGroupDescribe(result)));
+    }
+}
+
+fn is_blocked((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
+    *result == Err(DeleteGroupError::DescriptionStored)
+}
+
+/// Checks the node types. As Kafka does, it drops repeated names, and the fields that the type of
+/// their node does not have.
+fn normalize(description: &mut TopologyDescription) -> Description {
+    let TopologyDescription { subtopologies, global_stores } = description;
+    let of_stores = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);
+    let mut types = Vec::new();
+    for node in subtopologies.iter_mut().flat_map(|(_, nodes)| nodes).chain(of_stores) {
+        let TopologyNode { node_type, source_topics, sink_topic, stores, successors, .. } = node;
+        types.push(*node_type);
+        sink_topic.take_if(|_| *node_type != TopologyNode::SINK);
+        for (names, is_kept) in [
+            (source_topics, *node_type == TopologyNode::SOURCE),
+            (stores, *node_type == TopologyNode::PROCESSOR),
+            (successors, true),
+        ] {
+            let mut seen = BTreeSet::new();
+            names.retain(|name| is_kept && seen.insert(name.clone()));
+        }
+    }
+    let stores = global_stores.iter().map(|it| (it.0.node_type, it.1.node_type));
+    Description::of(types, stores)
+}
+
+/// The coordinator's streams groups, as the manager reads them.
+struct Coordinated<'a>(&'a GroupCoordinator);
+
+impl Groups for Coordinated<'_> {
+    fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
+        self.0.topology_epochs(group_id).map(streams_group)
+    }
+
+    fn committed(&self, group_id: &str) -> Option<StreamsGroup> {
+        self.0.committed_topology_epochs(group_id).map(streams_group)
+    }
+
+    fn has_member(&self, group_id: &str, member_id: &str) -> bool {
+        self.0.has_streams_member(group_id, member_id)
+    }
+
+    fn has_offsets(&self, group_id: &str) -> bool {
+        self.0.has_offsets(group_id)
+    }
+}
+
+fn streams_group(epochs: TopologyEpochs) -> StreamsGroup {
+    let DescriptionEpochs { stored, failed } = epochs.description;
+    // An unknown sentinel of a later version does not rule out a stored description.
+    let stored = StoredEpoch::from_record(stored).unwrap_or(StoredEpoch::Uncertain);
+    StreamsGroup {
+        current: TopologyEpoch::new(epochs.current),
+        belief: Belief { stored, failed: TopologyEpoch::new(failed) },
+        life: if epochs.is_empty { Life::Empty } else { Life::Live },
+    }
+}
+
+/// A [`JoinGroup`] that waits for a conversion.
+#[derive(Debug)]
+struct OwnedJoin {
+    version: i16,
+    group_id: String,
+    member_id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    client_host: String,
+    session_timeout_ms: i32,
+    rebalance_timeout_ms: i32,
+    protocol_type: String,
+    protocols: Vec<(String, Bytes)>,
+}
+
+impl OwnedJoin {
+    fn new(join: &JoinGroup<'_>) -> Self {
+        let protocols = join.protocols.iter().map(|it| (it.name.into(), it.metadata.clone()));
+        Self {
+            version: join.version,
+            group_id: join.group_id.into(),
+            member_id: join.member_id.into(),
+            instance_id: join.instance_id.map(Into::into),
+            client_id: join.client_id.into(),
+            client_host: join.client_host.into(),
+            session_timeout_ms: join.session_timeout_ms,
+            rebalance_timeout_ms: join.rebalance_timeout_ms,
+            protocol_type: join.protocol_type.into(),
+            protocols: protocols.collect(),
+        }
+    }
+
+    fn with(&self, call: impl FnOnce(&JoinGroup<'_>)) {
+        let protocols =
+            self.protocols.iter().map(|(name, metadata)| GroupProtocol { name, metadata });
+        call(&JoinGroup {
+            version: self.version,
+            group_id: &self.group_id,
+            member_id: &self.member_id,
+            instance_id: self.instance_id.as_deref(),
+            client_id: &self.client_id,
+            client_host: &self.client_host,
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: self.rebalance_timeout_ms,
+            protocol_type: &self.protocol_type,
+            protocols: &protocols.collect::<Vec<_>>(),
+        });
+    }
+}

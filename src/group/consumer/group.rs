@@ -1,0 +1,525 @@
+//! What a consumer group has beyond its members' records: its epoch, its regexes, and the indexes
+//! of partition owners, subscribed topics and assignor votes.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::assignment::CurrentAssignment;
+use super::config::ConsumerConfig;
+use super::describe::ConsumerGroupState;
+use super::regex::{Resolutions, Resolver};
+use super::usage::{PARTITION_BYTES, regex_bytes, topic_bytes};
+use crate::group::classic::{ClassicConfig, Protocol, ProtocolCounts};
+use crate::group::counts::{Counts, RECOUNTED_MAX};
+use crate::group::heap::{self, HeapSize};
+use crate::group::inline_string::{ClientHost, ClientId};
+use crate::group::modern::{
+    Change, FIRST_EPOCH, GroupType, Member, MetadataRecord, ModernGroup, ModernGroupMut,
+};
+use crate::group::name_order::compare_names;
+use crate::group::regex::GroupRegexes;
+use crate::group::runtime::Records;
+use crate::group::shared_list::SharedList;
+use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::topic_hash::MetadataHash;
+use crate::group_record::TextTooLong;
+use crate::time::Timestamp;
+use crate::topic::{TopicIdPartition, TopicName};
+
+/// So many changed topics are updated one by one.
+const CHANGED_TOPICS_MAX: usize = 1024;
+
+/// A consumer group (KIP-848).
+pub(in crate::group) type ConsumerGroup = ModernGroup<Consumer>;
+pub(in crate::group) type ConsumerGroupMut<'c> = ModernGroupMut<'c, Consumer>;
+pub(in crate::group) type ConsumerMember = Member<Consumer>;
+
+/// What only the handle of a consumer group borrows.
+pub(in crate::group) struct ConsumerContext<'c> {
+    pub(in crate::group) config: &'c ConsumerConfig,
+    /// For a downgrade.
+    pub(in crate::group) classic: &'c ClassicConfig,
+    pub(in crate::group) hash_seed: u64,
+    pub(in crate::group) resolutions: &'c mut Resolutions,
+    pub(in crate::group) resolver: &'c mut dyn Resolver,
+}
+
+/// A record of the group as a whole, or its tombstone.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum ConsumerRecord {
+    /// The group's epoch, with the hash of what it subscribes to.
+    Epoch(Option<(i32, MetadataHash)>),
+    /// Whether the log has a record from before Kafka 4.1.
+    Legacy(bool),
+    Regex(Box<str>, Option<Resolution>),
+}
+
+/// The value of a member's `ConsumerGroupMemberMetadata` record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::group) struct MemberMetadata {
+    pub(in crate::group) client_id: ClientId,
+    pub(in crate::group) client_host: ClientHost,
+    /// What a member of the classic protocol has beyond the rest.
+    pub(in crate::group) classic: Option<Arc<ClassicMetadata>>,
+    pub(in crate::group) instance_id: Option<Box<str>>,
+    pub(in crate::group) rack_id: Option<Box<str>>,
+    /// The topics that it names, existing or not, in the order of their UTF-16 and each once.
+    pub(in crate::group) topics: SharedList<TopicName>,
+    /// Empty and none mean the same; only a comparison tells them apart.
+    pub(in crate::group) regex: Option<Box<str>>,
+    pub(in crate::group) rebalance_timeout_ms: i32,
+    pub(in crate::group) assignor: Option<Box<str>>,
+}
+
+/// What a member of the classic protocol has sent in its last `JoinGroup`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct ClassicMetadata {
+    pub(in crate::group) session_timeout_ms: i32,
+    /// What it supports, the preferred protocol first.
+    pub(in crate::group) protocols: Vec<Protocol>,
+}
+
+impl MetadataRecord for MemberMetadata {
+    fn blank() -> Self {
+        Self {
+            instance_id: None,
+            rack_id: None,
+            client_id: "".into(),
+            client_host: "".into(),
+            topics: SharedList::EMPTY,
+            regex: Some(Box::default()),
+            rebalance_timeout_ms: -1,
+            assignor: None,
+            classic: None,
+        }
+    }
+
+    fn instance_id(&self) -> Option<&str> {
+        self.instance_id.as_deref()
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        self.rebalance_timeout_ms
+    }
+
+    fn classic_session_timeout_ms(&self) -> Option<i32> {
+        self.classic.as_ref().map(|classic| classic.session_timeout_ms)
+    }
+}
+
+impl MemberMetadata {
+    /// The regular expression, if there is one.
+    pub(in crate::group) fn regex(&self) -> Option<&str> {
+        self.regex.as_deref().filter(|entry| !entry.is_empty())
+    }
+}
+
+impl ConsumerMember {
+    /// Its part of the target assignment.
+    pub(in crate::group) fn target(&self) -> &[TopicIdPartition] {
+        self.target_record().map_or(&[], |target| target)
+    }
+}
+
+/// The topics that a regular expression matches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::group) struct Resolution {
+    /// In the order of their UTF-16, each once.
+    pub(in crate::group) topics: SharedList<TopicName>,
+    /// The offset of the metadata image that they were looked up in.
+    pub(in crate::group) version: i64,
+    pub(in crate::group) time: Timestamp,
+}
+
+/// A regular expression that members use, or that the log has topics of.
+#[derive(Clone, Debug, Default)]
+pub(in crate::group) struct RegexEntry {
+    pub(in crate::group) subscribers: u32,
+    pub(in crate::group) resolution: Option<Resolution>,
+}
+
+/// The subscribers of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Subscribers {
+    by_name: u32,
+    /// Regexes, not members.
+    by_regex: u32,
+}
+
+/// The [type](GroupType) of consumer groups. Each of its counts depends on what members and regexes
+/// are now, and not on how they came to be that.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct Consumer {
+    /// Whether a record holds the group's epoch.
+    has_epoch: bool,
+    pub(super) has_legacy_record: bool,
+    /// How many regexes members use.
+    subscribed_regexes: usize,
+    votes: Counts<Box<str>>,
+    classic_members: u32,
+    /// What they support.
+    protocols: ProtocolCounts,
+    /// How many members own a partition. More than one does only while a log is read that is being
+    /// compacted: then a member has an old record, and its next one is still to come. Deviation:
+    /// Kafka fails to load such a log.
+    owners: HashMap<TopicIdPartition, u32, FixedState>,
+    topics: BTreeMap<TopicName, Subscribers>,
+    /// The names that came to `topics` or went, since `Subscriptions` was updated. `None` if they
+    /// are too many to be updated one by one.
+    changed_topics: Option<Vec<TopicName>>,
+    regex_entries: BTreeMap<Box<str>, RegexEntry>,
+    /// On which image and when regexes were resolved: all at once, unless a write has failed.
+    resolutions: Counts<(i64, Timestamp)>,
+    /// The memory of `topics` and of `expressions`.
+    bytes: usize,
+    /// How many partitions are in the members' targets, and how many they own.
+    target_partitions: usize,
+    owned_partitions: usize,
+    /// The most that either has been since the group had none. Memory is counted for this many, so
+    /// that partitions can move between members at the limit.
+    pub(super) peak_partitions: usize,
+}
+
+impl HeapSize for Consumer {
+    fn heap_size(&self) -> usize {
+        const ROOTS: usize =
+            heap::tree::<(TopicName, Subscribers)>(0) + heap::tree::<(Box<str>, RegexEntry)>(0);
+        ROOTS + self.bytes + self.protocols.table_bytes() + self.peak_partitions * PARTITION_BYTES
+    }
+}
+
+impl GroupType for Consumer {
+    type Metadata = MemberMetadata;
+    type Target = SharedList<TopicIdPartition>;
+    type Assignment = CurrentAssignment;
+    type Record = ConsumerRecord;
+    type State = ConsumerGroupState;
+    type Context<'c> = ConsumerContext<'c>;
+
+    fn new(hash_seed: u64) -> Self {
+        Self {
+            has_epoch: false,
+            has_legacy_record: false,
+            votes: Counts::default(),
+            classic_members: 0,
+            protocols: ProtocolCounts::new(hash_seed),
+            owners: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
+            topics: BTreeMap::new(),
+            changed_topics: Some(Vec::new()),
+            bytes: 0,
+            target_partitions: 0,
+            owned_partitions: 0,
+            peak_partitions: 0,
+            regex_entries: BTreeMap::new(),
+            subscribed_regexes: 0,
+            resolutions: Counts::default(),
+        }
+    }
+
+    fn apply(group: &mut ConsumerGroup, record: ConsumerRecord) -> ConsumerRecord {
+        match record {
+            ConsumerRecord::Epoch(value) => {
+                let had_epoch = mem::replace(&mut group.own.has_epoch, value.is_some());
+                let former = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
+                let (epoch, hash) = value.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
+                group.metadata.load(epoch, hash);
+                ConsumerRecord::Epoch(former)
+            }
+            ConsumerRecord::Legacy(is_present) => {
+                ConsumerRecord::Legacy(mem::replace(&mut group.own.has_legacy_record, is_present))
+            }
+            ConsumerRecord::Regex(regex, resolution) => {
+                let former = group.own.resolve(&regex, resolution);
+                ConsumerRecord::Regex(regex, former)
+            }
+        }
+    }
+
+    fn encode(
+        change: &Change<'_, Self>,
+        group_id: &str,
+        records: &mut Records,
+    ) -> Result<(), TextTooLong> {
+        change.put_record(group_id, records)
+    }
+
+    /// O(log different epochs of members).
+    fn state(group: &ConsumerGroup) -> ConsumerGroupState {
+        if group.is_empty() {
+            ConsumerGroupState::Empty
+        } else if group.needs_target() {
+            ConsumerGroupState::Assigning
+        } else if group.is_reconciled() {
+            ConsumerGroupState::Stable
+        } else {
+            ConsumerGroupState::Reconciling
+        }
+    }
+
+    fn is_gone(group: &ConsumerGroup) -> bool {
+        !group.own.has_epoch
+            && !group.own.has_legacy_record
+            && !group.has_member_records()
+            && group.last_resolution().is_none()
+    }
+
+    fn is_consistent(group: &ConsumerGroup) -> bool {
+        let metadata = || group.members().map(|(_, member)| member.metadata());
+        let has_regex = |regex| {
+            let subscribers = metadata().filter(|it| it.regex() == Some(regex)).count();
+            group.regex_entry(regex).is_some_and(|it| it.subscribers as usize == subscribers)
+        };
+        metadata().filter(|it| it.is_classic()).count() == group.classic_members()
+            && metadata().filter_map(MemberMetadata::regex).all(has_regex)
+            && group.members().all(|(_, member)| {
+                let (owned, topics) = (member.assignment().owned(), &member.metadata().topics);
+                owned.take(RECOUNTED_MAX).all(|owned| !group.is_free(owned.partition))
+                    && topics.iter().take(RECOUNTED_MAX).all(|it| group.is_subscribed_to(it))
+            })
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.topics.keys()
+    }
+
+    /// O(log topics) and a move of memory for each topic that came or went.
+    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, unused: Unused) {
+        let Some(changed) = self.changed_topics.replace(Vec::new()) else {
+            return subscriptions.replace(id, self.topics(), unused);
+        };
+        for topic in changed {
+            subscriptions.set_topic(id, &topic, self.topics.contains_key(&topic), unused);
+        }
+    }
+
+    fn metadata_changed(&mut self, member: &ConsumerMember, before: &MemberMetadata) {
+        let now = member.metadata();
+        if before.assignor != now.assignor {
+            if let Some(assignor) = &before.assignor {
+                self.votes.remove(assignor);
+            }
+            if let Some(assignor) = &now.assignor {
+                self.votes.add(assignor.clone());
+            }
+        }
+        if let Some(classic) = &now.classic {
+            self.classic_members += 1;
+            self.protocols.add(&classic.protocols);
+        }
+        if let Some(classic) = &before.classic {
+            self.classic_members -= 1;
+            self.protocols.remove(&classic.protocols);
+        }
+        if before.regex() != now.regex() {
+            if let Some(regex) = before.regex() {
+                self.change_regex_entry(regex, |entry| entry.subscribers -= 1);
+            }
+            if let Some(regex) = now.regex() {
+                self.change_regex_entry(regex, |entry| entry.subscribers += 1);
+            }
+        }
+        if !before.topics.is_shared_with(&now.topics) {
+            for topic in &now.topics {
+                self.count_topic(topic, |subscribers| subscribers.by_name += 1);
+            }
+            for topic in &before.topics {
+                self.count_topic(topic, |subscribers| subscribers.by_name -= 1);
+            }
+        }
+    }
+
+    fn target_changed(&mut self, member: &ConsumerMember, before: Option<&Self::Target>) {
+        self.target_partitions += member.target().len();
+        self.target_partitions -= before.map_or(0, |target| target.len());
+        self.update_peak();
+    }
+
+    fn assignment_changed(&mut self, member: &ConsumerMember, before: &CurrentAssignment) {
+        let now = member.assignment();
+        let is_same = before.assigned.is_shared_with(&now.assigned)
+            && before.pending.is_shared_with(&now.pending);
+        if is_same {
+            return;
+        }
+        for owned in now.owned() {
+            *self.owners.entry(owned.partition).or_default() += 1;
+        }
+        for owned in before.owned() {
+            match self.owners.get_mut(&owned.partition) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.owners.remove(&owned.partition),
+            }
+        }
+        self.owned_partitions += now.assigned.len() + now.pending.len();
+        self.owned_partitions -= before.assigned.len() + before.pending.len();
+        self.update_peak();
+    }
+}
+
+impl Consumer {
+    fn update_peak(&mut self) {
+        let partitions = self.target_partitions.max(self.owned_partitions);
+        self.peak_partitions = self.peak_partitions.max(partitions);
+        if partitions == 0 {
+            self.peak_partitions = 0;
+            self.owners.shrink_to_fit();
+        }
+    }
+
+    /// Replaces the topics that a regex matches, and returns what they were.
+    fn resolve(&mut self, regex: &str, resolution: Option<Resolution>) -> Option<Resolution> {
+        for topic in resolution.iter().flat_map(|now| &now.topics) {
+            self.count_topic(topic, |subscribers| subscribers.by_regex += 1);
+        }
+        if let Some(now) = &resolution {
+            self.bytes += now.heap_size();
+            self.resolutions.add((now.version, now.time));
+        }
+        let mut former = None;
+        self.change_regex_entry(regex, |entry| {
+            former = mem::replace(&mut entry.resolution, resolution);
+        });
+        if let Some(former) = &former {
+            self.bytes -= former.heap_size();
+            self.resolutions.remove(&(former.version, former.time));
+        }
+        for topic in former.iter().flat_map(|former| &former.topics) {
+            self.count_topic(topic, |subscribers| subscribers.by_regex -= 1);
+        }
+        former
+    }
+
+    fn change_regex_entry(&mut self, regex: &str, change: impl FnOnce(&mut RegexEntry)) {
+        if !self.regex_entries.contains_key(regex) {
+            self.bytes += regex_bytes(regex);
+            self.regex_entries.insert(regex.into(), RegexEntry::default());
+        }
+        let Some(entry) = self.regex_entries.get_mut(regex) else { return };
+        self.subscribed_regexes -= usize::from(entry.subscribers > 0);
+        change(entry);
+        self.subscribed_regexes += usize::from(entry.subscribers > 0);
+        if entry.subscribers == 0 && entry.resolution.is_none() {
+            self.bytes -= regex_bytes(regex);
+            self.regex_entries.remove(regex);
+        }
+    }
+
+    fn count_topic(&mut self, topic: &TopicName, change: impl FnOnce(&mut Subscribers)) {
+        let subscribers = self.topics.entry(topic.clone()).or_default();
+        let before = *subscribers;
+        change(subscribers);
+        let is_unused = *subscribers == Subscribers::default();
+        if is_unused {
+            self.topics.remove(topic);
+        }
+        match (before == Subscribers::default(), is_unused) {
+            (true, false) => self.bytes += topic_bytes(topic),
+            (false, true) => self.bytes -= topic_bytes(topic),
+            _ => return,
+        }
+        match &mut self.changed_topics {
+            Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
+            changed => *changed = None,
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// How many of its members use the classic protocol.
+    pub(in crate::group) const fn classic_members(&self) -> usize {
+        self.own.classic_members as usize
+    }
+
+    /// Whether every member of the classic protocol supports a protocol of this name. O(1).
+    pub(in crate::group) fn is_shared(&self, protocol: &str) -> bool {
+        let members = self.classic_members();
+        members == 0 || self.own.protocols.is_listed_by(protocol, members)
+    }
+
+    /// Whether a member of the consumer protocol is there. One that is away is not. O(1).
+    pub(in crate::group) const fn has_consumer_member(&self) -> bool {
+        self.classic_members() + self.away() < self.len()
+    }
+
+    /// Whether no member owns a partition. O(1).
+    pub(in crate::group) fn is_free(&self, partition: TopicIdPartition) -> bool {
+        !self.own.owners.contains_key(&partition)
+    }
+
+    /// The assignors that members vote for, by name, each with its votes.
+    pub(in crate::group) fn votes(&self) -> impl Iterator<Item = (&str, u32)> {
+        self.own.votes.iter().map(|(name, votes)| (&**name, votes))
+    }
+
+    /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
+    /// topics).
+    pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.own.topics.contains_key(topic)
+    }
+
+    pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
+        self.own.regex_entries.get(regex)
+    }
+
+    /// All regexes, by their pattern.
+    pub(super) fn regex_entries(&self) -> impl Iterator<Item = (&str, &RegexEntry)> {
+        self.own.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
+    }
+
+    /// How many regexes members use.
+    pub(super) const fn subscribed_regexes(&self) -> usize {
+        self.own.subscribed_regexes
+    }
+
+    /// How many regexes have a resolution.
+    fn resolved(&self) -> usize {
+        self.own.resolutions.iter().map(|(_, count)| count as usize).sum()
+    }
+
+    /// On which image and when regexes were last resolved; the earliest, if they differ.
+    fn last_resolution(&self) -> Option<(i64, Timestamp)> {
+        self.own.resolutions.iter().next().map(|(&last, _)| last)
+    }
+
+    /// Whether a topic is among those of a member.
+    pub(in crate::group) fn reads(&self, member: &MemberMetadata, topic: &str) -> bool {
+        let is_in = |topics: &[TopicName]| {
+            let order = |name: &TopicName| compare_names(name, topic);
+            topics.binary_search_by(order).is_ok()
+        };
+        is_in(&member.topics) || self.matches(member).is_some_and(is_in)
+    }
+
+    /// The topics that a member's regular expression matches, if it is resolved.
+    pub(in crate::group) fn matches(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
+        let entry = self.own.regex_entries.get(member.regex()?)?;
+        entry.resolution.as_ref().map(|resolution| &*resolution.topics)
+    }
+
+    /// The state of the group's regexes, as [`resolve_if_due`](ModernGroupMut::resolve_if_due)
+    /// needs it from before a request.
+    pub(super) fn regexes(&self) -> GroupRegexes {
+        GroupRegexes {
+            subscribed: self.subscribed_regexes(),
+            resolved: self.resolved(),
+            last_resolution: self.last_resolution(),
+            has_new: false,
+            is_running: false,
+        }
+    }
+
+    /// Whether a member subscribes to any topic, existing or not.
+    pub(super) fn is_subscribed(&self, member: &MemberMetadata) -> bool {
+        !member.topics.is_empty() || self.matches(member).is_some_and(|topics| !topics.is_empty())
+    }
+
+    /// Whether all regular expressions of members have their topics.
+    pub(in crate::group) fn knows_topics(&self) -> bool {
+        self.subscribed_regexes() == 0 || self.resolved() >= self.subscribed_regexes()
+    }
+}

@@ -1,0 +1,364 @@
+//! The requests of the classic protocol, and the lookup of their group.
+
+use alloc::sync::Arc;
+use tracing::debug;
+
+use super::committed::CommittedGroup;
+use super::output::{GroupOutput, GroupResponse};
+use super::rollback::Undo;
+use super::table::{Group, Kind};
+use super::unsupported::UnsupportedType;
+use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
+use crate::error_code::ErrorCode;
+use crate::group::classic::{
+    ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
+    ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember,
+    SyncGroup, check_first_protocols,
+};
+use crate::group::runtime::{
+    GroupEnv, GroupKey, GroupLimit, Incarnation, Records, TimerKey, Timers, WriteFailure,
+};
+use crate::request_id::RequestId;
+
+/// The group that a request of the classic protocol is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GroupLookup {
+    Classic(GroupKey),
+    /// A consumer group, which may have members of both protocols.
+    Mixed(GroupKey),
+    /// One in which no classic member can be, or none.
+    Other(Option<GroupKey>),
+}
+
+impl ClassicRuntime for GroupRuntime {
+    fn records(&mut self) -> &mut Records {
+        self.journal.records()
+    }
+
+    fn timers(&mut self) -> &mut Timers<TimerKey> {
+        &mut self.timers
+    }
+
+    fn respond(&mut self, request: RequestId, response: ClassicResponse) {
+        self.effects.push_back(GroupOutput::Respond { request, response: response.into() });
+    }
+
+    fn is_uncommitted(&self, group: GroupKey) -> bool {
+        self.journal.changes().any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
+    }
+}
+
+impl GroupCoordinator {
+    /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
+    /// response comes when all members have joined, or the time for it is over.
+    ///
+    /// O(protocols of the request); for the last one to join, O(protocols of all members).
+    /// So is the rejoin of a static member in a stable group, which writes the whole group.
+    pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
+        let refused = |error| JoinAnswer::refused(error, None);
+        let named = |error| {
+            let member_id = Some(join.member_id).filter(|id| !id.is_empty());
+            JoinAnswer::refused(error, member_id.map(Arc::from))
+        };
+        let lookup = match (self.config.classic.check_join(join), self.runtime.serve()) {
+            (Err(error), _) => {
+                return self.respond(request, GroupResponse::JoinGroup(named(error)));
+            }
+            (_, Err(code)) => {
+                let error = ClassicGroupError::Coordinator { code };
+                return self.respond(request, GroupResponse::JoinGroup(refused(error)));
+            }
+            (Ok(()), Ok(())) => self.look_up(join.group_id),
+        };
+        if let Err(limit) = self.check_join_limits(lookup, join) {
+            debug!(group = join.group_id, %limit, "refused a join");
+            return self.respond(request, GroupResponse::JoinGroup(named(limit.into())));
+        }
+        let group = match lookup {
+            GroupLookup::Classic(key) => Ok(key),
+            GroupLookup::Mixed(key) => {
+                return self.join_consumer_group(request, key, join, env);
+            }
+            GroupLookup::Other(key) => self.join_first(key, join, env),
+        };
+        let joined = group.and_then(|key| {
+            let handle = self.classic(key, env);
+            handle.ok_or(ClassicGroupError::UnknownMember)?.join(request, join, env.random)
+        });
+        let event = joined.unwrap_or_else(|error| {
+            let has_no_id = matches!(
+                error,
+                ClassicGroupError::Full { .. }
+                    | ClassicGroupError::NotStatic
+                    | ClassicGroupError::OtherType
+            );
+            let response = if has_no_id { refused(error) } else { named(error) };
+            self.respond(request, GroupResponse::JoinGroup(response));
+            None
+        });
+        self.finish_classic_operation(event, env);
+    }
+
+    /// Checks a `JoinGroup` against the limits. A consumer group checks its own.
+    fn check_join_limits(
+        &self,
+        group: GroupLookup,
+        join: &JoinGroup<'_>,
+    ) -> Result<(), GroupLimit> {
+        let added = match group {
+            GroupLookup::Classic(key) => {
+                let Some(group) = self.classic_group(key) else { return Ok(()) };
+                group.check_record_size(join, self.config.offsets.batch_max_bytes)?;
+                group.join_growth(join)
+            }
+            GroupLookup::Other(existing) if join.member_id.is_empty() => {
+                let mut added = join.new_member();
+                if existing.is_none() {
+                    added += Group::new_usage(join.group_id);
+                }
+                added
+            }
+            GroupLookup::Mixed(_) | GroupLookup::Other(_) => return Ok(()),
+        };
+        self.quota().check(added)
+    }
+
+    /// Makes a classic group for its first member. One of another type without members gives way,
+    /// but for a share group.
+    fn join_first(
+        &mut self,
+        found: Option<GroupKey>,
+        join: &JoinGroup<'_>,
+        env: &GroupEnv<'_>,
+    ) -> Result<GroupKey, ClassicGroupError> {
+        let kind = found.and_then(|key| self.groups.get(key)).map(|group| &group.kind);
+        match kind {
+            Some(Kind::Unsupported(group))
+                if group.kind == UnsupportedType::Share || !group.is_empty() =>
+            {
+                return Err(ClassicGroupError::OtherType);
+            }
+            Some(Kind::Streams(group)) if !group.is_empty() => {
+                return Err(ClassicGroupError::OtherType);
+            }
+            _ => {}
+        }
+        // Deviation: Kafka makes the group, and writes its record, before it refuses the protocols.
+        if found.is_some() || join.member_id.is_empty() {
+            check_first_protocols(join)?;
+        }
+        // Deviation: Kafka drops an empty group of another type here, in memory only.
+        if !join.member_id.is_empty() {
+            return Err(ClassicGroupError::UnknownMember);
+        }
+        if matches!(kind, Some(Kind::Streams(it)) if self.per_type.streams.may_hold_description(it))
+        {
+            return Err(ClassicGroupError::Rebalancing);
+        }
+        if let Some(key) = found {
+            self.delete_group(key);
+        }
+        let group = ClassicGroup::new(self.config.offsets.hash_seed, env.time);
+        let key = self.create_group(None, join.group_id, Kind::Classic(group));
+        if let Some(mut handle) = self.classic(key, env) {
+            handle.write_group();
+        }
+        Ok(key)
+    }
+
+    /// `SyncGroup`: a member asks for its assignment, and the leader sends those of all. The
+    /// response comes when the assignments are replicated.
+    ///
+    /// O(1); for the leader, O(members).
+    pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
+        let lookup = self.check_group_id(sync.group_id).map(|()| self.look_up(sync.group_id));
+        let outcome = match lookup {
+            Err(error) => Err(error),
+            Ok(GroupLookup::Classic(key)) => {
+                let growth = self.classic_group(key).and_then(|group| group.sync_growth(sync));
+                let checked =
+                    growth.map_or(Ok(()), |it| self.quota().check(it)).map_err(Into::into);
+                let handle = self.classic(key, env).ok_or(ClassicGroupError::UnknownMember);
+                checked.and(handle).and_then(|mut handle| handle.sync(request, sync))
+            }
+            Ok(GroupLookup::Mixed(key)) => {
+                return self.sync_with_consumer_group(request, key, sync, env);
+            }
+            Ok(GroupLookup::Other(_)) => Err(ClassicGroupError::UnknownMember),
+        };
+        match outcome {
+            Ok(event) => self.finish_classic_operation(event, env),
+            Err(error) => self.respond(request, GroupResponse::SyncGroup(Err(error))),
+        }
+    }
+
+    /// `Heartbeat`: a member is alive, and wants to know whether it has to join again. The response
+    /// comes when all that was written before is replicated.
+    ///
+    /// O(1): two lookups, and one deadline written.
+    pub fn heartbeat(
+        &mut self,
+        request: RequestId,
+        heartbeat: &Heartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let group_id = heartbeat.group_id;
+        let result = self.check_group_id(group_id).and_then(|()| match self.look_up(group_id) {
+            GroupLookup::Classic(key) => {
+                let handle = self.classic(key, env);
+                handle.ok_or(ClassicGroupError::UnknownMember)?.heartbeat(heartbeat)
+            }
+            GroupLookup::Mixed(key) => self.handle_classic_heartbeat(key, heartbeat, env),
+            GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
+        });
+        let response = GroupResponse::Heartbeat(match result {
+            // While a partition is loaded its members stay calm.
+            Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
+                Ok(())
+            }
+            result => result,
+        });
+        if matches!(result, Ok(()) | Err(ClassicGroupError::Rebalancing)) {
+            self.respond_when_committed(request, response, env);
+        } else {
+            self.respond(request, response);
+        }
+    }
+
+    /// `LeaveGroup`: members leave, or are removed by an administrator. The response comes when all
+    /// that was written before is replicated.
+    ///
+    /// O(protocols) a member.
+    pub fn leave(&mut self, request: RequestId, leave: &LeaveGroup<'_>, env: &mut GroupEnv<'_>) {
+        let lookup = self.check_group_id(leave.group_id).map(|()| self.look_up(leave.group_id));
+        let result = match lookup {
+            Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),
+            Ok(GroupLookup::Classic(key)) => {
+                Ok(self.classic(key, env).map(|mut handle| handle.leave(leave)).unwrap_or_default())
+            }
+            Ok(GroupLookup::Mixed(key)) => self.leave_consumer_group(key, leave, env),
+            Ok(GroupLookup::Other(_)) => {
+                let unknown = |member: &LeavingMember<'_>| {
+                    member.response(Err(ClassicGroupError::UnknownMember))
+                };
+                let members = leave.members.iter().map(unknown).collect();
+                return self.respond(request, GroupResponse::LeaveGroup(Ok(members)));
+            }
+        };
+        self.respond_when_committed(request, GroupResponse::LeaveGroup(result), env);
+    }
+
+    /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is
+    /// replicated. O(1).
+    ///
+    /// # Errors
+    /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and
+    /// [`NotClassic`](ClassicGroupError::NotClassic), whose response has the state `Dead`, and
+    /// below version 6 without an error; or that the coordinator does not serve.
+    pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
+        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
+        match self.committed_group(group_id) {
+            Some(CommittedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
+            Some(_) => Err(ClassicGroupError::NotClassic),
+            None => Err(ClassicGroupError::NoSuchGroup),
+        }
+    }
+
+    /// What every request of a classic member needs: the id of a group, and a coordinator that
+    /// serves it.
+    fn check_group_id(&self, group_id: &str) -> Result<(), ClassicGroupError> {
+        if group_id.is_empty() {
+            return Err(ClassicGroupError::NoGroupId);
+        }
+        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })
+    }
+
+    /// O(1).
+    fn look_up(&self, group_id: &str) -> GroupLookup {
+        match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
+            Some((key, Kind::Classic(_))) => GroupLookup::Classic(key),
+            Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Mixed(key),
+            found => GroupLookup::Other(found.map(|(key, _)| key)),
+        }
+    }
+
+    fn classic_group(&self, key: GroupKey) -> Option<&ClassicGroup> {
+        if let Kind::Classic(group) = &self.groups.get(key)?.kind { Some(group) } else { None }
+    }
+
+    /// Borrows the group with this key, if it is a classic group.
+    pub(super) fn classic(
+        &mut self,
+        key: GroupKey,
+        env: &GroupEnv<'_>,
+    ) -> Option<ClassicGroupMut<'_>> {
+        let serial = self.groups.get(key)?.serial;
+        self.classic_incarnation(Incarnation { key, serial }, env)
+    }
+
+    /// Borrows the very group that an operation was on, also if its creation was just rolled back.
+    fn classic_incarnation(
+        &mut self,
+        incarnation: Incarnation,
+        env: &GroupEnv<'_>,
+    ) -> Option<ClassicGroupMut<'_>> {
+        let Incarnation { key, serial } = incarnation;
+        let live = self.groups.get_mut(key).filter(|group| group.serial == serial);
+        // Changes are rolled back newest first, so those groups are in descending order.
+        let group = live.or_else(|| {
+            let index = self.rolled_back.binary_search_by(|group| serial.cmp(&group.serial));
+            self.rolled_back.get_mut(index.ok()?)
+        });
+        let Some(Group { id, kind: Kind::Classic(group), .. }) = group else { return None };
+        Some(ClassicGroupMut {
+            incarnation,
+            id,
+            group,
+            config: &self.config.classic,
+            batch_max_bytes: self.config.offsets.batch_max_bytes,
+            runtime: &mut self.runtime,
+            emptied: &mut self.emptied,
+            now: env.now,
+            time: env.time,
+        })
+    }
+
+    /// Ends an operation after which a request may wait for its group.
+    fn finish_classic_operation(&mut self, event: Option<ClassicEvent>, env: &mut GroupEnv<'_>) {
+        // A request that waits for its group alone is concerned only if a write fails.
+        let matters = !matches!(event, None | Some(ClassicEvent::Awaiting { .. }));
+        if matters || !self.runtime.journal.is_idle() {
+            self.finish_operation(event.map(DeferredEvent::Classic), env);
+        }
+    }
+
+    /// Completes an operation on a classic group. A group that has another type by now, or is
+    /// another one of the same name, has responded to its requests.
+    pub(super) fn complete_classic(
+        &mut self,
+        event: ClassicEvent,
+        result: Result<(), WriteFailure>,
+        env: &GroupEnv<'_>,
+    ) {
+        let Some(mut handle) = self.classic_incarnation(event.group(), env) else { return };
+        let is_stable = handle.complete_event(event, result);
+        self.stats.generations += u64::from(is_stable);
+        self.defer_operation(None, env);
+    }
+
+    pub(super) fn classic_timed_out(&mut self, timer: TimerKey, env: &GroupEnv<'_>) {
+        if let Some(mut handle) = self.classic(timer.group(), env) {
+            handle.handle_timeout(timer);
+        }
+        self.defer_operation(None, env);
+    }
+
+    /// Calls `each` for every classic group.
+    pub(super) fn each_classic_group(&mut self, env: &GroupEnv<'_>, each: fn(ClassicGroupMut<'_>)) {
+        for key in self.groups.keys() {
+            if let Some(handle) = self.classic(key, env) {
+                each(handle);
+            }
+        }
+    }
+}

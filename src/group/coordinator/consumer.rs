@@ -1,0 +1,310 @@
+//! The requests to consumer groups, and the lookup of their group.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use tracing::{info, warn};
+
+use super::GroupCoordinator;
+use super::committed::CommittedGroup;
+use super::config::GroupConfig;
+use super::modern::{Coordinated, PerType};
+use super::output::{GroupOutput, GroupResponse};
+use super::rollback::Undo;
+use super::table::{Group, Kind};
+use crate::group::classic::ClassicGroupError;
+use crate::group::consumer::{
+    Consumer, ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerGroupError,
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, Resolver,
+};
+use crate::group::modern::{JOIN, LEAVE, ModernError, ModernSettings, ModernUndo, Removal};
+use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, TimeoutKind, Usage};
+use crate::metadata::MetadataImage;
+use crate::request_id::RequestId;
+
+impl Coordinated for Consumer {
+    fn kind(group: ConsumerGroup) -> Kind {
+        Kind::Consumer(group)
+    }
+
+    fn of(kind: &Kind) -> Option<&ConsumerGroup> {
+        if let Kind::Consumer(group) = kind { Some(group) } else { None }
+    }
+
+    fn of_mut(kind: &mut Kind) -> Option<&mut ConsumerGroup> {
+        if let Kind::Consumer(group) = kind { Some(group) } else { None }
+    }
+
+    fn undo(undo: ModernUndo<Self>) -> Undo {
+        Undo::Consumer(undo)
+    }
+
+    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
+        if let Undo::Consumer(undo) = undo { Some(undo) } else { None }
+    }
+
+    fn context<'c>(
+        group_id: &str,
+        config: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        effects: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, ConsumerContext<'c>) {
+        let own = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
+        let settings = config.consumer.modern.with_overrides(
+            own.consumer_session_timeout_ms,
+            own.consumer_heartbeat_interval_ms,
+            own.consumer_assignment_interval_ms,
+        );
+        let context = ConsumerContext {
+            config: &config.consumer,
+            classic: &config.classic,
+            hash_seed: config.offsets.hash_seed,
+            resolutions: &mut per_type.resolutions,
+            resolver: effects,
+        };
+        (settings, context)
+    }
+
+    fn fence(
+        coordinator: &mut GroupCoordinator,
+        group: GroupKey,
+        member: MemberKey,
+        timeout: TimeoutKind,
+        env: &GroupEnv<'_>,
+    ) -> Result<(), ModernError> {
+        coordinator.remove_consumers(group, &[member], Removal::Timeout(timeout), env)
+    }
+}
+
+impl Resolver for VecDeque<GroupOutput> {
+    fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>) {
+        self.push_back(GroupOutput::ResolveRegexes { request, group_id, regexes });
+    }
+}
+
+impl GroupCoordinator {
+    /// `ConsumerGroupHeartbeat`: a member of the consumer protocol joins, reports its subscription
+    /// and its partitions, receives its assignment, or leaves.
+    ///
+    /// The host has checked before that the protocol is enabled (else `UNSUPPORTED_VERSION`), and
+    /// that the client may read the group and describe the topics that it names.
+    ///
+    /// A heartbeat that changes nothing looks up the group and the member, compares the fields that
+    /// are present, and allocates nothing. A change of the group's subscription costs a new target
+    /// assignment: O(members and partitions), and what the assignor takes.
+    pub fn consumer_heartbeat(
+        &mut self,
+        request: RequestId,
+        heartbeat: &ConsumerHeartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        match self.handle_heartbeat(request, heartbeat, env) {
+            Ok(response) => {
+                self.release_awaiting_members();
+                let response = GroupResponse::ConsumerGroupHeartbeat(Ok(response));
+                self.respond_when_committed(request, response, env);
+            }
+            Err(error) => {
+                let (group, member) = (heartbeat.group_id, heartbeat.member_id);
+                if matches!(error, ConsumerGroupError::Epoch { .. } | ConsumerGroupError::Fenced) {
+                    info!(group, member, reason = %error, "member fenced");
+                }
+                self.abandon();
+                self.respond(request, GroupResponse::ConsumerGroupHeartbeat(Err(error)));
+            }
+        }
+    }
+
+    fn handle_heartbeat(
+        &mut self,
+        request: RequestId,
+        heartbeat: &ConsumerHeartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
+        self.runtime.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
+        heartbeat.check()?;
+        if heartbeat
+            .assignor
+            .is_some_and(|name| self.config.consumer.assignors.names().all(|it| it != name))
+        {
+            return Err(ConsumerGroupError::Assignor);
+        }
+        if heartbeat.member_epoch == JOIN {
+            // A join may write each time that it is repeated.
+            self.quota().check(Usage::NONE)?;
+        }
+        if heartbeat.member_epoch < JOIN {
+            return self.handle_leave(heartbeat, env);
+        }
+        let (key, needs_target) = self.group_to_join(heartbeat, env)?;
+        let mut group = self.modern::<Consumer>(key, env).ok_or(ConsumerGroupError::NoGroup)?;
+        group.heartbeat(request, heartbeat, needs_target, env.random)
+    }
+
+    /// Finds the consumer group of a heartbeat. A member that joins creates it, or upgrades a
+    /// classic group. Also returns whether an upgrade has left the group in need of a new target.
+    fn group_to_join(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat<'_>,
+        env: &GroupEnv<'_>,
+    ) -> Result<(GroupKey, bool), ConsumerGroupError> {
+        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
+        match self.groups.find(id).map(|(key, group)| (key, &group.kind)) {
+            Some((key, Kind::Consumer(_))) => Ok((key, false)),
+            // Deviation: a member whose removal has downgraded its group joins again, like any that
+            // was removed. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
+            Some((_, Kind::Classic(group))) if !joins && group.has_fenced(heartbeat.member_id) => {
+                Err(ConsumerGroupError::NoMember)
+            }
+            _ if !joins => Err(ConsumerGroupError::NoGroup),
+            Some((_, Kind::Streams(_) | Kind::Unsupported(_))) => Err(ConsumerGroupError::NoGroup),
+            Some((key, Kind::Classic(group))) if group.is_empty() => {
+                self.replace_classic_group::<Consumer>(key, id);
+                Ok((key, false))
+            }
+            Some((key, Kind::Classic(_))) => Ok((key, self.upgrade(key, id, env)?)),
+            // Refused before the group is created, so that the refusal allocates nothing.
+            None if heartbeat.invalid_regex().is_some() => Err(ConsumerGroupError::Expression),
+            None => {
+                self.quota().check(Group::new_usage(id))?;
+                Ok((self.create_group(None, id, self.new_modern::<Consumer>()), false))
+            }
+        }
+    }
+
+    /// Asks the members that wait in a classic group to join again: it has become a consumer group.
+    ///
+    /// Deviation: only now that the upgrade is decided. In Kafka a consumer that is refused again
+    /// and again keeps a classic group from ever ending its rebalance.
+    fn release_awaiting_members(&mut self) {
+        for undo in self.runtime.journal.draft() {
+            if let Undo::Group { before: Some(group), .. } = undo
+                && let Kind::Classic(classic) = &mut group.kind
+            {
+                classic.fail_awaiting(ClassicGroupError::Rebalancing, |request, response| {
+                    self.runtime
+                        .effects
+                        .push_back(GroupOutput::Respond { request, response: response.into() });
+                });
+            }
+        }
+    }
+
+    /// A heartbeat with epoch -1 or -2.
+    fn handle_leave(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat<'_>,
+        env: &GroupEnv<'_>,
+    ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
+        let handle = self.find_modern::<Consumer>(heartbeat.group_id, env);
+        let mut handle = handle.ok_or(ConsumerGroupError::NoGroup)?;
+        let member = handle.group.validate_member(heartbeat.member_id, heartbeat.instance_id)?;
+        if heartbeat.member_epoch == LEAVE {
+            let key = handle.key;
+            self.remove_consumers(key, &[member], Removal::Left, env)?;
+        } else {
+            handle.leave_temporarily(member)?;
+        }
+        Ok(ConsumerHeartbeatAnswer {
+            new_member_id: None,
+            member_epoch: heartbeat.member_epoch,
+            heartbeat_interval_ms: 0,
+            assignment: None,
+        })
+    }
+
+    /// Removes members, whose keys are sorted and distinct. If only classic members remain, the
+    /// group is downgraded.
+    ///
+    /// Deviation: a removal that exceeds a batch is split into removals with a group epoch each, so
+    /// the log may end after any of them, and does not downgrade. Kafka writes one batch.
+    ///
+    /// # Errors
+    /// `LastEpoch`, if the group has reached its last epoch. Nothing changed.
+    pub(super) fn remove_consumers(
+        &mut self,
+        key: GroupKey,
+        members: &[MemberKey],
+        removal: Removal,
+        env: &GroupEnv<'_>,
+    ) -> Result<(), ModernError> {
+        let mut handle = self.modern::<Consumer>(key, env).ok_or(ModernError::UnknownMember)?;
+        handle.log_removal(members, removal);
+        let parts = handle.split_removal(members);
+        if parts.len() > 1 {
+            let more = i32::try_from(parts.len() - 1).unwrap_or(i32::MAX);
+            handle.group.next_epoch()?.checked_add(more).ok_or(ModernError::LastEpoch)?;
+            for part in parts {
+                handle.remove_consumers(part, removal)?;
+                handle.journal.split_point();
+            }
+            return Ok(());
+        }
+        let Some(classic) = handle.downgrade_without(members, removal) else {
+            return handle.remove_consumers(members, removal);
+        };
+        if let Some(mut classic) = self.finish_downgrade(key, classic, env) {
+            classic.rebalance("the group was downgraded");
+        }
+        Ok(())
+    }
+
+    /// What became of a [lookup](GroupOutput::ResolveRegexes) of topics: which topics match each
+    /// regex; `None` if that is not known. Members get the result with their next heartbeats.
+    /// After a failure, here or in the log, the group asks again in 10 seconds at the earliest.
+    ///
+    /// O(topics found), and O(names log names) for those that are new.
+    pub fn resolved(
+        &mut self,
+        group_id: &str,
+        resolved: Option<&ResolvedExpressions<'_>>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.per_type.resolutions.running.remove(group_id);
+        if self.runtime.serve().is_err() {
+            return;
+        }
+        let Some(mut group) = self.find_modern::<Consumer>(group_id, env) else { return };
+        let result = resolved.map(|resolved| group.write_resolution(resolved));
+        if result != Some(Ok(())) || resolved.is_some_and(|it| it.topics.is_empty()) {
+            let error = result.and_then(Result::err).map(tracing::field::display);
+            warn!(group = group_id, error, "regular expressions were not resolved");
+            group.backoff.resolution_failed(group.now);
+        }
+        if matches!(result, Some(Err(_))) {
+            self.abandon();
+        }
+        self.finish_operation(None, env);
+    }
+
+    /// `ConsumerGroupDescribe`: a consumer group as far as the log is committed. O(members and
+    /// partitions), and O(changes that are not replicated).
+    ///
+    /// # Errors
+    /// `NoGroup`, `NotConsumer`, `Unavailable`.
+    pub fn describe_consumer_group(
+        &self,
+        group_id: &str,
+        image: &dyn MetadataImage,
+    ) -> Result<ConsumerGroupDescription, ConsumerGroupError> {
+        self.runtime.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
+        match self.committed_group(group_id) {
+            Some(ref committed @ CommittedGroup { kind: Kind::Consumer(group), .. }) => {
+                Ok(group.before(committed.later()).description(&self.config.consumer, image))
+            }
+            Some(_) => Err(ConsumerGroupError::NotConsumer),
+            None => Err(ConsumerGroupError::NoGroup),
+        }
+    }
+
+    /// Sets a group's overrides; the default removes all. The group need not exist. The host calls
+    /// this for each group with configs before it calls [`loaded`](Self::loaded), and when they
+    /// change.
+    pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
+        if settings == GroupSettings::default() {
+            self.per_type.consumer_overrides.remove(group_id);
+        } else {
+            self.per_type.consumer_overrides.insert(Box::from(group_id), settings);
+        }
+    }
+}

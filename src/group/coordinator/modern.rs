@@ -1,0 +1,223 @@
+//! What the coordinator does alike for each [`GroupType`]: it borrows a group, replays its records,
+//! and fences its members.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::config::GroupConfig;
+use super::output::GroupOutput;
+use super::rollback::Undo;
+use super::streams::StreamsState;
+use super::table::{Group, Kind};
+use super::{DeferredEvent, GroupCoordinator};
+use crate::group::consumer::{Consumer, GroupSettings, Resolutions};
+use crate::group::heap::HeapSize;
+use crate::group::modern::{
+    Change, FiredTimer, GroupType, ModernError, ModernGroup, ModernGroupMut, ModernSettings,
+    ModernUndo,
+};
+use crate::group::regex::NewTopics;
+use crate::group::runtime::{GroupEnv, GroupKey, Incarnation, MemberKey, TimeoutKind};
+use crate::group::streams::Streams;
+use crate::group::subscriptions::Unused;
+use crate::metadata::ImageChanges;
+use crate::sort::sort_by_key;
+
+/// A group type that the coordinator serves.
+pub(super) trait Coordinated: GroupType {
+    fn kind(group: ModernGroup<Self>) -> Kind;
+    fn of(kind: &Kind) -> Option<&ModernGroup<Self>>;
+    fn of_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>>;
+    fn undo(undo: ModernUndo<Self>) -> Undo;
+    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>>;
+
+    /// The configs of the group with this id, and what only its type borrows.
+    fn context<'c>(
+        group_id: &str,
+        config: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        effects: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, Self::Context<'c>);
+
+    /// Removes a member whose timer has fired.
+    ///
+    /// # Errors
+    /// `LastEpoch`.
+    fn fence(
+        coordinator: &mut GroupCoordinator,
+        group: GroupKey,
+        member: MemberKey,
+        timeout: TimeoutKind,
+        env: &GroupEnv<'_>,
+    ) -> Result<(), ModernError>;
+}
+
+/// What the group types keep outside of their groups.
+#[derive(Clone, Debug)]
+pub(super) struct PerType {
+    /// The configs of consumer groups that override the broker's.
+    pub(super) consumer_overrides: HashMap<Box<str>, GroupSettings, FixedState>,
+    pub(super) resolutions: Resolutions,
+    pub(super) streams: StreamsState,
+}
+
+impl PerType {
+    pub(super) fn new(config: &GroupConfig) -> Self {
+        let hash_seed = config.offsets.hash_seed;
+        Self {
+            consumer_overrides: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
+            resolutions: Resolutions { running: BTreeSet::new(), new_topics: NewTopics::new() },
+            streams: StreamsState::new(config),
+        }
+    }
+}
+
+impl<K: Coordinated> From<ModernUndo<K>> for Undo {
+    fn from(undo: ModernUndo<K>) -> Self {
+        K::undo(undo)
+    }
+}
+
+impl GroupCoordinator {
+    /// Borrows the group with this key, if it is of this type.
+    pub(super) fn modern<'c, 'e: 'c, K: Coordinated>(
+        &'c mut self,
+        key: GroupKey,
+        env: &GroupEnv<'e>,
+    ) -> Option<ModernGroupMut<'c, K>> {
+        let mut quota_of_others = self.quota();
+        let Group { id, serial, kind, backoff } = self.groups.get_mut(key)?;
+        let group = K::of_mut(kind)?;
+        quota_of_others.used.members -= group.len();
+        quota_of_others.used.bytes -= group.heap_size();
+        let (settings, context) =
+            K::context(id, &self.config, &mut self.per_type, &mut self.runtime.effects);
+        Some(ModernGroupMut {
+            key,
+            incarnation: Incarnation { key, serial: *serial },
+            id,
+            group,
+            backoff,
+            context,
+            settings,
+            journal: &mut self.runtime.journal,
+            timers: &mut self.runtime.timers,
+            subscriptions: &mut self.subscriptions,
+            stats: &mut self.stats,
+            emptied: &mut self.emptied,
+            quota_of_others,
+            image: env.image,
+            now: env.now,
+            time: env.time,
+        })
+    }
+
+    /// Borrows the group with this id, if it is of this type.
+    pub(super) fn find_modern<'c, 'e: 'c, K: Coordinated>(
+        &'c mut self,
+        group_id: &str,
+        env: &GroupEnv<'e>,
+    ) -> Option<ModernGroupMut<'c, K>> {
+        self.modern(self.groups.key(group_id)?, env)
+    }
+
+    /// A group of this type without members.
+    pub(super) fn new_modern<K: Coordinated>(&self) -> Kind {
+        K::kind(ModernGroup::new(self.config.offsets.hash_seed))
+    }
+
+    /// Replaces a classic group with an empty one of this type, and writes the tombstone of the
+    /// classic one.
+    pub(super) fn replace_classic_group<K: Coordinated>(&mut self, key: GroupKey, id: &str) {
+        self.runtime.put_classic_tombstone(id);
+        self.create_group(Some(key), id, self.new_modern::<K>());
+    }
+
+    /// Applies a record of the log. A value creates the group if it is missing, or of another type.
+    pub(super) fn replay_modern<K: Coordinated>(
+        &mut self,
+        id: &str,
+        change: Change<'_, K>,
+        is_tombstone: bool,
+    ) {
+        let key = match self.groups.find(id) {
+            Some((key, group)) if K::of(&group.kind).is_some() => key,
+            _ if is_tombstone => return,
+            found => self.put_group(found.map(|(key, _)| key), id, self.new_modern::<K>()).0,
+        };
+        if let Some(group) = self.groups.get_mut(key).and_then(|group| K::of_mut(&mut group.kind)) {
+            group.apply(change);
+            if K::is_gone(group) {
+                self.remove_group(key);
+            } else if !self.runtime.is_loading() {
+                group.own.sync_subscription(id, &mut self.subscriptions, Unused::Dropped);
+            }
+        }
+    }
+
+    /// Starts the timers of all members after a load. Each group compares its topics with the
+    /// metadata image at its next heartbeat.
+    pub(super) fn start_after_load<K: Coordinated>(&mut self, env: &GroupEnv<'_>) {
+        let groups = self.groups.iter().filter(|(_, group)| K::of(&group.kind).is_some());
+        let mut keys: Vec<GroupKey> = groups.map(|(key, _)| key).collect();
+        sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
+        for key in keys {
+            if let Some(mut handle) = self.modern::<K>(key, env) {
+                handle.sync_subscription();
+                handle.start_timers_after_load();
+            }
+        }
+    }
+
+    /// Fences the member whose timer is due.
+    pub(super) fn member_timed_out<K: Coordinated>(
+        &mut self,
+        group: GroupKey,
+        member: MemberKey,
+        timeout: TimeoutKind,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let fired = self.modern::<K>(group, env).and_then(|mut it| it.fire_timer(member, timeout));
+        let Some(fired) = fired else { return debug_assert!(false, "a timer has no member") };
+        if !fired.is_outdated && K::fence(self, group, member, timeout, env).is_err() {
+            self.abandon();
+            return self.retry_timer(&fired, env);
+        }
+        self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env);
+    }
+
+    /// Sets a timer again that has not removed its member.
+    pub(super) fn retry_timer(&mut self, fired: &FiredTimer, env: &GroupEnv<'_>) {
+        let Some((key, group)) = self.groups.find(&fired.group) else { return };
+        match group.kind {
+            Kind::Consumer(_) => {
+                self.modern::<Consumer>(key, env).map(|mut it| it.retry_timer(fired))
+            }
+            Kind::Streams(_) => {
+                self.modern::<Streams>(key, env).map(|mut it| it.retry_timer(fired))
+            }
+            Kind::Classic(_) | Kind::Unsupported(_) => None,
+        };
+    }
+
+    /// The cluster's topics have changed; `env` has the image after the change. Consumer and
+    /// streams groups that use any of them find out with their next heartbeats whether they need a
+    /// new assignment. To be called for each change. O(changed topics and the groups on them).
+    pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
+        self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
+        self.last_write_before_image = self.runtime.journal.last_write();
+        let concerned = self.subscriptions.on_image_changes(changes, env.image);
+        let concerned: Vec<GroupKey> = concerned.filter_map(|id| self.groups.key(id)).collect();
+        for key in concerned {
+            match self.groups.get_mut(key).map(|group| &mut group.kind) {
+                Some(Kind::Consumer(group)) => group.metadata.request_refresh(),
+                Some(Kind::Streams(group)) => group.metadata.request_refresh(),
+                Some(Kind::Classic(_) | Kind::Unsupported(_)) | None => {}
+            }
+        }
+        self.delete_topics(changes.deleted(), env);
+    }
+}

@@ -1,0 +1,348 @@
+//! The requests to streams groups, and what the barrier of topology descriptions needs of them.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use tracing::info;
+
+use super::committed::CommittedGroup;
+use super::config::GroupConfig;
+use super::modern::{Coordinated, PerType};
+use super::output::{GroupOutput, GroupResponse};
+use super::rollback::Undo;
+use super::table::{Group, GroupTable, Kind};
+use super::{DeferredEvent, GroupCoordinator};
+use crate::error_code::ErrorCode;
+use crate::group::modern::{GroupType, JOIN, ModernError, ModernSettings, ModernUndo, Removal};
+use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, TimeoutKind, Usage};
+use crate::group::streams::{
+    DescriptionEpochs, DescriptionEvent, EffectiveConfig, Streams, StreamsGroup,
+    StreamsGroupDescription, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
+    StreamsSettings, TopologyEpochs, change_of,
+};
+use crate::group_record::{GroupRecordError, StreamsGroupRecord, StreamsRecordValue};
+use crate::request_id::RequestId;
+
+/// What streams groups keep outside of their groups.
+#[derive(Clone, Debug)]
+pub(super) struct StreamsState {
+    default: EffectiveConfig,
+    /// The configs of the groups that override the broker's.
+    overrides: HashMap<Box<str>, EffectiveConfig, FixedState>,
+    has_plugin: bool,
+    /// The [`DescriptionEvent`]s that the host has not polled.
+    changed: BTreeSet<Box<str>>,
+    written: VecDeque<DescriptionEvent>,
+}
+
+impl StreamsState {
+    pub(super) fn new(config: &GroupConfig) -> Self {
+        let streams = config.streams.clone().unwrap_or_default();
+        Self {
+            default: streams.with_overrides(StreamsSettings::default()),
+            overrides: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
+            has_plugin: streams.has_description_plugin,
+            changed: BTreeSet::new(),
+            written: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn config(&self, group_id: &str) -> &EffectiveConfig {
+        self.overrides.get(group_id).unwrap_or(&self.default)
+    }
+
+    /// Whether a group has to stay, because the plugin may hold its description.
+    ///
+    /// Deviation: this holds for `DeleteGroups` and for a conversion too, when their tombstones are
+    /// written. Kafka checks only before it calls the plugin, so a push in between leaks.
+    pub(super) fn may_hold_description(&self, group: &StreamsGroup) -> bool {
+        let stored = Streams::state(group).epochs.description.stored;
+        self.has_plugin && stored != DescriptionEpochs::NONE.stored
+    }
+
+    /// Notes the groups whose topology epochs differ before and after these changes, which are
+    /// still applied.
+    pub(super) fn note_changes<'u>(
+        &mut self,
+        changes: impl Iterator<Item = &'u Undo>,
+        groups: &GroupTable,
+    ) {
+        if !self.has_plugin {
+            return;
+        }
+        for change in changes {
+            let now = groups.get(change.group());
+            match change {
+                Undo::Group { before, .. } => {
+                    self.note_groups(now.into_iter().chain(before.as_deref()));
+                }
+                Undo::Streams(ModernUndo { state, .. }) => {
+                    self.note_groups(
+                        now.filter(|group| epochs_of(&group.kind) != Some(state.epochs)),
+                    );
+                }
+                Undo::Consumer(_) => {}
+            }
+        }
+    }
+
+    /// Notes those of these groups that are streams groups.
+    pub(super) fn note_groups<'g>(&mut self, groups: impl IntoIterator<Item = &'g Group>) {
+        for group in groups {
+            if self.has_plugin && matches!(group.kind, Kind::Streams(_)) {
+                self.changed.insert((*group.id).into());
+            }
+        }
+    }
+
+    pub(super) fn note_written(&mut self, tag: u64, result: Result<(), ErrorCode>) {
+        self.written.push_back(DescriptionEvent::Written { tag, result });
+    }
+}
+
+fn epochs_of(kind: &Kind) -> Option<TopologyEpochs> {
+    Streams::of(kind).map(|group| Streams::state(group).epochs)
+}
+
+impl Coordinated for Streams {
+    fn kind(group: StreamsGroup) -> Kind {
+        Kind::Streams(group)
+    }
+
+    fn of(kind: &Kind) -> Option<&StreamsGroup> {
+        if let Kind::Streams(group) = kind { Some(group) } else { None }
+    }
+
+    fn of_mut(kind: &mut Kind) -> Option<&mut StreamsGroup> {
+        if let Kind::Streams(group) = kind { Some(group) } else { None }
+    }
+
+    fn undo(undo: ModernUndo<Self>) -> Undo {
+        Undo::Streams(undo)
+    }
+
+    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
+        if let Undo::Streams(undo) = undo { Some(undo) } else { None }
+    }
+
+    fn context<'c>(
+        group_id: &str,
+        _: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        _: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, &'c EffectiveConfig) {
+        let config = per_type.streams.config(group_id);
+        (config.modern, config)
+    }
+
+    fn fence(
+        coordinator: &mut GroupCoordinator,
+        group: GroupKey,
+        member: MemberKey,
+        timeout: TimeoutKind,
+        env: &GroupEnv<'_>,
+    ) -> Result<(), ModernError> {
+        let mut handle =
+            coordinator.modern::<Self>(group, env).ok_or(ModernError::UnknownMember)?;
+        handle.remove(member, Removal::Timeout(timeout))
+    }
+}
+
+impl GroupCoordinator {
+    /// `StreamsGroupHeartbeat`: a thread of a Kafka Streams application joins with its topology,
+    /// reports its tasks, receives its assignment, or leaves. The response comes from
+    /// [`poll`](Self::poll); [`poll_effect`](Self::poll_effect) cannot return it.
+    ///
+    /// The host has checked before that the feature `streams.version` is on (else
+    /// `UNSUPPORTED_VERSION`), and that the client may read the group and describe the
+    /// [topics](crate::group_record::StreamsTopology::topics) of its topology.
+    ///
+    /// A heartbeat of a stable member without optional fields is O(1), and allocates nothing unless
+    /// the response has a status. Reported tasks and task offsets cost O(n log n) in their number.
+    /// A new target assignment costs O(members and tasks), and what the assignor takes.
+    pub fn streams_heartbeat(
+        &mut self,
+        request: RequestId,
+        heartbeat: &StreamsHeartbeat<'_>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let result = self.handle_streams_heartbeat(heartbeat, env);
+        let Err(error) = &result else {
+            let response = GroupResponse::StreamsGroupHeartbeat(result);
+            return self.respond_when_committed(request, response, env);
+        };
+        if matches!(
+            error,
+            StreamsGroupError::FencedEpoch { .. } | StreamsGroupError::FencedInstance
+        ) {
+            let (group, member) = (heartbeat.group_id, heartbeat.member_id);
+            info!(group, member, reason = %error, "member fenced");
+        }
+        self.abandon();
+        self.respond(request, GroupResponse::StreamsGroupHeartbeat(result));
+    }
+
+    /// Checks that requests of streams groups are served now. O(1).
+    ///
+    /// # Errors
+    /// `Disabled`; `Unavailable` while the partition is loaded, and after it is closed.
+    pub fn check_streams_available(&self) -> Result<(), StreamsGroupError> {
+        self.config.streams.as_ref().ok_or(StreamsGroupError::Disabled)?;
+        self.runtime.serve().map_err(|code| StreamsGroupError::Unavailable { code })
+    }
+
+    fn handle_streams_heartbeat(
+        &mut self,
+        heartbeat: &StreamsHeartbeat<'_>,
+        env: &GroupEnv<'_>,
+    ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
+        self.check_streams_available()?;
+        heartbeat.validate()?;
+        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
+        if joins {
+            // A join may write each time that it is repeated.
+            self.quota().check(Usage::NONE)?;
+        }
+        let found = self.groups.find(id).map(|(key, group)| (key, &group.kind));
+        let (is_unused_id, is_new) =
+            (found.is_none(), !matches!(found, Some((_, Kind::Streams(_)))));
+        let key = match found {
+            Some((key, Kind::Streams(_))) => key,
+            Some((key, Kind::Classic(group))) if joins && group.is_empty() => {
+                self.replace_classic_group::<Streams>(key, id);
+                key
+            }
+            None if joins => {
+                self.quota().check(Group::new_usage(id))?;
+                self.create_group(None, id, self.new_modern::<Streams>())
+            }
+            _ => return Err(StreamsGroupError::GroupNotFound),
+        };
+        let mut handle =
+            self.modern::<Streams>(key, env).ok_or(StreamsGroupError::GroupNotFound)?;
+        if heartbeat.member_epoch < JOIN {
+            return handle.leave(heartbeat);
+        }
+        let mut response = handle.heartbeat(heartbeat)?;
+        if is_new {
+            handle.forget_first_heartbeat();
+        }
+        if is_unused_id {
+            response.endpoint_epoch = 0;
+        }
+        Ok(response)
+    }
+
+    /// `StreamsGroupDescribe`: a streams group as far as the log is committed. O(size of the
+    /// group), and O(changes that are not committed).
+    ///
+    /// # Errors
+    /// `GroupNotFound`, `Disabled`, `Unavailable`.
+    pub fn describe_streams_group(
+        &self,
+        group_id: &str,
+    ) -> Result<StreamsGroupDescription, StreamsGroupError> {
+        self.check_streams_available()?;
+        match self.committed_group(group_id) {
+            Some(ref committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => {
+                Ok(group.before(committed.later()).describe(self.per_type.streams.config(group_id)))
+            }
+            _ => Err(StreamsGroupError::GroupNotFound),
+        }
+    }
+
+    /// Sets the overrides of a streams group; the default removes all. The group need not exist.
+    /// The host calls this for each group with `streams.*` configs before it calls
+    /// [`loaded`](Self::loaded), and when they change. They count from the next heartbeat on.
+    pub fn configure_streams(&mut self, group_id: &str, settings: StreamsSettings) {
+        let overrides = &mut self.per_type.streams.overrides;
+        match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {
+            Some(config) => overrides.insert(group_id.into(), config.with_overrides(settings)),
+            None => overrides.remove(group_id),
+        };
+    }
+
+    /// The topology epochs of a streams group with all that was written, committed or not. O(1).
+    pub fn topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
+        epochs_of(&self.groups.find(group_id)?.1.kind)
+    }
+
+    /// The same as far as the log is committed. O(changes that are not committed).
+    pub fn committed_topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
+        let committed = self.committed_group(group_id)?;
+        Some(committed.state(Streams::of(committed.kind)?).epochs)
+    }
+
+    /// Whether a streams group has this member, committed or not. O(1).
+    pub fn has_streams_member(&self, group_id: &str, member_id: &str) -> bool {
+        let group = self.groups.find(group_id).and_then(|(_, group)| Streams::of(&group.kind));
+        group.is_some_and(|group| group.find(member_id).is_some())
+    }
+
+    /// Whether a group has committed offsets, offsets in an open transaction, or changes of offsets
+    /// that may still be rolled back. O(1).
+    pub fn has_offsets(&self, group_id: &str) -> bool {
+        self.runtime.journal.store.has_offsets(group_id.into())
+    }
+
+    /// Writes the records of these streams groups with other description epochs, and all else as it
+    /// is. Groups that are gone are left out. O(groups).
+    ///
+    /// [`DescriptionEvent::Written`] brings `tag` back when these records and all earlier ones are
+    /// committed, so a call without groups only waits for that. The records may be split into
+    /// several batches, of which the first are in the log although the write fails.
+    pub fn write_description_epochs(
+        &mut self,
+        tag: u64,
+        epochs: &[(&str, DescriptionEpochs)],
+        env: &mut GroupEnv<'_>,
+    ) {
+        if let Err(code) = self.runtime.serve() {
+            return self.per_type.streams.note_written(tag, Err(code));
+        }
+        for &(group_id, epochs) in epochs {
+            if let Some(mut handle) = self.find_modern::<Streams>(group_id, env) {
+                handle.write_description_epochs(epochs);
+                handle.journal.split_point();
+            }
+        }
+        self.finish_operation(Some(DeferredEvent::DescriptionEpochsWritten(tag)), env);
+    }
+
+    /// The next event for the barrier of topology descriptions. A host with a
+    /// [plugin](crate::group::streams::StreamsConfig::with_description_plugin) calls this after
+    /// each other call, until it returns `None`. Changes come before results of writes. O(log n).
+    pub fn poll_description_event(&mut self) -> Option<DescriptionEvent> {
+        let StreamsState { changed, written, .. } = &mut self.per_type.streams;
+        let changed = changed.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });
+        changed.or_else(|| written.pop_front())
+    }
+
+    /// Applies a record of a streams group.
+    pub(super) fn replay_streams(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), GroupRecordError> {
+        let record = StreamsGroupRecord::decode(key, value)?;
+        if record.value == StreamsRecordValue::Metadata(None) {
+            // As in Kafka, this removes the group: the tombstone of its topology comes later.
+            self.replay_modern(
+                record.group_id,
+                change_of(StreamsRecordValue::Topology(None)),
+                true,
+            );
+        }
+        self.replay_modern(record.group_id, change_of(record.value), value.is_none());
+        Ok(())
+    }
+
+    /// Ends the initial rebalance delay of a streams group.
+    pub(super) fn initial_delay_ended(&mut self, group: GroupKey, env: &mut GroupEnv<'_>) {
+        if let Some(mut handle) = self.modern::<Streams>(group, env) {
+            handle.end_initial_delay();
+        }
+        self.finish_operation(None, env);
+    }
+}

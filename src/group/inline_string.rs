@@ -1,0 +1,61 @@
+//! Short strings without an allocation.
+
+use alloc::boxed::Box;
+use arrayvec::ArrayString;
+use core::fmt;
+use core::ops::Deref;
+
+use super::heap::{self, HeapSize};
+
+/// What a client calls itself.
+pub(super) type ClientId = InlineString<40>;
+
+/// Where a client connects from. A slash and any IPv4 address fit.
+pub(super) type ClientHost = InlineString<16>;
+
+/// A string that needs no allocation if it has at most `N` bytes.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct InlineString<const N: usize>(Storage<N>);
+
+/// The length alone decides, so that equal strings have equal storage.
+#[derive(Clone, PartialEq, Eq)]
+enum Storage<const N: usize> {
+    Inline(ArrayString<N>),
+    Heap(Box<str>),
+}
+
+impl<const N: usize> From<&str> for InlineString<N> {
+    fn from(string: &str) -> Self {
+        Self(
+            ArrayString::from(string)
+                .map_or_else(|_| Storage::Heap(string.into()), Storage::Inline),
+        )
+    }
+}
+
+impl<const N: usize> Deref for InlineString<N> {
+    type Target = str;
+
+    #[inline]
+    fn deref(&self) -> &str {
+        match &self.0 {
+            Storage::Inline(string) => string,
+            Storage::Heap(string) => string,
+        }
+    }
+}
+
+impl<const N: usize> HeapSize for InlineString<N> {
+    fn heap_size(&self) -> usize {
+        match &self.0 {
+            Storage::Inline(_) => 0,
+            Storage::Heap(string) => heap::allocation(string.len()),
+        }
+    }
+}
+
+impl<const N: usize> fmt::Debug for InlineString<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(f)
+    }
+}

@@ -1,0 +1,104 @@
+//! The configs that all these group types have: the broker's, and a group's overrides.
+
+/// A config, with the bounds for a group's override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) struct Bounded {
+    pub(in crate::group) value: i32,
+    pub(in crate::group) bounds: (i32, i32),
+}
+
+impl Bounded {
+    /// The value for a group with this override. One out of bounds counts as the nearest bound.
+    pub(in crate::group) fn of(self, own: Option<i32>) -> i32 {
+        let (min, max) = self.bounds;
+        own.map_or(self.value, |own| own.min(max).max(min))
+    }
+
+    /// Checks that `lowest` ≤ minimum ≤ value ≤ maximum, which have these names.
+    pub(in crate::group) fn validate(
+        self,
+        lowest: i64,
+        [min_name, name, max_name]: [&'static str; 3],
+    ) -> Result<(), GroupConfigError> {
+        let (min, max) = self.bounds;
+        GroupConfigError::at_least(min_name, min, lowest)?;
+        GroupConfigError::at_most((min_name, min), (name, self.value))?;
+        GroupConfigError::at_most((name, self.value), (max_name, max))
+    }
+}
+
+/// The broker's configs for one group type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) struct ModernConfig {
+    pub(in crate::group) session_timeout_ms: Bounded,
+    pub(in crate::group) heartbeat_interval_ms: Bounded,
+    pub(in crate::group) assignment_interval_ms: Bounded,
+    pub(in crate::group) max_size: usize,
+}
+
+impl Default for ModernConfig {
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: Bounded { value: 45_000, bounds: (45_000, 60_000) },
+            heartbeat_interval_ms: Bounded { value: 5_000, bounds: (5_000, 15_000) },
+            assignment_interval_ms: Bounded { value: 1_000, bounds: (0, 15_000) },
+            max_size: usize::MAX,
+        }
+    }
+}
+
+/// Kafka's names of a config with this prefix: of its minimum, its value and its maximum. Without
+/// a name, those of all that [`ModernConfig::validate`] checks.
+macro_rules! config_names {
+    ($prefix:literal, $name:literal) => {
+        [concat!($prefix, "min.", $name), concat!($prefix, $name), concat!($prefix, "max.", $name)]
+    };
+    ($prefix:literal) => {
+        [
+            config_names!($prefix, "session.timeout.ms"),
+            config_names!($prefix, "heartbeat.interval.ms"),
+            config_names!($prefix, "assignment.interval.ms"),
+        ]
+    };
+}
+pub(in crate::group) use config_names;
+
+use crate::group::config_error::GroupConfigError;
+
+impl ModernConfig {
+    pub(in crate::group) fn validate(
+        &self,
+        [session, heartbeat, assignment]: [[&'static str; 3]; 3],
+    ) -> Result<(), GroupConfigError> {
+        GroupConfigError::less_than(
+            (heartbeat[1], self.heartbeat_interval_ms.value),
+            (session[1], self.session_timeout_ms.value),
+        )?;
+        self.session_timeout_ms.validate(1, session)?;
+        self.heartbeat_interval_ms.validate(1, heartbeat)?;
+        self.assignment_interval_ms.validate(0, assignment)
+    }
+
+    /// The configs of a group with these overrides.
+    pub(in crate::group) fn with_overrides(
+        &self,
+        session_timeout_ms: Option<i32>,
+        heartbeat_interval_ms: Option<i32>,
+        assignment_interval_ms: Option<i32>,
+    ) -> ModernSettings {
+        ModernSettings {
+            session_timeout_ms: self.session_timeout_ms.of(session_timeout_ms),
+            heartbeat_interval_ms: self.heartbeat_interval_ms.of(heartbeat_interval_ms),
+            assignment_interval_ms: self.assignment_interval_ms.of(assignment_interval_ms),
+        }
+    }
+}
+
+/// The configs that hold for one group.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_field_names, reason = "the unit")]
+pub(in crate::group) struct ModernSettings {
+    pub(in crate::group) session_timeout_ms: i32,
+    pub(in crate::group) heartbeat_interval_ms: i32,
+    pub(in crate::group) assignment_interval_ms: i32,
+}

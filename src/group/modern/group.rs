@@ -1,0 +1,476 @@
+//! A group and its members, and how a record changes them.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::handle::MemberTimers;
+use super::members::{AWAY, MemberState};
+use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
+use crate::group::counts::{Counts, RECOUNTED_MAX};
+use crate::group::group_metadata::GroupMetadata;
+use crate::group::heap::{self, HeapSize};
+use crate::group::inline_string::InlineString;
+use crate::group::runtime::{MemberKey, Records};
+use crate::group::topic_hash::MetadataHash;
+use crate::slab::{Named, Registry};
+use crate::time::Timestamp;
+
+/// The epoch of a group, and of its target, before any record has one.
+pub(in crate::group) const FIRST_EPOCH: i32 = 1;
+
+/// The value of a record of the group, or its tombstone.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum Change<'a, K: GroupType> {
+    Group(K::Record),
+    /// The epoch that the target assignment was made for, and when.
+    Assigned(Option<(i32, Timestamp)>),
+    Metadata(&'a str, Option<Box<K::Metadata>>),
+    Target(&'a str, Option<K::Target>),
+    Assignment(&'a str, Option<K::Assignment>),
+}
+
+impl<K: GroupType> Change<'_, K> {
+    /// Adds the record of this change.
+    pub(in crate::group) fn put(&self, group_id: &str, records: &mut Records) {
+        let written = K::encode(self, group_id, records);
+        debug_assert!(written.is_ok(), "requests with such long strings are refused");
+    }
+}
+
+/// What a change has replaced.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum UndoEntry<K: GroupType> {
+    Group(K::Record),
+    Assigned(i32, Timestamp),
+    /// The member with this key is new.
+    NoMember(MemberKey),
+    Member(MemberKey, MemberField<K>),
+    /// The last record that the log held under the member's id.
+    LastOfMember(MemberKey, Box<Member<K>>, MemberField<K>),
+}
+
+/// One of the three records of a member.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum MemberField<K: GroupType> {
+    Metadata(Option<Box<K::Metadata>>),
+    Target(Option<K::Target>),
+    Assignment(Option<AssignmentState<K>>),
+}
+
+/// A member's current assignment, and the epoch before its present one.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct AssignmentState<K: GroupType> {
+    pub(super) assignment: K::Assignment,
+    /// No record holds it: after a load it is what the records that were left gave.
+    earlier_epoch: Option<i32>,
+}
+
+impl<K: GroupType> AssignmentState<K> {
+    pub(super) fn or_blank(state: Option<&Self>) -> &K::Assignment {
+        match state {
+            Some(state) => &state.assignment,
+            None => K::Assignment::blank(),
+        }
+    }
+}
+
+/// A member, or what the log holds under the id of one that is yet to come or has just gone.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct Member<K: GroupType> {
+    pub(in crate::group) timers: MemberTimers,
+    id: InlineString<56>,
+    pub(super) has_metadata: bool,
+    metadata: K::Metadata,
+    /// None differs from an empty one, which has a record.
+    target: Option<K::Target>,
+    pub(super) current: Option<AssignmentState<K>>,
+}
+
+impl<K: GroupType> Named for Member<K> {
+    fn name(&self) -> &str {
+        &self.id
+    }
+}
+
+/// What a member contributes to the counts of its group.
+#[derive(Clone, Copy)]
+struct MemberCounts {
+    is_member: bool,
+    is_away: bool,
+    /// The epoch in which it is stable.
+    reconciled: Option<i32>,
+}
+
+impl<K: GroupType> Member<K> {
+    fn new(id: &str) -> Self {
+        Self {
+            timers: MemberTimers::default(),
+            id: id.into(),
+            has_metadata: false,
+            metadata: K::Metadata::blank(),
+            target: None,
+            current: None,
+        }
+    }
+
+    /// The memory of a member, without its slot in the table and its records. The constant is for
+    /// the headers of its lists, its entries in the group's counts, and the timers of a classic
+    /// member.
+    pub(in crate::group) const fn bytes(id: &str) -> usize {
+        320 + heap::allocation(id.len())
+    }
+
+    pub(in crate::group) fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub(in crate::group) const fn metadata(&self) -> &K::Metadata {
+        &self.metadata
+    }
+
+    /// Whether its metadata has a record.
+    pub(in crate::group) const fn has_metadata(&self) -> bool {
+        self.has_metadata
+    }
+
+    /// Its part of the target assignment, if that has a record.
+    pub(in crate::group) const fn target_record(&self) -> Option<&K::Target> {
+        self.target.as_ref()
+    }
+
+    pub(in crate::group) fn assignment(&self) -> &K::Assignment {
+        AssignmentState::or_blank(self.current.as_ref())
+    }
+
+    pub(super) fn earlier_epoch(&self) -> Option<i32> {
+        self.current.as_ref()?.earlier_epoch
+    }
+
+    /// Whether it is a static member that has left temporarily.
+    pub(in crate::group) fn is_away(&self) -> bool {
+        self.assignment().epoch() == AWAY
+    }
+
+    /// A target assignment alone does not make a member.
+    const fn is_member(&self) -> bool {
+        self.has_metadata || self.current.is_some()
+    }
+
+    fn counts(&self) -> MemberCounts {
+        let (is_member, assignment) = (self.is_member(), self.assignment());
+        let is_reconciled = is_member && assignment.state() == MemberState::Stable;
+        MemberCounts {
+            is_member,
+            is_away: self.is_away(),
+            reconciled: is_reconciled.then(|| assignment.epoch()),
+        }
+    }
+}
+
+/// A group whose state is that of its records: nothing but [`apply`](Self::apply) and
+/// [`roll_back`](Self::roll_back) changes that. Kafka: `ModernGroup`.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct ModernGroup<K: GroupType> {
+    /// Its epoch and metadata hash, which a [record](GroupType::Record) of its type sets.
+    pub(in crate::group) metadata: GroupMetadata,
+    /// What its type adds.
+    pub(in crate::group) own: K,
+    /// When its last member has left, or when it was loaded without any. No record holds it.
+    pub(in crate::group) empty_since: Option<Timestamp>,
+    assignment_epoch: i32,
+    assignment_time: Timestamp,
+    pub(super) members: Registry<Member<K>>,
+    /// Members by id.
+    order: Vec<MemberKey>,
+    /// Members by instance id.
+    instances: BTreeMap<Box<str>, MemberKey>,
+    /// How many members are stable, by their epochs.
+    reconciled: Counts<i32>,
+    away: usize,
+    /// The [memory](Member::bytes) of the members, and that of their metadata.
+    member_bytes: usize,
+}
+
+impl<K: GroupType> HeapSize for ModernGroup<K> {
+    /// O(1).
+    fn heap_size(&self) -> usize {
+        heap::allocation(self.members.table_bytes())
+            + heap::array::<MemberKey>(self.order.capacity())
+            + heap::tree::<(Box<str>, MemberKey)>(0)
+            + self.member_bytes
+            + self.own.heap_size()
+    }
+}
+
+impl<K: GroupType> ModernGroup<K> {
+    pub(in crate::group) fn new(hash_seed: u64) -> Self {
+        Self {
+            metadata: GroupMetadata::new(FIRST_EPOCH, MetadataHash::NONE),
+            own: K::new(hash_seed),
+            empty_since: None,
+            assignment_epoch: FIRST_EPOCH,
+            assignment_time: Timestamp::default(),
+            members: Registry::new(hash_seed),
+            order: Vec::new(),
+            instances: BTreeMap::new(),
+            reconciled: Counts::default(),
+            away: 0,
+            member_bytes: 0,
+        }
+    }
+
+    /// How many members it has.
+    pub(in crate::group) const fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    pub(in crate::group) const fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
+    pub(in crate::group) const fn epoch(&self) -> i32 {
+        self.metadata.epoch()
+    }
+
+    pub(in crate::group) const fn assignment_epoch(&self) -> i32 {
+        self.assignment_epoch
+    }
+
+    pub(in crate::group) const fn assignment_time(&self) -> Timestamp {
+        self.assignment_time
+    }
+
+    /// How many static members have left temporarily.
+    pub(in crate::group) const fn away(&self) -> usize {
+        self.away
+    }
+
+    /// The epoch after the present one. It is beyond that of the target, also if the record of the
+    /// present one was damaged.
+    ///
+    /// # Errors
+    /// `LastEpoch`.
+    pub(in crate::group) fn next_epoch(&self) -> Result<i32, ModernError> {
+        self.epoch().max(self.assignment_epoch).checked_add(1).ok_or(ModernError::LastEpoch)
+    }
+
+    /// Whether the present target assignment was made for an earlier epoch.
+    pub(in crate::group) const fn needs_target(&self) -> bool {
+        self.assignment_epoch < self.epoch()
+    }
+
+    /// Whether all members have what they may have of the target.
+    pub(in crate::group) fn is_reconciled(&self) -> bool {
+        self.reconciled.of(&self.assignment_epoch) as usize == self.len()
+    }
+
+    /// Whether the log has a record of a member, or of a target assignment.
+    pub(in crate::group) fn has_member_records(&self) -> bool {
+        self.members.len() > 0
+            || (self.assignment_epoch, self.assignment_time) != (FIRST_EPOCH, Timestamp::default())
+    }
+
+    /// The member with this id. O(1).
+    pub(in crate::group) fn find(&self, id: &str) -> Option<MemberKey> {
+        self.members.find(id).map(MemberKey).filter(|&key| self.is_member(key))
+    }
+
+    /// The static member with this instance id. O(log static members).
+    pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<MemberKey> {
+        self.instances.get(instance_id).copied()
+    }
+
+    /// Whether a key, which may be outdated, is that of a member.
+    pub(in crate::group) fn is_member(&self, key: MemberKey) -> bool {
+        self.members.get(key.0).is_some_and(Member::<K>::is_member)
+    }
+
+    /// The member with a key that is not outdated. It is `None` only through a bug.
+    pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member<K>> {
+        let member = self.members.get(key.0);
+        debug_assert!(member.is_some(), "{key:?} is outdated");
+        member
+    }
+
+    /// A member, to change its timers. `None` if the key is outdated, as that of a timer may be.
+    pub(super) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
+        self.members.get_mut(key.0)
+    }
+
+    /// The members with their keys, by id.
+    pub(in crate::group) fn members(&self) -> impl Iterator<Item = (MemberKey, &Member<K>)> {
+        self.order.iter().filter_map(|&key| Some((key, self.members.get(key.0)?)))
+    }
+
+    /// The keys of the members, by id.
+    pub(super) fn member_keys(&self) -> Vec<MemberKey> {
+        self.order.clone()
+    }
+
+    /// Whether the counts and indexes agree with a recount of the members. Debug builds ask after
+    /// each call, so this allocates nothing and skips a large group.
+    pub(in crate::group) fn is_consistent(&self) -> bool {
+        let members = || self.members().map(|(_, member)| member);
+        let epoch = self.assignment_epoch;
+        let reconciled = || members().filter(|it| it.counts().reconciled == Some(epoch)).count();
+        let is_owner = |(id, &key): (&str, _)| {
+            self.member(key).is_some_and(|it| it.metadata.instance_id() == Some(id))
+        };
+        self.len() > RECOUNTED_MAX
+            || members().filter(|it| it.is_member()).count() == self.len()
+                && members().map(Member::id).is_sorted()
+                && members().filter(|it| it.is_away()).count() == self.away
+                && reconciled() == self.reconciled.of(&epoch) as usize
+                && self.instances.iter().all(|(id, key)| is_owner((id, key)))
+                && K::is_consistent(self)
+    }
+
+    /// Applies a record. Returns what was there before, or `None` if nothing changed. O(size of the
+    /// record), and O(members) for one that joins or leaves.
+    pub(in crate::group) fn apply(&mut self, change: Change<'_, K>) -> Option<UndoEntry<K>> {
+        match change {
+            Change::Group(record) => Some(UndoEntry::Group(K::apply(self, record))),
+            Change::Assigned(change) => {
+                let former = UndoEntry::Assigned(self.assignment_epoch, self.assignment_time);
+                (self.assignment_epoch, self.assignment_time) =
+                    change.unwrap_or_else(|| (FIRST_EPOCH, Timestamp::default()));
+                Some(former)
+            }
+            Change::Metadata(id, metadata) => {
+                self.change_member(id, |_| MemberField::Metadata(metadata))
+            }
+            Change::Target(id, target) => self.change_member(id, |_| MemberField::Target(target)),
+            Change::Assignment(id, assignment) => self.change_member(id, |member| {
+                let (before, earlier) = (member.assignment().epoch(), member.earlier_epoch());
+                MemberField::Assignment(assignment.map(|assignment| AssignmentState {
+                    earlier_epoch: if assignment.epoch() == before {
+                        earlier
+                    } else {
+                        Some(before)
+                    },
+                    assignment,
+                }))
+            }),
+        }
+    }
+
+    /// Rolls back the latest change.
+    pub(super) fn roll_back(&mut self, former: UndoEntry<K>) {
+        match former {
+            UndoEntry::Group(record) => _ = K::apply(self, record),
+            UndoEntry::Assigned(epoch, time) => {
+                (self.assignment_epoch, self.assignment_time) = (epoch, time);
+            }
+            UndoEntry::NoMember(key) => {
+                self.exchange(key, MemberField::Metadata(None));
+                self.exchange(key, MemberField::Target(None));
+                self.exchange(key, MemberField::Assignment(None));
+                self.member_bytes -=
+                    self.members.remove(key.0).map_or(0, |it| Member::<K>::bytes(it.id()));
+            }
+            UndoEntry::Member(key, field) => _ = self.exchange(key, field),
+            UndoEntry::LastOfMember(key, member, field) => {
+                self.member_bytes += Member::<K>::bytes(member.id());
+                self.members.put_back(key.0, *member);
+                self.exchange(key, field);
+            }
+        }
+    }
+
+    fn change_member(
+        &mut self,
+        id: &str,
+        change: impl FnOnce(&Member<K>) -> MemberField<K>,
+    ) -> Option<UndoEntry<K>> {
+        let Some(key) = self.members.find(id).map(MemberKey) else {
+            let member = Member::new(id);
+            let field = change(&member);
+            if let MemberField::Metadata(None)
+            | MemberField::Target(None)
+            | MemberField::Assignment(None) = field
+            {
+                return None;
+            }
+            self.member_bytes += Member::<K>::bytes(id);
+            let key = MemberKey(self.members.find_or_insert(id, || member));
+            self.exchange(key, field);
+            return Some(UndoEntry::NoMember(key));
+        };
+        let former = self.exchange(key, change(self.member(key)?))?;
+        if self.member(key).is_some_and(|it| it.is_member() || it.target.is_some()) {
+            return Some(UndoEntry::Member(key, former));
+        }
+        let member = self.members.remove(key.0)?;
+        self.member_bytes -= Member::<K>::bytes(id);
+        Some(UndoEntry::LastOfMember(key, Box::new(member), former))
+    }
+
+    /// Replaces a field of a member, updates the indexes, and returns the former value.
+    fn exchange(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
+        let member = self.members.get_mut(key.0)?;
+        let before = member.counts();
+        let former = match field {
+            MemberField::Metadata(metadata) => {
+                let had_metadata = mem::replace(&mut member.has_metadata, metadata.is_some());
+                let metadata = metadata.map_or_else(K::Metadata::blank, |metadata| *metadata);
+                let former = mem::replace(&mut member.metadata, metadata);
+                self.member_bytes =
+                    self.member_bytes + member.metadata.heap_size() - former.heap_size();
+                let instance_id = member.metadata.instance_id();
+                if let Some(id) = former.instance_id().filter(|&id| Some(id) != instance_id)
+                    && self.instances.get(id) == Some(&key)
+                {
+                    self.instances.remove(id);
+                }
+                // Also if the member had it before: compaction may hide that another member had it
+                // in between.
+                if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
+                    self.instances.insert(id.into(), key);
+                }
+                self.own.metadata_changed(member, &former);
+                MemberField::Metadata(had_metadata.then(|| Box::new(former)))
+            }
+            MemberField::Target(target) => {
+                let former = mem::replace(&mut member.target, target);
+                self.own.target_changed(member, former.as_ref());
+                MemberField::Target(former)
+            }
+            MemberField::Assignment(current) => {
+                let former = mem::replace(&mut member.current, current);
+                let assignment = AssignmentState::or_blank(former.as_ref());
+                self.own.assignment_changed(member, assignment);
+                MemberField::Assignment(former)
+            }
+        };
+        self.recount_member(key, before);
+        Some(former)
+    }
+
+    /// Updates the counts and the order for a member that has changed.
+    fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
+        let Some(member) = self.members.get(key.0) else { return };
+        let now = member.counts();
+        if before.reconciled != now.reconciled {
+            if let Some(epoch) = before.reconciled {
+                self.reconciled.remove(&epoch);
+            }
+            if let Some(epoch) = now.reconciled {
+                self.reconciled.add(epoch);
+            }
+        }
+        self.away += usize::from(now.is_away);
+        self.away -= usize::from(before.is_away);
+        if before.is_member == now.is_member {
+            return;
+        }
+        let id_of = |key: MemberKey| self.members.get(key.0).map_or("", Member::id);
+        let index = self.order.partition_point(|&other| id_of(other) < member.id());
+        if now.is_member {
+            self.order.insert(index, key);
+        } else if index < self.order.len() {
+            self.order.remove(index);
+        }
+    }
+}

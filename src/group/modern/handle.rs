@@ -1,0 +1,338 @@
+//! A group for the length of one operation: its records, its target assignment and its timers.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::backoff::Backoff;
+use super::config::ModernSettings;
+use super::group::{Change, ModernGroup};
+use super::members::MemberState;
+use super::rollback::ModernUndo;
+use super::{AssignmentRecord, GroupType, MetadataRecord, TargetRecord};
+use crate::group::heap::HeapSize;
+use crate::group::runtime::{
+    GroupJournal, GroupKey, GroupLimit, GroupStats, Incarnation, MemberKey, Quota, RecordsSize,
+    TimeoutKind, Timer, TimerKey, Timers, Usage,
+};
+use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::topic_hash::MetadataHash;
+use crate::metadata::MetadataImage;
+use crate::time::{Monotonic, Timestamp};
+
+/// The back-off before a removal whose write was refused is tried again, in milliseconds.
+const RETRY_MS: i32 = 500;
+
+/// A borrowed group, with all that an operation touches. An operation looks its group up once, and
+/// is a method of this.
+pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
+    pub(in crate::group) key: GroupKey,
+    pub(in crate::group) incarnation: Incarnation,
+    pub(in crate::group) id: &'c str,
+    pub(in crate::group) group: &'c mut ModernGroup<K>,
+    pub(in crate::group) backoff: &'c mut Backoff,
+    pub(in crate::group) context: K::Context<'c>,
+    /// The broker's configs with the group's overrides.
+    pub(in crate::group) settings: ModernSettings,
+    pub(in crate::group) journal: &'c mut dyn GroupJournal<ModernUndo<K>>,
+    pub(in crate::group) timers: &'c mut Timers<TimerKey>,
+    pub(in crate::group) subscriptions: &'c mut Subscriptions,
+    pub(in crate::group) stats: &'c mut GroupStats,
+    /// Groups that may have lost their last member.
+    pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
+    /// The coordinator's quota without the members and the memory of this group.
+    pub(in crate::group) quota_of_others: Quota,
+    pub(in crate::group) image: &'c dyn MetadataImage,
+    pub(in crate::group) now: Monotonic,
+    pub(in crate::group) time: Timestamp,
+}
+
+/// A timer that has fired. It has ids, since the keys may be reused before its write fails.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct FiredTimer {
+    pub(in crate::group) group: Box<str>,
+    member: Box<str>,
+    timeout: TimeoutKind,
+    epoch: i32,
+    /// It is for a revocation in an earlier epoch, and removes no member.
+    pub(in crate::group) is_outdated: bool,
+}
+
+impl<K: GroupType> ModernGroupMut<'_, K> {
+    /// Writes a record, applies it, and keeps the entry that rolls it back.
+    pub(in crate::group) fn write(&mut self, change: Change<'_, K>) {
+        change.put(self.id, self.journal.records());
+        let (had_members, state) = (!self.group.is_empty(), K::state(self.group));
+        if let Some(former) = self.group.apply(change) {
+            self.journal.changed(ModernUndo { group: self.key, former, state });
+        }
+        if had_members && self.group.is_empty() {
+            self.emptied.push(self.key);
+        }
+    }
+
+    /// The limits, and how much of them is in use with the group as it is now.
+    pub(in crate::group) fn quota(&self) -> Quota {
+        let mut quota = self.quota_of_others;
+        quota.used.members += self.group.len();
+        quota.used.bytes += self.group.heap_size();
+        quota.pending_bytes = self.journal.pending_bytes();
+        quota
+    }
+
+    /// Checks the limits for memory that a request adds after its member.
+    pub(in crate::group) fn check_growth(
+        &self,
+        bytes: usize,
+        is_new_member: bool,
+    ) -> Result<(), GroupLimit> {
+        let (mut quota, mut growth) = (self.quota(), Usage::bytes(bytes));
+        if is_new_member {
+            // A new member may not use the reserve. It is counted already.
+            (growth.members, quota.used.members) = (1, quota.used.members - 1);
+        }
+        quota.check(growth)
+    }
+
+    /// Lets metadata changes find the group by the topics that it subscribes to now.
+    pub(in crate::group) fn sync_subscription(&mut self) {
+        self.group.own.sync_subscription(self.id, self.subscriptions, Unused::Dropped);
+    }
+
+    /// The hash of the topics that the group subscribes to now.
+    pub(in crate::group) fn metadata_hash(&mut self) -> MetadataHash {
+        self.sync_subscription();
+        self.stats.comparisons += 1;
+        self.subscriptions.metadata_hash(self.id, self.image)
+    }
+
+    /// Whether the present target assignment is to be kept for a while.
+    ///
+    /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock
+    /// was set back is not assigned until the clock has come so far again.
+    pub(in crate::group) fn is_assigned_recently(&self) -> bool {
+        let made = self.group.assignment_time();
+        let until = made.saturating_add(self.settings.assignment_interval_ms.into());
+        made != Timestamp::default() && (made..until).contains(&self.time)
+    }
+
+    /// Writes a new target assignment for the group's epoch. `targets` are those that have changed,
+    /// by member id.
+    ///
+    /// Deviation: if they exceed one batch, they are split; in Kafka such a group is never assigned
+    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last,
+    /// so the group is assigned anew. And members first lose partitions and only then gain others,
+    /// so no partition is in two targets.
+    pub(in crate::group) fn write_targets(&mut self, mut targets: Vec<(Box<str>, K::Target)>) {
+        let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
+        let sizes = targets.iter().map(|(id, target)| record(id.len() + target.record_bytes()));
+        let is_split = !self.journal.fits_batch(sizes.fold(record(0), RecordsSize::plus));
+        if is_split {
+            let reduced = targets.iter().filter_map(|(id, target)| {
+                let before = self.group.member(self.group.find(id)?)?.target_record()?;
+                Some((id.clone(), before.without_revoked(target)?))
+            });
+            let reduced: BTreeMap<Box<str>, K::Target> = reduced.collect();
+            targets.retain(|(id, target)| reduced.get(id) != Some(target));
+            targets.splice(..0, reduced);
+        }
+        self.journal.split_point();
+        for (id, target) in targets {
+            self.write(Change::Target(&id, Some(target)));
+            if is_split {
+                self.journal.split_point();
+            }
+        }
+        self.write(Change::Assigned(Some((self.group.epoch(), self.time))));
+        self.journal.split_point();
+    }
+
+    /// Lets a timer fire in `ms` milliseconds.
+    pub(in crate::group) fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
+        let Some(member) = self.group.member_mut(key) else {
+            return debug_assert!(false, "only members have timers");
+        };
+        let at = self.now.saturating_add(ms.into());
+        self.timers.set(member.timers.of(timeout), TimerKey::Member(self.key, key, timeout), at);
+    }
+
+    pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, timeout: TimeoutKind) {
+        if let Some(member) = self.group.member_mut(member) {
+            self.timers.cancel(member.timers.of(timeout));
+        }
+    }
+
+    /// Gives a member a whole session.
+    ///
+    /// Deviation: a classic member always has its own session timeout. After a load Kafka gives it
+    /// that of the group.
+    pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
+        let classic =
+            self.group.member(key).and_then(|it| it.metadata().classic_session_timeout_ms());
+        self.set_timer(
+            key,
+            TimeoutKind::Session,
+            classic.unwrap_or(self.settings.session_timeout_ms),
+        );
+    }
+
+    /// Derives a member's timers from its state: it has a session, and a rebalance timer exactly
+    /// while it revokes partitions. Timers that fit the state keep their deadlines.
+    ///
+    /// Deviation: this also runs after a rollback. Kafka leaves timers as the refused change has
+    /// set them, so that members stay forever or are fenced for nothing.
+    pub(in crate::group) fn sync_timers(&mut self, key: MemberKey) {
+        if self.group.member(key).is_some_and(|member| member.timers.session.is_none()) {
+            self.renew_session(key);
+        }
+        self.sync_revocation_timer(key, false);
+    }
+
+    /// The rebalance timer's part of [`sync_timers`](Self::sync_timers). `restarts` gives a member
+    /// the whole timeout for a new revocation.
+    ///
+    /// Deviation: a static member that has left temporarily gets none. After a load Kafka may fence
+    /// it long before its session ends.
+    pub(in crate::group) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
+        let Some(member) = self.group.member(key).filter(|it| !it.is_away()) else { return };
+        let (timers, assignment) = (&member.timers, member.assignment());
+        let is_running = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch();
+        if assignment.state() != MemberState::Unrevoked {
+            self.cancel_timer(key, TimeoutKind::Rebalance);
+        } else if (restarts || !is_running) && !member.metadata().is_classic() {
+            // A classic member has a join timer instead.
+            self.start_revocation_timer(
+                key,
+                assignment.epoch(),
+                member.metadata().rebalance_timeout_ms(),
+            );
+        }
+    }
+
+    fn start_revocation_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
+        self.set_timer(key, TimeoutKind::Rebalance, ms);
+        if let Some(member) = self.group.member_mut(key) {
+            member.timers.rebalance_epoch = epoch;
+        }
+    }
+
+    /// Starts the timers of all members. A load has lost the join timers, so a classic member that
+    /// revokes partitions gets a rebalance timer too.
+    pub(in crate::group) fn start_timers_after_load(&mut self) {
+        for key in self.group.member_keys() {
+            self.sync_timers(key);
+            if let Some(member) = self.group.member(key)
+                && member.metadata().is_classic()
+                && member.assignment().state() == MemberState::Unrevoked
+                && !member.is_away()
+            {
+                let ms = member.metadata().rebalance_timeout_ms();
+                self.start_revocation_timer(key, member.assignment().epoch(), ms);
+            }
+        }
+    }
+
+    /// Takes a timer that is due. Unless it is outdated, the caller removes the member.
+    pub(in crate::group) fn fire_timer(
+        &mut self,
+        key: MemberKey,
+        timeout: TimeoutKind,
+    ) -> Option<FiredTimer> {
+        match timeout {
+            TimeoutKind::Session | TimeoutKind::Rebalance => self.cancel_timer(key, timeout),
+            // For a refusal that comes after the removal's write has timed out.
+            TimeoutKind::Join | TimeoutKind::Sync => self.set_timer(key, timeout, RETRY_MS),
+        }
+        let member = self.group.member(key)?;
+        let epoch = member.timers.rebalance_epoch;
+        let is_outdated = timeout == TimeoutKind::Rebalance && epoch != member.assignment().epoch();
+        Some(FiredTimer {
+            group: self.id.into(),
+            member: member.id().into(),
+            timeout,
+            epoch,
+            is_outdated,
+        })
+    }
+
+    /// Sets a timer again that has not removed its member.
+    pub(in crate::group) fn retry_timer(&mut self, fired: &FiredTimer) {
+        match (self.group.find(&fired.member), fired.timeout) {
+            (Some(key), TimeoutKind::Rebalance) => {
+                self.start_revocation_timer(key, fired.epoch, RETRY_MS);
+            }
+            // The member's request was committed while its removal was not.
+            (Some(key), timeout @ (TimeoutKind::Join | TimeoutKind::Sync))
+                if self.group.member(key).is_some_and(|it| it.timers.get(timeout).is_none()) => {}
+            (Some(key), timeout) => self.set_timer(key, timeout, RETRY_MS),
+            (None, _) => {}
+        }
+    }
+}
+
+/// The timers of a member.
+#[derive(Clone, Debug, Default)]
+pub(in crate::group) struct MemberTimers {
+    session: Option<Timer>,
+    rebalance: Option<Timer>,
+    /// The epoch of the member that `rebalance` is for.
+    rebalance_epoch: i32,
+    /// By when a member of the classic protocol has to join again, and to send its `SyncGroup`.
+    classic: Option<Box<[Option<Timer>; 2]>>,
+}
+
+impl MemberTimers {
+    pub(super) fn of(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
+        match timeout {
+            TimeoutKind::Session => &mut self.session,
+            TimeoutKind::Rebalance => &mut self.rebalance,
+            TimeoutKind::Join | TimeoutKind::Sync => {
+                let [join, sync] = &mut **self.classic.get_or_insert_default();
+                if timeout == TimeoutKind::Join { join } else { sync }
+            }
+        }
+    }
+
+    pub(in crate::group) fn get(&self, timeout: TimeoutKind) -> Option<&Timer> {
+        let [join, sync] = self.classic.as_deref().unwrap_or(&[None, None]);
+        match timeout {
+            TimeoutKind::Session => self.session.as_ref(),
+            TimeoutKind::Rebalance => self.rebalance.as_ref(),
+            TimeoutKind::Join => join.as_ref(),
+            TimeoutKind::Sync => sync.as_ref(),
+        }
+    }
+
+    /// The kinds of timers that may be set.
+    fn kinds(&self) -> impl Iterator<Item = TimeoutKind> + use<> {
+        let classic = self.classic.as_ref().map(|_| [TimeoutKind::Join, TimeoutKind::Sync]);
+        [TimeoutKind::Session, TimeoutKind::Rebalance]
+            .into_iter()
+            .chain(classic.into_iter().flatten())
+    }
+
+    pub(super) fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
+        for timeout in self.kinds() {
+            timers.cancel(self.of(timeout));
+        }
+    }
+
+    /// Queues the timers of a member that a rollback has restored. Overdue ones fire next.
+    pub(super) fn resume(
+        &mut self,
+        group: GroupKey,
+        member: MemberKey,
+        timers: &mut Timers<TimerKey>,
+    ) {
+        for timeout in self.kinds() {
+            timers.resume(self.of(timeout), TimerKey::Member(group, member, timeout));
+        }
+    }
+
+    /// Takes over the session and the rebalance timer of another member with the same id.
+    pub(super) fn inherit(&mut self, last: &Self, timers: &mut Timers<TimerKey>) {
+        let classic = self.classic.clone();
+        self.cancel(timers);
+        *self = Self { classic, ..*last };
+    }
+}

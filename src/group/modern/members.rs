@@ -1,0 +1,317 @@
+//! Which member a request is from, and how members are replaced, leave and are removed.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use thiserror::Error;
+use tracing::info;
+
+use super::group::{Change, ModernGroup};
+use super::handle::ModernGroupMut;
+use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
+use crate::group::runtime::{MemberKey, TimeoutKind, Usage};
+use crate::sort::sort;
+use crate::time::Timestamp;
+
+/// The member epoch in the request of a member that joins.
+pub(in crate::group) const JOIN: i32 = 0;
+/// That of a member that leaves.
+pub(in crate::group) const LEAVE: i32 = -1;
+/// That of a static member that leaves temporarily, and its epoch while it is away.
+pub(in crate::group) const AWAY: i32 = -2;
+
+/// Whether there is nothing in a string but what Java trims.
+pub(in crate::group) fn is_blank(text: &str) -> bool {
+    text.bytes().all(|byte| byte <= b' ')
+}
+
+/// How far a member has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(
+    clippy::exhaustive_enums,
+    reason = "Kafka's states, and one for all that later versions add"
+)]
+pub enum MemberState {
+    /// It has all that it may have of the target of its epoch.
+    #[default]
+    Stable,
+    /// It has to revoke partitions, and stays in its epoch until it has. Kafka:
+    /// `UNREVOKED_PARTITIONS`.
+    Unrevoked,
+    /// It is in the new epoch, and other members still own some of its partitions. Kafka:
+    /// `UNRELEASED_PARTITIONS`.
+    Unreleased,
+    /// A later version of Kafka wrote the record.
+    Unknown,
+}
+
+impl MemberState {
+    /// The state with this number in a record.
+    pub const fn from_number(number: i8) -> Self {
+        match number {
+            0 => Self::Stable,
+            1 => Self::Unrevoked,
+            2 => Self::Unreleased,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// Its number in a record.
+    pub const fn number(self) -> i8 {
+        match self {
+            Self::Stable => 0,
+            Self::Unrevoked => 1,
+            Self::Unreleased => 2,
+            Self::Unknown => 127,
+        }
+    }
+}
+
+/// The member that a request is from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) enum Sender {
+    Member(MemberKey),
+    /// A member that the group does not know yet.
+    New,
+    /// A static member that rejoins, and replaces this one.
+    Replaces(MemberKey),
+}
+
+/// Why members are removed from a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) enum Removal {
+    /// The member has sent a heartbeat with epoch -1.
+    Left,
+    LeaveGroup,
+    Timeout(TimeoutKind),
+}
+
+impl Removal {
+    pub(in crate::group) const fn reason(self) -> &'static str {
+        match self {
+            Self::Left => "member left",
+            Self::LeaveGroup => "LeaveGroup request",
+            Self::Timeout(TimeoutKind::Session) => "session timeout",
+            Self::Timeout(TimeoutKind::Rebalance) => "rebalance timeout",
+            Self::Timeout(TimeoutKind::Join) => "join timeout",
+            Self::Timeout(TimeoutKind::Sync) => "sync timeout",
+        }
+    }
+}
+
+impl<K: GroupType> ModernGroup<K> {
+    /// Finds the member that a heartbeat is from.
+    ///
+    /// Deviation: a static member may join again under its own member id. Kafka responds with
+    /// `UNRELEASED_INSTANCE_ID`, which is fatal, to a repeated join and to the join that it has
+    /// asked for with `FENCED_MEMBER_EPOCH`.
+    ///
+    /// # Errors
+    /// `Full`, `UnknownMember`, `FencedInstance`, `UnreleasedInstance`.
+    pub(in crate::group) fn sender(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        joins: bool,
+        max_size: usize,
+    ) -> Result<Sender, ModernError> {
+        let by_id = self.find(member_id);
+        let by_instance = instance_id.and_then(|instance_id| self.find_instance(instance_id));
+        self.check_size(by_id, by_instance, max_size)?;
+        let by_id = by_id.map(Sender::Member);
+        match (instance_id, by_instance) {
+            (None, _) | (Some(_), None) if joins => Ok(by_id.unwrap_or(Sender::New)),
+            (None, _) => by_id.ok_or(ModernError::UnknownMember),
+            (Some(_), None) => Err(ModernError::UnknownMember),
+            (Some(_), Some(owner)) if joins => {
+                let may_replace = self
+                    .member(owner)
+                    .is_some_and(|owner| owner.is_away() || owner.metadata().is_classic());
+                if may_replace {
+                    Ok(Sender::Replaces(owner))
+                } else if by_id == Some(Sender::Member(owner)) {
+                    Ok(Sender::Member(owner))
+                } else {
+                    Err(ModernError::UnreleasedInstance)
+                }
+            }
+            (Some(_), Some(owner)) => match by_id {
+                Some(Sender::Member(member)) if member == owner => Ok(Sender::Member(member)),
+                _ => Err(ModernError::FencedInstance),
+            },
+        }
+    }
+
+    /// Whether a request may be from a member, or the group has room for one more.
+    ///
+    /// # Errors
+    /// `Full`.
+    pub(in crate::group) const fn check_size(
+        &self,
+        by_id: Option<MemberKey>,
+        by_instance: Option<MemberKey>,
+        max_size: usize,
+    ) -> Result<(), ModernError> {
+        if by_id.is_none() && by_instance.is_none() && self.len() >= max_size {
+            return Err(ModernError::Full { max_size });
+        }
+        Ok(())
+    }
+
+    /// The member with this id, which must own the instance id if one is given.
+    ///
+    /// # Errors
+    /// `UnknownMember`, `FencedInstance`.
+    pub(in crate::group) fn validate_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<MemberKey, ModernError> {
+        let Some(instance_id) = instance_id else {
+            return self.find(member_id).ok_or(ModernError::UnknownMember);
+        };
+        let key = self.find_instance(instance_id).ok_or(ModernError::UnknownMember)?;
+        let is_owner = self.member(key).is_some_and(|member| member.id() == member_id);
+        if is_owner { Ok(key) } else { Err(ModernError::FencedInstance) }
+    }
+
+    /// Whether a member may go on from the epoch of its request. That may be a former one if the
+    /// last responses were lost: then `fits` returns whether the client owns nothing but what is
+    /// assigned to it.
+    ///
+    /// Deviation: the epoch before the present one stays valid until the member's epoch moves
+    /// again. Kafka forgets it with the next heartbeat of a member that waits, and after two lost
+    /// responses has the member drop all that it owns.
+    ///
+    /// # Errors
+    /// `FencedEpoch`.
+    pub(in crate::group) fn check_epoch(
+        &self,
+        key: MemberKey,
+        received: i32,
+        fits: impl FnOnce(&K::Assignment) -> bool,
+    ) -> Result<(), ModernError> {
+        let member = self.member(key).ok_or(ModernError::UnknownMember)?;
+        let (assignment, current) = (member.assignment(), member.assignment().epoch());
+        let is_former =
+            received == assignment.former_epoch() || Some(received) == member.earlier_epoch();
+        if received == JOIN
+            || received == current
+            || received < current && is_former && fits(assignment)
+        {
+            return Ok(());
+        }
+        Err(ModernError::FencedEpoch { received, current })
+    }
+}
+
+impl<K: GroupType> ModernGroupMut<'_, K> {
+    /// Gives a static member that rejoins all that its former id had. Returns whether its new id
+    /// belonged to another member; `displaced` gets that member's metadata once it is deleted.
+    ///
+    /// Deviation: that other member is removed. Kafka merges the two and keeps the static member's
+    /// target, so the other's partitions have no consumer until the next assignment.
+    ///
+    /// # Errors
+    /// `Limit`, for a longer id. Nothing changed.
+    pub(in crate::group) fn replace_member(
+        &mut self,
+        former: MemberKey,
+        member_id: &str,
+        displaced: impl FnOnce(&mut Self, &K::Metadata),
+    ) -> Result<bool, ModernError> {
+        let member = self.group.member(former).ok_or(ModernError::UnknownMember)?;
+        let growth = Usage::bytes(member_id.len().saturating_sub(member.id().len()));
+        self.quota().check(growth).map_err(ModernError::Limit)?;
+        let former_id = Box::<str>::from(member.id());
+        let metadata = member.metadata().clone();
+        let target = member.target_record().cloned().unwrap_or_default();
+        let assignment = member.assignment().for_replacement();
+        info!(group = self.id, member = member_id, former = &*former_id, "static member replaced");
+        let other = self.group.find(member_id).filter(|&other| other != former);
+        if let Some(other) = other.and_then(|other| self.group.member(other)) {
+            let metadata = other.metadata().clone();
+            // Its timers go with it, and come back with it in a rollback.
+            self.delete_member(member_id);
+            displaced(self, &metadata);
+        }
+        self.delete_member(&former_id);
+        self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
+        self.write(Change::Target(member_id, Some(target)));
+        self.write(Change::Assignment(member_id, Some(assignment)));
+        Ok(other.is_some())
+    }
+
+    /// A static member leaves with epoch -2. It keeps what is assigned to it, and its session goes
+    /// on. What it had to revoke is free.
+    ///
+    /// # Errors
+    /// `Limit`, for a repeated request, since each one writes. The first is never refused: the
+    /// member's next process would get `UNRELEASED_INSTANCE_ID`, which is fatal.
+    pub(in crate::group) fn leave_temporarily(
+        &mut self,
+        key: MemberKey,
+    ) -> Result<(), ModernError> {
+        let member = self.group.member(key).ok_or(ModernError::UnknownMember)?;
+        if member.is_away() {
+            self.quota().check(Usage::NONE).map_err(ModernError::Limit)?;
+        }
+        let (id, assignment) = (Box::<str>::from(member.id()), member.assignment().for_absence());
+        self.write(Change::Assignment(&id, Some(assignment)));
+        Ok(())
+    }
+
+    /// Logs that members are about to be removed.
+    pub(in crate::group) fn log_removal(&self, members: &[MemberKey], removal: Removal) {
+        for member in members.iter().filter_map(|&key| self.group.member(key)) {
+            let (group, member, reason) = (self.id, member.id(), removal.reason());
+            match removal {
+                Removal::Timeout(_) => info!(group, member, reason, "member fenced"),
+                Removal::Left | Removal::LeaveGroup => info!(group, member, reason, "member left"),
+            }
+        }
+    }
+
+    /// Removes members. `bump` writes the [next epoch](ModernGroup::next_epoch) once they are
+    /// deleted. A group without members needs no target for that epoch.
+    ///
+    /// # Errors
+    /// `LastEpoch`, and nothing changed; or the error of `bump`.
+    pub(in crate::group) fn remove_members(
+        &mut self,
+        members: &[MemberKey],
+        bump: impl FnOnce(&mut Self) -> Result<(), ModernError>,
+    ) -> Result<(), ModernError> {
+        let epoch = self.group.next_epoch()?;
+        let mut ids: Vec<Box<str>> = Vec::new();
+        for &key in members {
+            // A rollback derives these anew. The timers of the classic protocol follow from no
+            // record, so they stay set and come back with the member.
+            self.cancel_timer(key, TimeoutKind::Session);
+            self.cancel_timer(key, TimeoutKind::Rebalance);
+            ids.extend(self.group.member(key).map(|member| member.id().into()));
+        }
+        sort(&mut ids);
+        for id in &ids {
+            self.delete_member(id);
+        }
+        bump(self)?;
+        if self.group.is_empty() {
+            self.write(Change::Assigned(Some((epoch, Timestamp::default()))));
+        }
+        Ok(())
+    }
+
+    /// Writes the tombstones of a member.
+    fn delete_member(&mut self, member_id: &str) {
+        self.write(Change::Assignment(member_id, None));
+        self.write(Change::Target(member_id, None));
+        self.write(Change::Metadata(member_id, None));
+    }
+}
+
+/// The member's state was written by a later version of Kafka, and the client has not reported that
+/// it owns nothing. It has to drop its partitions and join again: `FENCED_MEMBER_EPOCH`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the member is in an unknown state, and must abandon all its partitions and join again")]
+#[non_exhaustive]
+pub struct UnknownMemberState;

@@ -1,0 +1,151 @@
+//! What the group types have in common whose assignments the coordinator computes (KIP-848).
+//!
+//! Each member has three records: its metadata, its part of the target assignment, and its current
+//! assignment. A [`ModernGroup`] holds them, and a [`ModernGroupMut`] changes it for one operation.
+//! A [`GroupType`] defines what is in the records, and keeps its own indexes.
+
+mod backoff;
+mod config;
+mod group;
+mod handle;
+mod members;
+mod rollback;
+
+pub use members::{MemberState, UnknownMemberState};
+
+pub(super) use backoff::Backoff;
+pub(super) use config::{Bounded, ModernConfig, ModernSettings, config_names};
+pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
+pub(super) use handle::{FiredTimer, ModernGroupMut};
+pub(super) use members::{AWAY, JOIN, LEAVE, Removal, Sender, is_blank};
+pub(super) use rollback::{DroppedTimers, ModernUndo};
+
+use core::fmt;
+
+use crate::group::heap::HeapSize;
+use crate::group::runtime::{GroupLimit, Records};
+use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group_record::TextTooLong;
+use crate::topic::TopicName;
+
+/// A type of group. The implementing type is what a group of that type has beyond its members.
+pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
+    type Metadata: MetadataRecord;
+    type Target: TargetRecord;
+    type Assignment: AssignmentRecord;
+    /// A record of the group as a whole, such as that of its epoch, or its tombstone.
+    type Record: Clone + fmt::Debug + HeapSize;
+    /// The state that `ListGroups` returns.
+    type State: Copy + fmt::Debug;
+    /// What a handle borrows for this type alone.
+    type Context<'c>;
+
+    /// The seed is that of hash tables whose keys clients choose.
+    fn new(hash_seed: u64) -> Self;
+
+    /// Applies a record. Returns the record that rolls it back.
+    fn apply(group: &mut ModernGroup<Self>, record: Self::Record) -> Self::Record;
+
+    /// Adds the record of a change.
+    ///
+    /// # Errors
+    /// [`TextTooLong`]. Nothing was added.
+    fn encode(
+        change: &Change<'_, Self>,
+        group_id: &str,
+        records: &mut Records,
+    ) -> Result<(), TextTooLong>;
+
+    fn state(group: &ModernGroup<Self>) -> Self::State;
+
+    /// Whether the log has no record of the group any more.
+    fn is_gone(group: &ModernGroup<Self>) -> bool;
+
+    /// Whether the indexes agree with a recount of the members. It must not allocate.
+    fn is_consistent(group: &ModernGroup<Self>) -> bool;
+
+    /// The topics whose changes concern the group, existing or not.
+    fn topics(&self) -> impl Iterator<Item = &TopicName>;
+
+    /// Passes changes of [`topics`](Self::topics) on.
+    fn sync_subscription(
+        &mut self,
+        group_id: &str,
+        subscriptions: &mut Subscriptions,
+        unused: Unused,
+    );
+
+    /// Updates the indexes after a record, or its rollback, has replaced `before`.
+    fn metadata_changed(&mut self, member: &Member<Self>, before: &Self::Metadata);
+    fn target_changed(&mut self, member: &Member<Self>, before: Option<&Self::Target>);
+    fn assignment_changed(&mut self, member: &Member<Self>, before: &Self::Assignment);
+}
+
+/// The value of a member's metadata record.
+pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
+    /// That of a member without a record. It has no heap memory.
+    fn blank() -> Self;
+
+    fn instance_id(&self) -> Option<&str>;
+
+    fn rebalance_timeout_ms(&self) -> i32;
+
+    /// The session timeout of a member that uses the classic protocol.
+    fn classic_session_timeout_ms(&self) -> Option<i32> {
+        None
+    }
+
+    fn is_classic(&self) -> bool {
+        self.classic_session_timeout_ms().is_some()
+    }
+}
+
+/// The value of a member's target assignment record.
+pub(super) trait TargetRecord: Clone + fmt::Debug + Default + PartialEq + HeapSize {
+    /// At most the size of the record's value.
+    fn record_bytes(&self) -> usize;
+
+    /// What is left of it without all that `next` lacks; `None` if `next` lacks nothing.
+    fn without_revoked(&self, next: &Self) -> Option<Self>;
+}
+
+/// The value of a member's current assignment record.
+pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
+    /// That of a member without a record.
+    fn blank() -> &'static Self;
+
+    fn state(&self) -> MemberState;
+
+    fn epoch(&self) -> i32;
+
+    fn former_epoch(&self) -> i32;
+
+    /// What a static member takes over from its former member id: the same in epoch 0.
+    fn for_replacement(&self) -> Self;
+
+    /// What a static member keeps while it is away: epoch -2, and nothing pending revocation.
+    fn for_absence(&self) -> Self;
+}
+
+/// Why a group of any such type refuses a request. Each type has public errors for these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ModernError {
+    UnknownMember,
+    Full {
+        max_size: usize,
+    },
+    FencedInstance,
+    UnreleasedInstance,
+    FencedEpoch {
+        received: i32,
+        current: i32,
+    },
+    Limit(GroupLimit),
+    /// The group epoch cannot be bumped. Deviation: Kafka goes on with a negative one, and never
+    /// computes a target again.
+    LastEpoch,
+    /// The same work has just failed, perhaps because its write was larger than a batch.
+    BackingOff {
+        is_oversized: bool,
+    },
+}

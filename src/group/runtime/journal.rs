@@ -1,0 +1,532 @@
+//! The writes to a partition of `__consumer_offsets` that are not committed, what they have changed
+//! in memory, and the requests that wait for them.
+//!
+//! An operation changes state at once, before the log has its records, and each change leaves an
+//! undo entry. The entry is kept until its write is committed. If the log refuses a write, that
+//! write and all later ones are rolled back, newest first.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+use thiserror::Error;
+use tracing::warn;
+
+use super::timers::Due;
+use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records, RecordsSize};
+use crate::error_code::ErrorCode;
+use crate::group::heap::{self, HeapSize};
+use crate::time::Timestamp;
+
+/// Why the records of a request are not committed, or are not known to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+pub(crate) enum WriteFailure {
+    #[error("the log refused the write with {0:?}")]
+    Refused(ErrorCode),
+    #[error("the log refused another request's records in the same write, or before it")]
+    RefusedWithOthers,
+    #[error("the write is not committed in time")]
+    TimedOut,
+    #[error("this broker does not coordinate the group any more")]
+    Closed,
+}
+
+impl WriteFailure {
+    /// Whether the log has refused the request's own records for their size.
+    pub(crate) const fn is_too_large(self) -> bool {
+        matches!(self, Self::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+    }
+
+    /// The error code of the response.
+    pub(crate) const fn code(self) -> ErrorCode {
+        match self {
+            Self::RefusedWithOthers | Self::TimedOut => ErrorCode::CoordinatorNotAvailable,
+            Self::Closed => ErrorCode::NotCoordinator,
+            Self::Refused(code) => match code {
+                ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::NotEnoughReplicas
+                | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
+                ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => {
+                    ErrorCode::NotCoordinator
+                }
+                ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
+                ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::InvalidFetchSize => ErrorCode::UnknownServerError,
+                other => other,
+            },
+        }
+    }
+}
+
+/// State that keeps its own undo entries, numbered in the order of their changes. The journal
+/// notes the position at the end of each operation, so callers need not report these changes.
+pub(crate) trait UndoLog {
+    /// The position after the last change. Positions wrap around.
+    fn position(&self) -> u32;
+    /// Drops the entries before a position.
+    fn commit_to(&mut self, position: u32);
+    /// Rolls back the changes from a position on.
+    fn roll_back_to(&mut self, position: u32);
+    /// The memory of its entries.
+    fn undo_bytes(&self) -> usize;
+}
+
+/// A write that is not committed.
+#[derive(Clone, Debug)]
+struct PendingWrite {
+    id: u64,
+    kind: GroupWriteKind,
+    timestamp: Timestamp,
+    /// Empty once the host has them.
+    records: Records,
+    /// The offset after its last record, counted from 0 until it is appended.
+    end_offset: i64,
+    /// How many operations have records in it.
+    operations: u32,
+    /// It is larger than a batch may be, because one operation could not be split.
+    is_oversized: bool,
+    undo: UndoSpan,
+    /// The memory of its records.
+    record_bytes: usize,
+}
+
+/// Consecutive undo entries.
+#[derive(Clone, Copy, Debug, Default)]
+struct UndoSpan {
+    /// How many of the journal's entries.
+    entries: usize,
+    /// The memory that those keep alive.
+    bytes: usize,
+    /// The store's positions before and after.
+    store_start: u32,
+    store_end: u32,
+}
+
+impl UndoSpan {
+    const fn extend(&mut self, later: Self) {
+        self.entries += later.entries;
+        self.bytes += later.bytes;
+        self.store_end = later.store_end;
+    }
+}
+
+/// How far the current operation has come.
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    records: RecordsSize,
+    /// From the start of the operation.
+    undo: UndoSpan,
+}
+
+impl Mark {
+    const fn undo_since(&self, earlier: &Self) -> UndoSpan {
+        UndoSpan {
+            entries: self.undo.entries - earlier.undo.entries,
+            bytes: self.undo.bytes - earlier.undo.bytes,
+            store_start: earlier.undo.store_end,
+            store_end: self.undo.store_end,
+        }
+    }
+}
+
+/// The writes of an operation that has just ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Operation {
+    /// The first write with records of it; `None` if it has none.
+    first_write: Option<u64>,
+    /// The last write that it depends on.
+    last_write: u64,
+}
+
+/// An event that waits until a write, and all before it, are committed.
+#[derive(Clone, Debug)]
+struct Deferred<T> {
+    operation: Operation,
+    due: Due,
+    event: T,
+}
+
+/// What the log's refusal of a write has undone.
+#[derive(Debug)]
+pub(crate) struct Refusal<U> {
+    /// The entries to roll back, newest first. The store is rolled back already.
+    pub(crate) undo: Vec<U>,
+    /// The write was larger than a batch may be, so the same write would be refused again.
+    pub(crate) is_oversized: bool,
+}
+
+/// The uncommitted writes of one partition. `U` is an undo entry, `T` a deferred event, and `S`
+/// state with an [`UndoLog`] of its own.
+#[derive(Clone, Debug)]
+pub(crate) struct Journal<U, T, S> {
+    pub(crate) store: S,
+    max_batch_bytes: usize,
+    /// The records of the current operation.
+    draft: Records,
+    draft_undo: UndoSpan,
+    /// Where the current operation will be split, and its last [split point](Self::split_point).
+    splits: Vec<Mark>,
+    last_split_point: Mark,
+    /// First those that are appended, then the one in flight, then those that wait for it.
+    writes: VecDeque<PendingWrite>,
+    /// How many of `writes` are appended.
+    appended: usize,
+    /// The host has the next write, and has not reported its result.
+    is_in_flight: bool,
+    /// The ids of the last write that was begun, and of the last one that is committed.
+    last_begun: u64,
+    last_committed: u64,
+    high_watermark: i64,
+    /// The memory of the records and undo entries of `writes`.
+    write_bytes: usize,
+    undo: VecDeque<U>,
+    deferred: VecDeque<Deferred<T>>,
+    failed: VecDeque<(T, WriteFailure)>,
+}
+
+impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
+    /// Operations share a write up to `max_batch_bytes`. A larger one is split at its
+    /// [split points](Self::split_point), and otherwise written as it is.
+    pub(crate) fn new(store: S, max_batch_bytes: usize) -> Self {
+        Self {
+            store,
+            max_batch_bytes,
+            draft: Records::default(),
+            draft_undo: UndoSpan::default(),
+            splits: Vec::new(),
+            last_split_point: Mark::default(),
+            writes: VecDeque::new(),
+            appended: 0,
+            is_in_flight: false,
+            last_begun: 0,
+            last_committed: 0,
+            high_watermark: 0,
+            write_bytes: 0,
+            undo: VecDeque::new(),
+            deferred: VecDeque::new(),
+            failed: VecDeque::new(),
+        }
+    }
+
+    /// The records of the current operation.
+    pub(crate) const fn records(&mut self) -> &mut Records {
+        &mut self.draft
+    }
+
+    /// Whether records of this size fit into one batch.
+    pub(crate) const fn fits_batch(&self, records: RecordsSize) -> bool {
+        records.batch_bytes() <= self.max_batch_bytes
+    }
+
+    /// The log may end here: the records of the current operation so far are safe to load without
+    /// the rest. An operation that does not fit into one batch is split at such points.
+    pub(crate) fn split_point(&mut self) {
+        let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
+        let here = Mark { records: self.draft.size(), undo };
+        let start = self.splits.last().map(|split| split.records).unwrap_or_default();
+        let previous = mem::replace(&mut self.last_split_point, here);
+        let is_between = start != previous.records && previous.records != here.records;
+        if is_between && !self.fits_batch(here.records.minus(start)) {
+            self.splits.push(previous);
+        }
+    }
+
+    /// The store, and the records of the current operation.
+    pub(crate) const fn store_and_records(&mut self) -> (&mut S, &mut Records) {
+        (&mut self.store, &mut self.draft)
+    }
+
+    /// Adds the undo entry of a change that the current operation has made.
+    pub(crate) fn changed(&mut self, undo: U) {
+        self.draft_undo.entries += 1;
+        self.draft_undo.bytes += undo.heap_size();
+        self.undo.push_back(undo);
+    }
+
+    /// Ends the current operation. Its records go to the log.
+    pub(crate) fn finish(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Operation {
+        if self.draft.is_empty() && !matches!(kind, GroupWriteKind::Marker { .. }) {
+            return self.finish_without_records();
+        }
+        self.split_point();
+        let (end, splits) = (self.last_split_point, mem::take(&mut self.splits));
+        let mut draft = mem::take(&mut self.draft);
+        let store_end = self.start_operation().store_start;
+        let mut start =
+            Mark { undo: UndoSpan { store_end, ..UndoSpan::default() }, ..Mark::default() };
+        let mut first_write = None;
+        for split in splits {
+            let mut part = draft.slice(start.records, split.records);
+            let id = self.enqueue(kind, timestamp, &mut part, split.undo_since(&start));
+            first_write.get_or_insert(id);
+            start = split;
+        }
+        if first_write.is_some() {
+            draft = draft.slice(start.records, end.records);
+        }
+        let last_write = self.enqueue(kind, timestamp, &mut draft, end.undo_since(&start));
+        self.draft = draft;
+        Operation { first_write: first_write.or(Some(last_write)), last_write }
+    }
+
+    /// Begins the next operation. Returns the undo entries of the one before.
+    fn start_operation(&mut self) -> UndoSpan {
+        let position = self.store.position();
+        self.splits.clear();
+        self.last_split_point = Mark::default();
+        let next = UndoSpan { store_start: position, ..UndoSpan::default() };
+        UndoSpan { store_end: position, ..mem::replace(&mut self.draft_undo, next) }
+    }
+
+    /// Moves records into the last write if that has room, else into a new one. Returns its id.
+    fn enqueue(
+        &mut self,
+        kind: GroupWriteKind,
+        timestamp: Timestamp,
+        records: &mut Records,
+        undo: UndoSpan,
+    ) -> u64 {
+        let size = records.size();
+        // A marker has no records, and takes one offset.
+        let offsets = i64::try_from(size.count).unwrap_or(i64::MAX).max(1);
+        if self.writes.len() > self.appended + usize::from(self.is_in_flight)
+            && let Some(last) = self.writes.back_mut()
+            && (kind, last.kind) == (GroupWriteKind::Plain, GroupWriteKind::Plain)
+            && last.records.size().plus(size).batch_bytes() <= self.max_batch_bytes
+        {
+            last.records.append(records);
+            last.end_offset += offsets;
+            last.operations += 1;
+            last.undo.extend(undo);
+            let before = mem::replace(&mut last.record_bytes, last.records.heap_size());
+            self.write_bytes += last.record_bytes - before + undo.bytes;
+            return last.id;
+        }
+        self.last_begun += 1;
+        let record_bytes = records.heap_size();
+        self.write_bytes += record_bytes + undo.bytes;
+        self.writes.push_back(PendingWrite {
+            id: self.last_begun,
+            kind,
+            timestamp,
+            records: mem::take(records),
+            end_offset: offsets,
+            operations: 1,
+            is_oversized: !self.fits_batch(size),
+            undo,
+            record_bytes,
+        });
+        self.last_begun
+    }
+
+    /// The changes of an operation without records are rolled back with the last write that may
+    /// still be refused, and are final if there is none.
+    fn finish_without_records(&mut self) -> Operation {
+        let mut undo = self.start_operation();
+        if self.writes.len() == self.appended {
+            self.undo.truncate(self.undo.len() - undo.entries);
+            (undo.entries, undo.bytes) = (0, 0);
+        }
+        let Some(last) = self.writes.back_mut() else {
+            self.store.commit_to(undo.store_end);
+            return Operation { first_write: None, last_write: self.last_committed };
+        };
+        last.undo.extend(undo);
+        self.write_bytes += undo.bytes;
+        Operation { first_write: None, last_write: last.id }
+    }
+
+    /// Defers an event until all that was written up to an operation is committed: then it comes
+    /// out of [`poll_committed`](Self::poll_committed), and otherwise out of
+    /// [`poll_failed`](Self::poll_failed). `due` is when it times out.
+    pub(crate) fn defer(&mut self, operation: Operation, due: Due, event: T) {
+        self.deferred.push_back(Deferred { operation, due, event });
+    }
+
+    /// The undo entries of the current operation, oldest first.
+    pub(crate) fn draft(&mut self) -> impl Iterator<Item = &mut U> {
+        let others = self.undo.len() - self.draft_undo.entries;
+        self.undo.range_mut(others..)
+    }
+
+    /// Drops the records of the current operation, and rolls the store back. Returns the undo
+    /// entries to roll back, newest first.
+    pub(crate) fn abandon(&mut self) -> Vec<U> {
+        self.draft.clear();
+        self.roll_back(self.draft_undo)
+    }
+
+    /// Rolls back the last undo entries.
+    fn roll_back(&mut self, undo: UndoSpan) -> Vec<U> {
+        self.store.roll_back_to(undo.store_start);
+        self.start_operation();
+        self.undo.drain(self.undo.len() - undo.entries..).rev().collect()
+    }
+
+    /// The last write that was begun.
+    pub(crate) const fn last_write(&self) -> GroupWriteId {
+        GroupWriteId(self.last_begun)
+    }
+
+    /// Whether a write, or one before it, is neither committed nor refused.
+    pub(crate) fn is_pending(&self, id: GroupWriteId) -> bool {
+        self.writes.front().is_some_and(|first| first.id <= id.0)
+    }
+
+    /// The next write for the log. There is none while one is in flight.
+    pub(crate) fn poll_write(&mut self) -> Option<GroupWrite> {
+        let next = self.writes.get_mut(self.appended).filter(|_| !self.is_in_flight)?;
+        self.is_in_flight = true;
+        Some(GroupWrite {
+            id: GroupWriteId(next.id),
+            kind: next.kind,
+            timestamp: next.timestamp,
+            records: mem::take(&mut next.records),
+        })
+    }
+
+    /// Takes the result of the write that is in flight: its first offset, or the log's error. The
+    /// result of any other write is ignored.
+    pub(crate) fn appended(
+        &mut self,
+        id: GroupWriteId,
+        result: Result<i64, ErrorCode>,
+    ) -> Option<Refusal<U>> {
+        let write = self.writes.get_mut(self.appended);
+        let write = write.filter(|write| self.is_in_flight && write.id == id.0)?;
+        self.is_in_flight = false;
+        let code = match result {
+            Ok(first_offset) => {
+                write.end_offset = first_offset.saturating_add(write.end_offset);
+                self.appended += 1;
+                self.committed(self.high_watermark);
+                return None;
+            }
+            Err(code) => code,
+        };
+        let (is_shared, is_oversized) = (write.operations > 1, write.is_oversized);
+        warn!(%code, is_oversized, "the log has refused a write: rolling back");
+        let mut undo = UndoSpan { store_start: write.undo.store_start, ..UndoSpan::default() };
+        for write in self.writes.drain(self.appended..) {
+            self.write_bytes -= write.record_bytes + write.undo.bytes;
+            undo.extend(write.undo);
+        }
+        let from = self.deferred.partition_point(|it| it.operation.last_write < id.0);
+        self.failed.extend(self.deferred.drain(from..).map(|deferred| {
+            let is_own = deferred.operation.first_write.is_some_and(|first| first <= id.0);
+            let failure = if is_own && !is_shared {
+                WriteFailure::Refused(code)
+            } else {
+                WriteFailure::RefusedWithOthers
+            };
+            (deferred.event, failure)
+        }));
+        Some(Refusal { undo: self.roll_back(undo), is_oversized })
+    }
+
+    /// Takes the high watermark, which never goes back, and drops the undo entries below it.
+    pub(crate) fn committed(&mut self, high_watermark: i64) {
+        self.high_watermark = self.high_watermark.max(high_watermark);
+        while self.appended > 0
+            && self.writes.front().is_some_and(|write| write.end_offset <= self.high_watermark)
+            && let Some(write) = self.writes.pop_front()
+        {
+            self.appended -= 1;
+            self.last_committed = write.id;
+            self.write_bytes -= write.record_bytes + write.undo.bytes;
+            self.undo.drain(..write.undo.entries);
+            self.store.commit_to(write.undo.store_end);
+        }
+        heap::trim(&mut self.writes);
+        heap::trim(&mut self.undo);
+        heap::trim(&mut self.deferred);
+        heap::trim(&mut self.failed);
+    }
+
+    /// When the oldest deferred event times out.
+    pub(crate) fn next_due(&self) -> Option<Due> {
+        self.deferred.front().map(|deferred| deferred.due)
+    }
+
+    /// Fails the oldest deferred event. Nothing is rolled back: its records may still be committed.
+    pub(crate) fn time_out(&mut self) {
+        if let Some(deferred) = self.deferred.pop_front() {
+            self.failed.push_back((deferred.event, WriteFailure::TimedOut));
+        }
+    }
+
+    /// The partition is coordinated elsewhere from now on: fails all deferred events.
+    pub(crate) fn close(&mut self) {
+        self.writes.clear();
+        (self.appended, self.is_in_flight, self.write_bytes) = (0, false, 0);
+        self.undo.clear();
+        self.start_operation();
+        self.failed.extend(self.deferred.drain(..).map(|it| (it.event, WriteFailure::Closed)));
+    }
+
+    /// The next deferred event whose writes are committed.
+    pub(crate) fn poll_committed(&mut self) -> Option<T> {
+        self.deferred.front().filter(|first| first.operation.last_write <= self.last_committed)?;
+        self.deferred.pop_front().map(|first| first.event)
+    }
+
+    /// The next deferred event that has failed. Call it until there is none after a refusal, a
+    /// timeout or the close.
+    pub(crate) fn poll_failed(&mut self) -> Option<(T, WriteFailure)> {
+        self.failed.pop_front()
+    }
+
+    /// The records that the host has not been given yet, in order.
+    pub(crate) fn gathered(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.writes.iter().flat_map(|write| write.records.iter())
+    }
+
+    /// The deferred events, in the order of their operations.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
+        self.deferred.iter().map(|deferred| &deferred.event)
+    }
+
+    /// Whether there is nothing that could still fail, in the current operation or an earlier one.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.writes.is_empty()
+            && self.draft.is_empty()
+            && self.draft_undo.entries == 0
+            && self.draft_undo.store_start == self.store.position()
+            && self.deferred.is_empty()
+            && self.failed.is_empty()
+    }
+
+    /// The undo entries, oldest first. Live state without their changes is the committed state.
+    pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &U> {
+        self.undo.iter()
+    }
+
+    /// The same, to update what a rollback would restore.
+    pub(crate) fn changes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
+        self.undo.iter_mut()
+    }
+
+    /// The memory of the uncommitted writes: 0 if there are none. O(1).
+    pub(crate) fn pending_bytes(&self) -> usize {
+        if self.writes.is_empty() {
+            return 0;
+        }
+        self.write_bytes
+            + heap::queue::<PendingWrite>(self.writes.len())
+            + heap::queue::<U>(self.undo.len() - self.draft_undo.entries)
+            + heap::queue::<Deferred<T>>(self.deferred.len())
+            + self.store.undo_bytes()
+    }
+
+    /// The memory that its empty buffers keep for the next writes. O(1).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.draft.heap_size()
+            + heap::spare(&self.writes)
+            + heap::spare(&self.undo)
+            + heap::spare(&self.deferred)
+            + heap::spare(&self.failed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! The journal alone, with strings as undo entries and events.
+
+use alloc::vec::Vec;
+
+use super::{Journal, UndoLog, WriteFailure};
+use crate::error_code::ErrorCode;
+use crate::group::heap::HeapSize;
+use crate::group::runtime::Timers;
+use crate::group::runtime::timers::Due;
+use crate::group::runtime::{GroupWrite, GroupWriteKind};
+use crate::time::{Monotonic, Timestamp};
+
+/// A store that counts its changes, and how many of them are committed.
+#[derive(Debug, Default, PartialEq)]
+struct Counter {
+    changes: u32,
+    committed: u32,
+}
+
+impl UndoLog for Counter {
+    fn position(&self) -> u32 {
+        self.changes
+    }
+
+    fn commit_to(&mut self, position: u32) {
+        self.committed = position;
+    }
+
+    fn roll_back_to(&mut self, position: u32) {
+        self.changes = position;
+    }
+
+    fn undo_bytes(&self) -> usize {
+        0
+    }
+}
+
+impl HeapSize for &'static str {
+    fn heap_size(&self) -> usize {
+        self.len()
+    }
+}
+
+type Strings = Journal<&'static str, &'static str, Counter>;
+
+/// A batch holds two records.
+fn journal() -> Strings {
+    Journal::new(Counter::default(), 120)
+}
+
+fn change(journal: &mut Strings, name: &'static str, has_record: bool) {
+    if has_record {
+        journal.records().put(|key| key.extend(name.bytes()), |value| value.push(1));
+    }
+    journal.store.changes += 1;
+    journal.changed(name);
+}
+
+fn run(journal: &mut Strings, name: &'static str, has_record: bool) {
+    change(journal, name, has_record);
+    let operation = journal.finish(GroupWriteKind::Plain, Timestamp::from_millis(1));
+    journal.defer(operation, Timers::<()>::new().due(Monotonic::from_millis(5)), name);
+}
+
+fn completed(journal: &mut Strings) -> Vec<(&'static str, Result<(), WriteFailure>)> {
+    let next = || {
+        let failed = journal.poll_failed().map(|(event, failure)| (event, Err(failure)));
+        failed.or_else(|| Some((journal.poll_committed()?, Ok(()))))
+    };
+    core::iter::from_fn(next).collect()
+}
+
+fn keys(write: &GroupWrite) -> Vec<&[u8]> {
+    write.records().map(|(key, _)| key).collect()
+}
+
+#[test]
+fn operations_share_the_next_write_and_wait_for_the_high_watermark() {
+    let mut journal = journal();
+    run(&mut journal, "a", true);
+    let first = journal.poll_write().unwrap();
+    run(&mut journal, "b", true);
+    run(&mut journal, "c", true);
+    assert_eq!(journal.poll_write(), None);
+    journal.appended(first.id(), Ok(7));
+    assert_eq!(keys(&journal.poll_write().unwrap()), [b"b", b"c"]);
+
+    journal.committed(7);
+    assert_eq!(completed(&mut journal), []);
+    journal.committed(8);
+    assert_eq!(completed(&mut journal), [("a", Ok(()))]);
+    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["b", "c"]);
+    assert_eq!(journal.store, Counter { changes: 3, committed: 1 });
+}
+
+#[test]
+fn a_refused_write_rolls_back_what_came_after_it() {
+    let mut journal = journal();
+    run(&mut journal, "a", true);
+    let first = journal.poll_write().unwrap();
+    journal.appended(first.id(), Ok(0));
+    let pending_bytes = journal.pending_bytes();
+    run(&mut journal, "b", true);
+    let second = journal.poll_write().unwrap();
+    run(&mut journal, "c", false);
+    run(&mut journal, "d", true);
+    let refusal = journal.appended(second.id(), Err(ErrorCode::MessageTooLarge)).unwrap();
+    assert_eq!(refusal.undo, ["d", "c", "b"]);
+    let others = Err(WriteFailure::RefusedWithOthers);
+    let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
+    assert_eq!(completed(&mut journal), [("b", alone), ("c", others), ("d", others)]);
+    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a"]);
+    assert_eq!((journal.store.changes, journal.pending_bytes()), (1, pending_bytes));
+    journal.appended(second.id(), Ok(1));
+    assert_eq!(journal.poll_write(), None);
+}
+
+#[test]
+fn an_abandoned_operation_leaves_nothing() {
+    let mut journal = journal();
+    run(&mut journal, "a", true);
+    for name in ["b", "c", "d"] {
+        change(&mut journal, name, true);
+        journal.split_point();
+    }
+    assert_eq!(journal.abandon(), ["d", "c", "b"]);
+    run(&mut journal, "e", true);
+    assert_eq!(keys(&journal.poll_write().unwrap()), [b"a", b"e"]);
+    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a", "e"]);
+    assert_eq!(journal.store.changes, 2);
+}
+
+#[test]
+fn a_large_operation_is_split_and_each_part_has_its_undo_entries() {
+    let mut journal = journal();
+    for (name, may_split) in [("a", true), ("b", false), ("c", true), ("d", true)] {
+        change(&mut journal, name, true);
+        if may_split {
+            journal.split_point();
+        }
+    }
+    run(&mut journal, "e", true);
+    let first = journal.poll_write().unwrap();
+    journal.appended(first.id(), Ok(0));
+    let second = journal.poll_write().unwrap();
+    journal.appended(second.id(), Ok(1));
+    journal.committed(3);
+    let third = journal.poll_write().unwrap();
+    assert_eq!([&first, &second, &third].map(|it| keys(it).concat()), [&b"a"[..], b"bc", b"de"]);
+    assert_eq!(completed(&mut journal), []);
+
+    let code = ErrorCode::NotEnoughReplicas;
+    let refusal = journal.appended(third.id(), Err(code)).unwrap();
+    assert_eq!((&*refusal.undo, refusal.is_oversized), (&["e", "d"][..], false));
+    assert_eq!(completed(&mut journal), [("e", Err(WriteFailure::Refused(code)))]);
+    assert_eq!(journal.store, Counter { changes: 3, committed: 3 });
+}
+
+#[test]
+fn an_operation_without_records_completes_at_once_in_an_idle_journal() {
+    let mut journal = journal();
+    run(&mut journal, "a", false);
+    assert_eq!(completed(&mut journal), [("a", Ok(()))]);
+    assert_eq!((journal.changes().count(), journal.store.committed), (0, 1));
+}
+
+#[test]
+fn a_timeout_rolls_nothing_back() {
+    let mut journal = journal();
+    run(&mut journal, "a", true);
+    assert_eq!(journal.next_due().map(Due::at), Some(Monotonic::from_millis(5)));
+    journal.time_out();
+    assert_eq!(completed(&mut journal), [("a", Err(WriteFailure::TimedOut))]);
+    assert_eq!((journal.next_due(), journal.changes().count()), (None, 1));
+}

@@ -1,0 +1,167 @@
+//! Limits on what clients can create in one partition of `__consumer_offsets`.
+
+use core::ops::{AddAssign, SubAssign};
+use thiserror::Error;
+
+use crate::error_code::ErrorCode;
+
+/// The limit that a request would exceed. The request has changed nothing.
+///
+/// Deviation: Kafka has none of these limits, so clients can exhaust a broker's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+#[non_exhaustive]
+pub enum GroupLimit {
+    /// [`with_groups_max`](crate::group::GroupConfig::with_groups_max).
+    #[error("the coordinator has reached its limit of {max} groups")]
+    Groups {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_members_max`](crate::group::GroupConfig::with_members_max).
+    #[error("the coordinator has reached its limit of {max} members in all groups")]
+    Members {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_offsets_max`](crate::group::GroupConfig::with_offsets_max).
+    #[error("the coordinator has reached its limit of {max} offsets")]
+    Offsets {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_bytes_max`](crate::group::GroupConfig::with_bytes_max).
+    #[error("the coordinator has reached its limit of {max} bytes for groups and offsets")]
+    Bytes {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_pending_bytes_max`](crate::group::GroupConfig::with_pending_bytes_max). The client
+    /// retries.
+    #[error("more than {max} bytes wait to be committed to the coordinator's log")]
+    PendingBytes {
+        /// The limit.
+        max: usize,
+    },
+    /// [`with_batch_max_bytes`](crate::group::GroupConfig::with_batch_max_bytes), for a classic
+    /// group whose record the log has refused. A member whose `SyncGroup` gets this has been
+    /// removed.
+    #[error("the record of the group would exceed a batch of {max} bytes")]
+    RecordBytes {
+        /// The limit.
+        max: usize,
+    },
+}
+
+impl GroupLimit {
+    /// The error code: a retriable one for a backlog of writes, else `when_full`.
+    pub(in crate::group) const fn code(self, when_full: ErrorCode) -> ErrorCode {
+        match self {
+            Self::PendingBytes { .. } => ErrorCode::CoordinatorNotAvailable,
+            _ => when_full,
+        }
+    }
+}
+
+/// Amounts of what is limited: what exists, what a request adds, or the limits themselves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::group) struct Usage {
+    pub(in crate::group) groups: usize,
+    /// With pending member ids.
+    pub(in crate::group) members: usize,
+    /// With pending transactional offsets.
+    pub(in crate::group) offsets: usize,
+    /// Without uncommitted writes.
+    pub(in crate::group) bytes: usize,
+}
+
+impl Usage {
+    pub(in crate::group) const NONE: Self = Self { groups: 0, members: 0, offsets: 0, bytes: 0 };
+
+    pub(in crate::group) const fn bytes(bytes: usize) -> Self {
+        Self { bytes, ..Self::NONE }
+    }
+
+    /// One member of this size.
+    pub(in crate::group) const fn member(bytes: usize) -> Self {
+        Self { members: 1, bytes, ..Self::NONE }
+    }
+}
+
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        self.groups += other.groups;
+        self.members += other.members;
+        self.offsets += other.offsets;
+        self.bytes += other.bytes;
+    }
+}
+
+impl SubAssign for Usage {
+    fn sub_assign(&mut self, other: Self) {
+        self.groups -= other.groups;
+        self.members -= other.members;
+        self.offsets -= other.offsets;
+        self.bytes -= other.bytes;
+    }
+}
+
+/// The configured limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::group) struct Limits {
+    pub(in crate::group) max: Usage,
+    pub(in crate::group) pending_bytes_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            max: Usage {
+                groups: 1_000_000,
+                members: 1_000_000,
+                offsets: 20_000_000,
+                bytes: 1 << 30,
+            },
+            pending_bytes_max: 64 << 20,
+        }
+    }
+}
+
+/// The limits, and how much of them is in use.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct Quota {
+    pub(in crate::group) limits: Limits,
+    pub(in crate::group) used: Usage,
+    pub(in crate::group) pending_bytes: usize,
+    /// The bytes in use when the partition was loaded, which may be above the limit.
+    pub(in crate::group) loaded_bytes: usize,
+}
+
+impl Quota {
+    /// Checks a request that writes, and adds this much. Without a new group, member or offset it
+    /// may use a reserve of an eighth beyond the limit of bytes: so the groups that exist go on
+    /// rebalancing and committing when new ones are refused.
+    pub(in crate::group) fn check(&self, added: Usage) -> Result<(), GroupLimit> {
+        let Limits { max, pending_bytes_max } = self.limits;
+        let exceeds =
+            |used: usize, added: usize, max| added > 0 && used.saturating_add(added) > max;
+        let bytes_max = if added == Usage::bytes(added.bytes) {
+            let base = max.bytes.max(self.loaded_bytes);
+            base.saturating_add(base / 8)
+        } else {
+            max.bytes
+        };
+        if exceeds(self.used.groups, added.groups, max.groups) {
+            Err(GroupLimit::Groups { max: max.groups })
+        } else if exceeds(self.used.members, added.members, max.members) {
+            Err(GroupLimit::Members { max: max.members })
+        } else if exceeds(self.used.offsets, added.offsets, max.offsets) {
+            Err(GroupLimit::Offsets { max: max.offsets })
+        } else if exceeds(self.used.bytes, added.bytes, bytes_max) {
+            Err(GroupLimit::Bytes { max: max.bytes })
+        } else if self.pending_bytes > pending_bytes_max {
+            Err(GroupLimit::PendingBytes { max: pending_bytes_max })
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! What runs one partition of `__consumer_offsets`, whatever is stored in it: the load, the
+//! uncommitted writes, the timers, the limits and the queue of effects. It knows no group type.
+
+mod env;
+mod journal;
+mod limits;
+mod stats;
+mod timers;
+mod write;
+
+pub use env::GroupEnv;
+pub(crate) use journal::WriteFailure;
+pub use limits::GroupLimit;
+pub use stats::GroupStats;
+pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
+
+pub(super) use journal::{Journal, Refusal, UndoLog};
+pub(super) use limits::{Limits, Quota, Usage};
+pub(super) use timers::{Due, TimeoutKind, Timer, TimerKey, Timers};
+pub(super) use write::{Records, RecordsSize};
+
+use alloc::collections::VecDeque;
+
+use crate::coordinator::Status;
+use crate::error_code::ErrorCode;
+use crate::group::heap::{self, HeapSize};
+use crate::time::{Monotonic, Timestamp};
+
+/// Identifies a group within its coordinator. The key of a removed group is reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct GroupKey(pub(super) u32);
+
+/// Identifies a member within its group. The key of a removed member is reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MemberKey(pub(super) u32);
+
+/// Identifies a group for as long as it exists, and no other one afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Incarnation {
+    pub(super) key: GroupKey,
+    /// How many groups the coordinator had created with this one.
+    pub(super) serial: u64,
+}
+
+/// The runtime of one partition. `U` is an undo entry, `T` a deferred event, `E` an effect, and `S`
+/// state with an undo log of its own.
+#[derive(Clone, Debug)]
+pub(super) struct Runtime<U, T, E, S> {
+    status: Status,
+    /// The end of the log, from when it is replayed until all of it is committed.
+    replayed_end: Option<i64>,
+    commit_timeout_ms: i32,
+    limits: Limits,
+    /// The memory in use after the load.
+    pub(super) loaded_bytes: usize,
+    pub(super) journal: Journal<U, T, S>,
+    pub(super) timers: Timers<TimerKey>,
+    pub(super) effects: VecDeque<E>,
+}
+
+impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
+    pub(super) const fn new(
+        journal: Journal<U, T, S>,
+        commit_timeout_ms: i32,
+        limits: Limits,
+    ) -> Self {
+        Self {
+            status: Status::Loading,
+            replayed_end: None,
+            commit_timeout_ms,
+            limits,
+            loaded_bytes: 0,
+            journal,
+            timers: Timers::new(),
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Whether requests are served.
+    ///
+    /// # Errors
+    /// `COORDINATOR_LOAD_IN_PROGRESS`, `NOT_COORDINATOR`.
+    pub(super) const fn serve(&self) -> Result<(), ErrorCode> {
+        self.status.serve()
+    }
+
+    pub(super) const fn is_loading(&self) -> bool {
+        matches!(self.status, Status::Loading)
+    }
+
+    /// Whether records of the log are still applied.
+    pub(super) const fn is_replaying(&self) -> bool {
+        self.is_loading() && self.replayed_end.is_none()
+    }
+
+    /// Ends the replay at the end of the log. Returns whether it was under way.
+    pub(super) const fn end_replay(&mut self, log_end_offset: i64) -> bool {
+        let was_replaying = self.is_replaying();
+        if was_replaying {
+            self.replayed_end = Some(log_end_offset);
+        }
+        was_replaying
+    }
+
+    /// Begins to serve requests. Returns whether the partition was loading.
+    pub(super) const fn end_load(&mut self) -> bool {
+        let was_loading = self.is_loading();
+        if was_loading {
+            (self.status, self.replayed_end) = (Status::Ready, None);
+        }
+        was_loading
+    }
+
+    /// Stops serving. All deferred events fail.
+    pub(super) fn close(&mut self) {
+        self.status = Status::Closed;
+        self.timers.clear();
+        self.journal.close();
+    }
+
+    /// The limits, with this much in use.
+    pub(super) fn quota(&self, used: Usage) -> Quota {
+        let (limits, loaded_bytes) = (self.limits, self.loaded_bytes);
+        Quota { limits, used, pending_bytes: self.journal.pending_bytes(), loaded_bytes }
+    }
+
+    /// Ends an operation: its records go to the log, and `event` is
+    /// [completed](Self::poll_completed) when all that was written so far is committed.
+    pub(super) fn finish(
+        &mut self,
+        kind: GroupWriteKind,
+        event: Option<T>,
+        now: Monotonic,
+        time: Timestamp,
+    ) {
+        let operation = self.journal.finish(kind, time);
+        if let Some(event) = event {
+            let due = self.timers.due(now.saturating_add(self.commit_timeout_ms.into()));
+            self.journal.defer(operation, due, event);
+        }
+    }
+
+    /// The next effect, or else the next write.
+    pub(super) fn poll(&mut self, append: impl FnOnce(GroupWrite) -> E) -> Option<E> {
+        self.effects.pop_front().or_else(|| self.journal.poll_write().map(append))
+    }
+
+    /// Takes the high watermark. Returns whether the load has waited for it.
+    pub(super) fn committed(&mut self, high_watermark: i64) -> bool {
+        self.journal.committed(high_watermark);
+        heap::trim(&mut self.effects);
+        self.replayed_end.is_some_and(|end| end <= high_watermark)
+    }
+
+    /// The next deferred event that has failed, or else the next one that is committed.
+    pub(super) fn poll_completed(&mut self) -> Option<(T, Result<(), WriteFailure>)> {
+        let failed = self.journal.poll_failed().map(|(event, failure)| (event, Err(failure)));
+        failed.or_else(|| Some((self.journal.poll_committed()?, Ok(()))))
+    }
+
+    /// When a timer fires or a deferred event times out, or earlier. O(1).
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.timers.next().into_iter().chain(self.journal.next_due().map(Due::at)).min()
+    }
+}
+
+/// The journal as the handle of a group sees it. `U` is the undo entry of that group's type, so the
+/// handle knows no other type. The methods are those of [`Journal`].
+pub(super) trait GroupJournal<U> {
+    fn records(&mut self) -> &mut Records;
+    fn changed(&mut self, undo: U);
+    fn fits_batch(&self, records: RecordsSize) -> bool;
+    fn split_point(&mut self);
+    fn pending_bytes(&self) -> usize;
+}
+
+impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, S> {
+    fn records(&mut self) -> &mut Records {
+        Self::records(self)
+    }
+
+    fn changed(&mut self, undo: G) {
+        Self::changed(self, undo.into());
+    }
+
+    fn fits_batch(&self, records: RecordsSize) -> bool {
+        Self::fits_batch(self, records)
+    }
+
+    fn split_point(&mut self) {
+        Self::split_point(self);
+    }
+
+    fn pending_bytes(&self) -> usize {
+        Self::pending_bytes(self)
+    }
+}

@@ -1,0 +1,283 @@
+//! A batch for the log of groups, and the records in it.
+
+use alloc::vec::Vec;
+
+use crate::codec::HEADER as BATCH_HEADER;
+use crate::group::heap::{self, HeapSize};
+use crate::group_record::{
+    GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, TextTooLong,
+};
+use crate::time::Timestamp;
+
+/// Names a write of groups to their log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct GroupWriteId(pub(in crate::group) u64);
+
+/// What kind of batch a write is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "a host writes all of them")]
+pub enum GroupWriteKind {
+    /// Records that count at once.
+    #[default]
+    Plain,
+    /// Records of a producer's transaction: their batch carries its id and epoch.
+    Transactional {
+        /// The producer's id.
+        producer_id: i64,
+        /// Its epoch.
+        producer_epoch: i16,
+    },
+    /// No records, but the control record that ends a producer's transaction.
+    Marker {
+        /// The producer's id.
+        producer_id: i64,
+        /// Its epoch.
+        producer_epoch: i16,
+        /// Whether the transaction is committed, or else aborted.
+        commit: bool,
+        /// The epoch of the transaction's coordinator.
+        coordinator_epoch: i32,
+    },
+}
+
+/// Records in the order of the log, in one piece of memory: each with the lengths of its key and
+/// value in front.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Records {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+/// How many records there are, and their bytes in [`Records`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecordsSize {
+    pub(in crate::group) count: usize,
+    bytes: usize,
+}
+
+impl RecordsSize {
+    /// One record whose key and value have so many bytes.
+    pub(in crate::group) const fn record(bytes: usize) -> Self {
+        Self { count: 1, bytes: HEADER + bytes }
+    }
+
+    pub(in crate::group) const fn plus(self, other: Self) -> Self {
+        Self { count: self.count + other.count, bytes: self.bytes + other.bytes }
+    }
+
+    pub(in crate::group) const fn minus(self, other: Self) -> Self {
+        Self { count: self.count - other.count, bytes: self.bytes - other.bytes }
+    }
+
+    /// At most how many bytes a record batch with these records has.
+    pub(in crate::group) const fn batch_bytes(self) -> usize {
+        // Three lengths and an offset as varints, and a byte each for attributes, timestamp and
+        // headers.
+        const FRAMING: usize = 4 * 5 + 3;
+        BATCH_HEADER + self.bytes + self.count * (FRAMING - HEADER)
+    }
+}
+
+impl HeapSize for Records {
+    fn heap_size(&self) -> usize {
+        heap::allocation(self.bytes.capacity())
+    }
+}
+
+/// The length of a value that a tombstone does not have.
+const NO_VALUE: u32 = u32::MAX;
+
+/// The lengths of a key and its value.
+const HEADER: usize = 2 * size_of::<u32>();
+
+/// The most bytes that are set aside on an estimate.
+const MAX_RESERVED: usize = 1 << 20;
+
+impl Records {
+    /// Adds a record whose key and value are written by these functions.
+    pub(crate) fn put(&mut self, key: impl FnOnce(&mut Vec<u8>), value: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.begin();
+        key(&mut self.bytes);
+        let key_end = self.bytes.len();
+        value(&mut self.bytes);
+        self.end(start, key_end, true);
+    }
+
+    /// Adds a tombstone.
+    pub(crate) fn put_tombstone(&mut self, key: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.begin();
+        key(&mut self.bytes);
+        self.end(start, self.bytes.len(), false);
+    }
+
+    /// Adds a record.
+    ///
+    /// # Errors
+    /// [`TextTooLong`]. Nothing was added.
+    pub(crate) fn put_record(&mut self, record: &GroupRecord<'_>) -> Result<(), TextTooLong> {
+        self.put_encoded(|key| record.encode_key(key), |value| record.encode_value(value))
+    }
+
+    /// Adds a record whose key and value are written by these functions. The second returns
+    /// whether there is a value.
+    ///
+    /// # Errors
+    /// [`TextTooLong`]. Nothing was added.
+    pub(crate) fn put_encoded(
+        &mut self,
+        key: impl FnOnce(&mut Vec<u8>) -> Result<(), TextTooLong>,
+        value: impl FnOnce(&mut Vec<u8>) -> Result<bool, TextTooLong>,
+    ) -> Result<(), TextTooLong> {
+        let start = self.begin();
+        let written = key(&mut self.bytes).and_then(|()| {
+            let key_end = self.bytes.len();
+            Ok((key_end, value(&mut self.bytes)?))
+        });
+        let (key_end, has_value) = written.inspect_err(|_| self.bytes.truncate(start))?;
+        self.end(start, key_end, has_value);
+        Ok(())
+    }
+
+    /// Adds the record of an offset, and those of `others` that differ from it in their numbers
+    /// alone.
+    ///
+    /// # Errors
+    /// [`TextTooLong`]. Nothing was added.
+    #[inline]
+    pub(crate) fn put_offsets(
+        &mut self,
+        key: &OffsetCommitKey<'_>,
+        value: &OffsetCommitValue<'_>,
+        others: impl Iterator<Item = OffsetNumbers>,
+    ) -> Result<(), TextTooLong> {
+        let start = self.begin();
+        let written = key.encode(&mut self.bytes).and_then(|()| {
+            let key_end = self.bytes.len();
+            value.encode(value.version(), &mut self.bytes).map(|()| key_end)
+        });
+        let key_end = written.inspect_err(|_| self.bytes.truncate(start))?;
+        self.end(start, key_end, true);
+        let end = self.bytes.len();
+        for numbers in others {
+            let partition = self.bytes.len() + (key_end - start) - size_of::<i32>();
+            self.bytes.extend_from_within(start..end);
+            if let Some(place) = self.bytes.get_mut(partition..).and_then(<[u8]>::first_chunk_mut) {
+                numbers.replace(value.version(), place);
+            }
+            self.count += 1;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn begin(&mut self) -> usize {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&[0; HEADER]);
+        start
+    }
+
+    #[inline]
+    fn end(&mut self, start: usize, key_end: usize, has_value: bool) {
+        // What is in a request is shorter.
+        let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
+        let key = length(key_end.saturating_sub(start + HEADER));
+        let value = length(self.bytes.len().saturating_sub(key_end));
+        let lengths = [key, if has_value { value } else { NO_VALUE }];
+        let header =
+            self.bytes.get_mut(start..).and_then(|bytes| bytes.first_chunk_mut::<HEADER>());
+        if let Some(header) = header {
+            for (place, length) in header.chunks_exact_mut(size_of::<u32>()).zip(lengths) {
+                place.copy_from_slice(&length.to_ne_bytes());
+            }
+        }
+        self.count += 1;
+    }
+
+    /// How long the key and the value of the record at this place are.
+    fn lengths(&self, start: usize) -> Option<(usize, Option<usize>)> {
+        let (key, rest) = self.bytes.get(start..)?.split_first_chunk()?;
+        let value = u32::from_ne_bytes(*rest.first_chunk()?);
+        let value = (value != NO_VALUE).then_some(value as usize);
+        Some((u32::from_ne_bytes(*key) as usize, value))
+    }
+
+    /// Makes room for so many records of about so many bytes each.
+    #[inline]
+    pub(crate) fn reserve(&mut self, records: usize, bytes: usize) {
+        let room = records.saturating_mul(HEADER + bytes).min(MAX_RESERVED);
+        if self.bytes.capacity() == 0 {
+            // The last write has taken the memory along. This is the shorter way to new memory.
+            self.bytes = Vec::with_capacity(room);
+        } else {
+            self.bytes.reserve(room);
+        }
+    }
+
+    pub(in crate::group) const fn size(&self) -> RecordsSize {
+        RecordsSize { count: self.count, bytes: self.bytes.len() }
+    }
+
+    /// A copy of the records that were added between two of its sizes.
+    pub(in crate::group) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
+        let bytes = self.bytes.get(from.bytes..to.bytes).unwrap_or_default().into();
+        Self { bytes, count: to.count - from.count }
+    }
+
+    pub(in crate::group) const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let mut start = 0;
+        core::iter::from_fn(move || {
+            let (key, value) = self.lengths(start)?;
+            let key_start = start + HEADER;
+            let key_end = key_start + key;
+            start = key_end + value.unwrap_or_default();
+            let value = value.and_then(|_| self.bytes.get(key_end..start));
+            Some((self.bytes.get(key_start..key_end)?, value))
+        })
+    }
+
+    pub(in crate::group) fn append(&mut self, other: &mut Self) {
+        self.bytes.append(&mut other.bytes);
+        self.count += core::mem::take(&mut other.count);
+    }
+
+    pub(in crate::group) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(MAX_RESERVED);
+        self.count = 0;
+    }
+}
+
+/// A batch for the log of groups: all of it is written, or nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupWrite {
+    pub(in crate::group) id: GroupWriteId,
+    pub(in crate::group) kind: GroupWriteKind,
+    pub(in crate::group) timestamp: Timestamp,
+    pub(in crate::group) records: Records,
+}
+
+impl GroupWrite {
+    /// Names the write when its result is reported.
+    pub const fn id(&self) -> GroupWriteId {
+        self.id
+    }
+
+    /// What kind of batch it is.
+    pub const fn kind(&self) -> GroupWriteKind {
+        self.kind
+    }
+
+    /// The timestamp of its records.
+    pub const fn timestamp(&self) -> Timestamp {
+        self.timestamp
+    }
+
+    /// The key and the value of each record, in their order; a tombstone has no value.
+    pub fn records(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.records.iter()
+    }
+}

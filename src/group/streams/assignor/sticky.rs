@@ -1,0 +1,287 @@
+//! Kafka's `StickyTaskAssignor`.
+//!
+//! Active tasks are assigned first, then standbys. In both roles a task goes to its previous owner
+//! or to a member that has its state, if that member is below its quota, and else to the least
+//! loaded process.
+#![allow(clippy::indexing_slicing, reason = "indexes of tasks and members are made here")]
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::ops::Range;
+
+use super::load::{Load, Loads, Quota};
+use super::{TaskAssignment, TaskGroupSpec, TaskId};
+use crate::group::assignor::AssignorError;
+use crate::group::assignor::buckets::Buckets;
+
+pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
+    let mut sticky = Sticky::new(group);
+    let by_partition = sticky.by_partition();
+    sticky.assign_active(&by_partition)?;
+    if group.standby_replicas > 0 {
+        sticky.keep_standbys(&by_partition, group.standby_replicas);
+        sticky.spread_standbys();
+    }
+    Ok(sticky.finish(group.members.len()))
+}
+
+#[derive(Default)]
+struct Task {
+    id: TaskId,
+    is_stateful: bool,
+    /// The member that has it as an active task; of several, the last.
+    previous_owner: Option<usize>,
+    /// Its part of `Sticky::candidates`.
+    candidates: Range<usize>,
+    owner: Option<usize>,
+    /// Its part of `Sticky::standbys` after `keep_standbys`.
+    kept_standbys: Range<usize>,
+    missing_standbys: u32,
+}
+
+/// A member that has state of a task. Of those of one task, the most caught-up sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    task: usize,
+    is_standby: Reverse<bool>,
+    offset: Reverse<i64>,
+    member: usize,
+}
+
+struct Sticky {
+    /// By subtopology and partition.
+    tasks: Vec<Task>,
+    /// Each subtopology's part of `tasks`.
+    subtopologies: Vec<Range<usize>>,
+    candidates: Vec<Candidate>,
+    /// Task and member of each standby so far.
+    standbys: Vec<(usize, usize)>,
+    loads: Loads,
+    active_quota: Quota,
+    total_quota: Quota,
+    /// For each process, a task that it has. Standbys are assigned task by task, and this is
+    /// complete for the current one.
+    marks: Vec<Option<usize>>,
+}
+
+impl Sticky {
+    fn new(group: &TaskGroupSpec<'_>) -> Self {
+        let mut tasks = Vec::new();
+        let mut subtopologies = Vec::with_capacity(group.subtopologies.len());
+        for (subtopology, spec) in (0..).zip(group.subtopologies) {
+            let start = tasks.len();
+            tasks.extend((0..i32::try_from(spec.tasks).unwrap_or(i32::MAX)).map(|partition| {
+                let id = TaskId { subtopology, partition };
+                Task { id, is_stateful: spec.is_stateful, ..Task::default() }
+            }));
+            subtopologies.push(start..tasks.len());
+        }
+        let (active, members) = (tasks.len() as u64, group.members.len() as u64);
+        let stateful = tasks.iter().filter(|task| task.is_stateful).count() as u64;
+        let total = stateful.saturating_mul(group.standby_replicas.into()).saturating_add(active);
+        let loads = Loads::new(group.members);
+        let mut sticky = Self {
+            tasks,
+            subtopologies,
+            candidates: Vec::new(),
+            standbys: Vec::new(),
+            marks: vec![None; loads.processes()],
+            loads,
+            active_quota: Quota::new(Load { tasks: active, members }),
+            total_quota: Quota::new(Load { tasks: total, members }),
+        };
+        sticky.read_history(group);
+        sticky
+    }
+
+    fn index(&self, id: TaskId) -> Option<usize> {
+        let mut tasks = self.subtopologies.get(usize::try_from(id.subtopology).ok()?)?.clone();
+        tasks.nth(usize::try_from(id.partition).ok()?)
+    }
+
+    /// Finds the previous owner and the candidates of each task.
+    fn read_history(&mut self, group: &TaskGroupSpec<'_>) {
+        // For each task, the index of its latest candidate.
+        let mut latest = vec![usize::MAX; self.tasks.len()];
+        for (member, spec) in group.members.iter().enumerate() {
+            for &id in spec.active {
+                if let Some(task) = self.index(id) {
+                    self.tasks[task].previous_owner = Some(member);
+                }
+            }
+            let standbys = spec.standby.iter().map(|&id| (id, true, 0));
+            let offsets = spec.task_offsets.iter().map(|&(id, offset)| (id, false, offset));
+            for (id, is_standby, offset) in standbys.chain(offsets) {
+                let Some(task) = self.index(id) else { continue };
+                let (is_standby, offset) = (Reverse(is_standby), Reverse(offset));
+                match self.candidates.get_mut(latest[task]) {
+                    Some(candidate) if candidate.member == member => candidate.offset = offset,
+                    _ => {
+                        latest[task] = self.candidates.len();
+                        self.candidates.push(Candidate { task, is_standby, offset, member });
+                    }
+                }
+            }
+        }
+        self.candidates.sort_unstable();
+        let mut end = 0;
+        for candidates in self.candidates.chunk_by(|one, next| one.task == next.task) {
+            self.tasks[candidates[0].task].candidates = end..end + candidates.len();
+            end += candidates.len();
+        }
+    }
+
+    /// The tasks by partition and subtopology.
+    fn by_partition(&self) -> Vec<usize> {
+        let mut order = Vec::with_capacity(self.tasks.len());
+        let mut remaining = self.subtopologies.clone();
+        while !remaining.is_empty() {
+            remaining.retain_mut(|tasks| tasks.next().inspect(|&task| order.push(task)).is_some());
+        }
+        order
+    }
+
+    fn assign_active(&mut self, by_partition: &[usize]) -> Result<(), AssignorError> {
+        for &task in by_partition {
+            self.keep_active(task, self.tasks[task].previous_owner);
+        }
+        for &task in by_partition {
+            if self.tasks[task].owner.is_none() {
+                self.keep_active(task, self.best_candidate(task));
+            }
+        }
+        let mut heap = self.loads.heap();
+        for task in self.tasks.iter_mut().filter(|task| task.owner.is_none()) {
+            let process = heap.pop().ok_or_else(|| AssignorError::Failed {
+                reason: "there is no member to assign the active tasks to".into(),
+            })?;
+            let member = self.loads.add_to_process(process);
+            heap.push(self.loads.of_process(process), process);
+            task.owner = Some(member);
+            self.total_quota.record(self.loads.of_member(member));
+        }
+        Ok(())
+    }
+
+    /// Makes the member the task's owner if it is below its quota.
+    fn keep_active(&mut self, task: usize, member: Option<usize>) {
+        let has_room = |&member: &usize| self.active_quota.admits(self.loads.of_member(member));
+        if let Some(member) = member.filter(has_room) {
+            self.tasks[task].owner = Some(member);
+            self.loads.add_to_member(member);
+            self.active_quota.record(self.loads.of_member(member));
+            self.total_quota.record(self.loads.of_member(member));
+        }
+    }
+
+    /// The first candidate whose process does not have the task, unless a later one is less loaded
+    /// both as a member and as a process.
+    fn best_candidate(&self, task: usize) -> Option<usize> {
+        let loads = &self.loads;
+        let process_load = |member| loads.of_process(loads.process_of(member));
+        let candidates = self.candidates[self.tasks[task].candidates.clone()].iter();
+        let members = candidates.map(|candidate| candidate.member);
+        members.filter(|&member| !self.is_marked(member, task)).reduce(|best, member| {
+            let is_better = loads.of_member(member) < loads.of_member(best)
+                && process_load(member).is_below(process_load(best));
+            if is_better { member } else { best }
+        })
+    }
+
+    fn is_marked(&self, member: usize, task: usize) -> bool {
+        self.marks[self.loads.process_of(member)] == Some(task)
+    }
+
+    /// Marks the processes that have the task.
+    fn mark(&mut self, task: usize) {
+        let Task { owner, ref kept_standbys, .. } = self.tasks[task];
+        let standbys = self.standbys[kept_standbys.clone()].iter().map(|&(_, member)| member);
+        for member in standbys.chain(owner) {
+            self.marks[self.loads.process_of(member)] = Some(task);
+        }
+    }
+
+    /// Records a standby that `loads` has counted.
+    fn push_standby(&mut self, task: usize, member: usize) {
+        self.standbys.push((task, member));
+        self.marks[self.loads.process_of(member)] = Some(task);
+        self.total_quota.record(self.loads.of_member(member));
+    }
+
+    /// Assigns standbys to members that have their state.
+    fn keep_standbys(&mut self, by_partition: &[usize], replicas: u32) {
+        for &task in by_partition.iter().rev() {
+            if !self.tasks[task].is_stateful {
+                continue;
+            }
+            self.mark(task);
+            let (start, mut missing) = (self.standbys.len(), replicas);
+            while missing > 0
+                && let Some(member) = self.standby_with_state(task)
+            {
+                self.loads.add_to_member(member);
+                self.push_standby(task, member);
+                missing -= 1;
+            }
+            self.tasks[task].kept_standbys = start..self.standbys.len();
+            self.tasks[task].missing_standbys = missing;
+        }
+    }
+
+    fn standby_with_state(&self, task: usize) -> Option<usize> {
+        let has_room = |&member: &usize| self.total_quota.admits(self.loads.of_member(member));
+        let previous = self.tasks[task].previous_owner.filter(|&it| !self.is_marked(it, task));
+        previous.filter(has_room).or_else(|| self.best_candidate(task).filter(has_room))
+    }
+
+    /// Assigns the missing standbys to the least loaded processes that do not have their task.
+    fn spread_standbys(&mut self) {
+        let mut heap = self.loads.heap();
+        let mut popped = Vec::new();
+        for task in (0..self.tasks.len()).rev() {
+            self.mark(task);
+            for _ in 0..self.tasks[task].missing_standbys {
+                let mut free = None;
+                while free.is_none()
+                    && let Some(process) = heap.pop()
+                {
+                    popped.push(process);
+                    free = (self.marks[process] != Some(task)).then_some(process);
+                }
+                if let Some(process) = free {
+                    let member = self.loads.add_to_process(process);
+                    self.push_standby(task, member);
+                }
+                while let Some(process) = popped.pop() {
+                    heap.push(self.loads.of_process(process), process);
+                }
+                if free.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    fn finish(mut self, members: usize) -> TaskAssignment {
+        self.standbys.sort_unstable_by_key(|&(task, _)| task);
+        let active = self.tasks.iter().filter_map(|task| Some((task.id, task.owner?)));
+        let standby = self.standbys.iter().map(|&(task, member)| (self.tasks[task].id, member));
+        TaskAssignment { active: by_member(active, members), standby: by_member(standby, members) }
+    }
+}
+
+fn by_member(
+    tasks: impl Iterator<Item = (TaskId, usize)> + Clone,
+    members: usize,
+) -> Buckets<TaskId> {
+    let mut lengths = vec![0; members];
+    for (_, member) in tasks.clone() {
+        lengths[member] += 1;
+    }
+    let mut buckets = Buckets::new(lengths);
+    for (task, member) in tasks {
+        buckets.push(member, task);
+    }
+    buckets
+}

@@ -1,0 +1,420 @@
+//! The numbers of tasks and partitions of a topology. Kafka: `InternalTopicManager`.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use thiserror::Error;
+
+use super::response::{Status, StatusCode};
+use crate::coordinator::java_hash;
+use crate::error_code::ErrorCode;
+use crate::group::shared_list::SharedList;
+use crate::group_record::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
+use crate::sort::{sort, sort_by_key};
+
+/// A topology with its numbers of tasks and partitions, or the reason why it has none yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConfiguredTopology {
+    /// What keeps its tasks from being assigned; `None` if it is ready. With a missing source or an
+    /// incorrectly partitioned topic, the other fields are empty.
+    pub status: Option<Status>,
+    /// Its subtopologies, by id.
+    pub subtopologies: Vec<ConfiguredSubtopology>,
+    /// Its internal topics by name, each with the number of partitions that it needs.
+    pub internal_topics: Vec<(String, i32)>,
+    /// Those of them that do not exist, by name, and with their configs by key.
+    pub topics_to_create: SharedList<InternalTopic>,
+}
+
+/// A subtopology with its number of tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConfiguredSubtopology {
+    /// Its id.
+    pub id: Arc<str>,
+    /// How many tasks it has: the partitions of its largest input.
+    pub tasks: i32,
+    /// Whether it has a changelog. Only then its tasks have standbys.
+    pub is_stateful: bool,
+}
+
+impl ConfiguredTopology {
+    /// Whether all of its topics exist and fit, so that its tasks can be assigned.
+    pub const fn is_ready(&self) -> bool {
+        self.status.is_none()
+    }
+
+    /// The index of a subtopology, and the subtopology. O(log subtopologies).
+    pub fn subtopology(&self, id: &str) -> Option<(usize, &ConfiguredSubtopology)> {
+        let index = self.subtopologies.binary_search_by(|it| (*it.id).cmp(id)).ok()?;
+        Some((index, self.subtopologies.get(index)?))
+    }
+}
+
+/// Why a topology cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TopologyError {
+    /// A topic is one of the broker's own, or its name is not valid.
+    #[error("the topology may not use the topic {0:?}")]
+    TopicName(String),
+    /// A changelog has a number of partitions.
+    #[error("the changelog {0} must have an undefined number of partitions")]
+    FixedChangelog(String),
+    /// A repartition topic is written only by subtopologies that depend on it.
+    #[error("the partitions of the repartition topic {0} cannot be derived from any source topic")]
+    Cycle(String),
+    /// A repartition topic is read, is never written, and has no number of partitions.
+    #[error("the repartition topic {0} is never used as a sink")]
+    NoSink(String),
+    /// A subtopology reads no topic.
+    #[error("the subtopology {0:.256} has no source topics")]
+    NoInput(String),
+    /// It is what no client sends: a negative number, a duplicate, or an index out of range.
+    #[error("the topology has {0}")]
+    Malformed(&'static str),
+}
+
+impl TopologyError {
+    /// The code that Kafka returns.
+    pub const fn code(&self) -> ErrorCode {
+        match self {
+            Self::Malformed(_) => ErrorCode::UnknownServerError,
+            _ => ErrorCode::StreamsInvalidTopology,
+        }
+    }
+}
+
+/// Validates a topology against the topics that exist, and derives its tasks and internal topics.
+/// `partitions` returns the number of partitions of a topic, or `None` if it does not exist.
+/// O(n log n) in the size of the topology, whatever numbers of partitions it has.
+///
+/// A repartition topic gets the partitions of the largest input of the subtopology that writes it,
+/// unless it is copartitioned with other topics. A changelog gets one partition for each task.
+///
+/// ```
+/// use kafka_coordination::group::streams::{StatusCode, configure};
+/// use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+///
+/// let changelog = InternalTopic { name: "counts-changelog".into(), ..Default::default() };
+/// let count = Subtopology {
+///     id: "0".into(),
+///     source_topics: vec!["lines".into()],
+///     state_changelog_topics: vec![changelog],
+///     ..Default::default()
+/// };
+/// let topology = StreamsTopology { epoch: 0, subtopologies: vec![count] };
+///
+/// let configured = configure(&topology, |topic| (topic == "lines").then_some(4))?;
+/// assert_eq!(configured.status.map(|it| it.code), Some(StatusCode::MissingInternalTopics));
+/// assert_eq!(configured.topics_to_create[0].partitions, 4);
+/// assert!(configure(&topology, |_| Some(4))?.is_ready());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// [`TopologyError`]. Most are found only once all source topics exist.
+pub fn configure(
+    topology: &StreamsTopology,
+    partitions: impl Fn(&str) -> Option<i32>,
+) -> Result<ConfiguredTopology, TopologyError> {
+    check_ids(topology)?;
+    let subtopologies = in_kafka_order(topology);
+    let mut plan = Plan { subtopologies, existing: &partitions, planned: BTreeMap::new() };
+    match plan.configure() {
+        Ok(configured) => Ok(configured),
+        Err(Stop::Invalid(error)) => Err(error),
+        Err(Stop::NotReady(status)) => Ok(ConfiguredTopology {
+            status: Some(status),
+            subtopologies: Vec::new(),
+            internal_topics: Vec::new(),
+            topics_to_create: SharedList::EMPTY,
+        }),
+    }
+}
+
+/// Checks that no two subtopologies have the same id.
+pub(super) fn check_ids(topology: &StreamsTopology) -> Result<(), TopologyError> {
+    if has_duplicates(&mut topology.subtopologies.iter().map(|it| &*it.id)) {
+        return Err(TopologyError::Malformed("a subtopology id twice"));
+    }
+    Ok(())
+}
+
+pub(super) fn has_duplicates(names: &mut dyn Iterator<Item = &str>) -> bool {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        if !seen.insert(name) {
+            return true;
+        }
+    }
+    false
+}
+
+/// The subtopologies in the order of a Java `HashMap` of their ids. That order decides numbers of
+/// partitions, and the topics that Kafka has created must keep fitting.
+pub(super) fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
+    let buckets = (topology.subtopologies.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    let bucket = |subtopology: &Subtopology| {
+        let hash = java_hash(&subtopology.id).cast_unsigned();
+        (hash ^ (hash >> 16)) as usize % buckets
+    };
+    let mut ordered: Vec<_> = topology.subtopologies.iter().map(|it| (bucket(it), it)).collect();
+    sort_by_key(&mut ordered, |&(bucket, _)| bucket);
+    ordered.into_iter().map(|(_, subtopology)| subtopology).collect()
+}
+
+/// Why a plan ends early.
+enum Stop {
+    Invalid(TopologyError),
+    NotReady(Status),
+}
+
+impl From<TopologyError> for Stop {
+    fn from(error: TopologyError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+const fn incorrectly_partitioned(detail: String) -> Stop {
+    Stop::NotReady(Status { code: StatusCode::IncorrectlyPartitionedTopics, detail })
+}
+
+/// Three names, and how many more there are.
+fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
+    let first = names.by_ref().take(3).collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => first,
+        more => format!("{first} and {more} additional topics"),
+    }
+}
+
+/// The sources and the repartition topics of a copartition group; `None` if an index is wrong.
+fn copartitioned<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Vec<&'t str>> {
+    let index = |index: &i16| usize::try_from(*index).ok();
+    let sources = group.source_topics.iter().map(|it| of.source_topics.get(index(it)?));
+    let repartitions = { group.repartition_source_topics.iter() }
+        .map(|it| Some(&of.repartition_source_topics.get(index(it)?)?.name));
+    sources.chain(repartitions).map(|name| name.map(String::as_str)).collect()
+}
+
+struct Plan<'t> {
+    subtopologies: Vec<&'t Subtopology>,
+    existing: &'t dyn Fn(&str) -> Option<i32>,
+    /// The partitions of internal topics, as far as they are decided.
+    planned: BTreeMap<&'t str, i32>,
+}
+
+impl<'t> Plan<'t> {
+    fn configure(&mut self) -> Result<ConfiguredTopology, Stop> {
+        let groups = self.subtopologies.iter().flat_map(|&subtopology| {
+            subtopology.copartition_groups.iter().map(move |it| copartitioned(subtopology, it))
+        });
+        let groups: Option<Vec<_>> = groups.collect();
+        let groups = groups.ok_or(TopologyError::Malformed("a copartition index out of range"))?;
+        self.check_sources()?;
+        self.plan_repartition_topics()?;
+        self.copartition(groups)?;
+        let subtopologies = self.plan_tasks()?;
+        let internal_topics = self.internal_topics()?;
+        let topics_to_create = self.missing(&internal_topics)?;
+        let status = (!topics_to_create.is_empty()).then(|| {
+            let names = summarize(topics_to_create.iter().map(|topic| &*topic.name));
+            let detail = format!("Internal topics are missing: {names}");
+            Status { code: StatusCode::MissingInternalTopics, detail }
+        });
+        let internal_topics =
+            internal_topics.into_iter().map(|(it, count)| (it.name.clone(), count));
+        Ok(ConfiguredTopology {
+            status,
+            subtopologies,
+            internal_topics: internal_topics.collect(),
+            topics_to_create: topics_to_create.into(),
+        })
+    }
+
+    /// The partitions of a topic if it exists, and else those that it is to get.
+    fn count(&self, topic: &str) -> Option<i32> {
+        (self.existing)(topic).or_else(|| self.planned.get(topic).copied())
+    }
+
+    fn repartition_topics(&self) -> impl Iterator<Item = &'t InternalTopic> {
+        self.subtopologies.iter().flat_map(|&subtopology| &subtopology.repartition_source_topics)
+    }
+
+    fn check_sources(&self) -> Result<(), Stop> {
+        let sources = self.subtopologies.iter().flat_map(|it| &it.source_topics);
+        let mut missing = BTreeSet::new();
+        missing.extend(sources.map(String::as_str).filter(|it| (self.existing)(it).is_none()));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let detail = format!("Source topics {} are missing.", summarize(missing.into_iter()));
+        Err(Stop::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
+    }
+
+    /// Gives each sink the partitions of the largest known input of its first writer.
+    ///
+    /// Kafka goes through all subtopologies in rounds, which is quadratic. This visits each one
+    /// once, in the first round in which Kafka finds one of its inputs known.
+    fn plan_repartition_topics(&mut self) -> Result<(), TopologyError> {
+        let mut readers = BTreeMap::<&str, Vec<usize>>::new();
+        for (index, subtopology) in self.subtopologies.iter().enumerate() {
+            for topic in &subtopology.repartition_source_topics {
+                readers.entry(&topic.name).or_default().push(index);
+                if topic.partitions != 0 {
+                    self.planned.insert(&topic.name, topic.partitions);
+                }
+            }
+        }
+        let mut visits = BTreeSet::new();
+        visits.extend((0..self.subtopologies.len()).map(|index| (0_usize, index)));
+        let mut done = BTreeSet::new();
+        while let Some((round, index)) = visits.pop_first() {
+            let subtopology = self.subtopologies.get(index).filter(|_| !done.contains(&index));
+            let Some(&subtopology) = subtopology else { continue };
+            let sources = subtopology.source_topics.iter().map(|topic| (self.existing)(topic));
+            let repartitions = { subtopology.repartition_source_topics.iter() }
+                .map(|topic| self.planned.get(&*topic.name).copied());
+            let Some(largest) = sources.chain(repartitions).flatten().max() else { continue };
+            done.insert(index);
+            for sink in &subtopology.repartition_sink_topics {
+                self.planned.entry(sink).or_insert(largest);
+                let readers = readers.remove(&**sink).unwrap_or_default().into_iter();
+                visits.extend(readers.map(|reader| (round + usize::from(reader <= index), reader)));
+            }
+        }
+        let is_unplanned = |name: &&String| !self.planned.contains_key(name.as_str());
+        let mut sinks = self.subtopologies.iter().flat_map(|it| &it.repartition_sink_topics);
+        if let Some(sink) = sinks.find(is_unplanned) {
+            return Err(TopologyError::Cycle(sink.clone()));
+        }
+        match self.repartition_topics().map(|topic| &topic.name).find(is_unplanned) {
+            Some(topic) => Err(TopologyError::NoSink(topic.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the repartition topics of each group the partitions of the rest of the group.
+    ///
+    /// Deviation: a group of repartition topics alone is compared only with the fixed numbers of
+    /// its own topics, if those of the whole topology differ. Kafka never accepts such a topology.
+    fn copartition(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), Stop> {
+        let (mut repartitions, mut fixed) = (BTreeSet::new(), BTreeSet::new());
+        for topic in self.repartition_topics() {
+            repartitions.insert(&*topic.name);
+            fixed.extend((topic.partitions != 0).then_some(&*topic.name));
+        }
+        let all_fixed: Vec<_> = fixed.iter().copied().collect();
+        let all_fixed = self.common_count(&all_fixed).ok().flatten();
+        for group in groups {
+            let (internal, sources): (Vec<_>, Vec<_>) =
+                group.into_iter().partition(|topic| repartitions.contains(topic));
+            let own_fixed: Vec<_> =
+                internal.iter().copied().filter(|topic| fixed.contains(topic)).collect();
+            let decided = match self.common_count(&sources)?.or(all_fixed) {
+                Some(count) => Some(count),
+                None => self.common_count(&own_fixed)?,
+            };
+            let largest = || internal.iter().filter_map(|topic| self.count(topic)).max();
+            let Some(count) = decided.or_else(largest) else { continue };
+            for topic in own_fixed {
+                if let Some(own) = self.count(topic).filter(|&own| own != count) {
+                    return Err(incorrectly_partitioned(format!(
+                        "Number of partitions [{own}] of repartition topic [{topic}] doesn't match \
+                         number of partitions [{count}] of the source topic."
+                    )));
+                }
+            }
+            self.planned.extend(internal.into_iter().map(|topic| (topic, count)));
+        }
+        Ok(())
+    }
+
+    /// The number of partitions that all of these topics have; `None` if there is no topic.
+    fn common_count(&self, topics: &[&str]) -> Result<Option<i32>, Stop> {
+        let counts = topics.iter().filter_map(|&topic| Some((topic, self.count(topic)?)));
+        let mut counts: Vec<_> = counts.collect();
+        let first = counts.first().map(|&(_, count)| count);
+        if counts.iter().all(|&(_, count)| Some(count) == first) {
+            return Ok(first);
+        }
+        sort(&mut counts);
+        counts.dedup();
+        let counts: Vec<_> =
+            counts.iter().map(|(topic, count)| format!("{topic}={count}")).collect();
+        Err(incorrectly_partitioned(format!(
+            "Following topics do not have the same number of partitions: [{{{}}}]",
+            summarize(counts.iter().map(String::as_str))
+        )))
+    }
+
+    /// Counts the tasks of each subtopology, and gives its changelogs a partition for each.
+    fn plan_tasks(&mut self) -> Result<Vec<ConfiguredSubtopology>, TopologyError> {
+        let (mut configured, mut changelogs) = (Vec::new(), Vec::new());
+        for &subtopology in &self.subtopologies {
+            let Subtopology { id, state_changelog_topics, .. } = subtopology;
+            let tasks = subtopology.inputs().filter_map(|topic| self.count(topic)).max();
+            let tasks = tasks.ok_or_else(|| TopologyError::NoInput(id.clone()))?;
+            changelogs.extend(state_changelog_topics.iter().map(|topic| (&*topic.name, tasks)));
+            let is_stateful = !state_changelog_topics.is_empty();
+            configured.push(ConfiguredSubtopology { id: id.as_str().into(), tasks, is_stateful });
+        }
+        self.planned.extend(changelogs);
+        sort_by_key(&mut configured, |subtopology| Arc::clone(&subtopology.id));
+        Ok(configured)
+    }
+
+    /// All internal topics by name, with the partitions that they need.
+    fn internal_topics(&mut self) -> Result<Vec<(&'t InternalTopic, i32)>, TopologyError> {
+        sort_by_key(&mut self.subtopologies, |subtopology| &*subtopology.id);
+        let mut entries = BTreeMap::new();
+        for &subtopology in &self.subtopologies {
+            let lists =
+                [&subtopology.repartition_source_topics, &subtopology.state_changelog_topics];
+            if lists.iter().any(|list| has_duplicates(&mut list.iter().map(|it| &*it.name))) {
+                return Err(TopologyError::Malformed("an internal topic twice in one list"));
+            }
+            for topic in subtopology.internal_topics() {
+                let given = Some(topic.partitions).filter(|&given| given != 0);
+                let count = given.or_else(|| self.planned.get(&*topic.name).copied());
+                let count = count.filter(|&count| count >= 1);
+                let count = count.ok_or(TopologyError::Malformed("a topic without partitions"))?;
+                if has_duplicates(&mut topic.configs.iter().map(|(key, _)| &**key)) {
+                    return Err(TopologyError::Malformed("a config of a topic twice"));
+                }
+                entries.insert(&*topic.name, (topic, count));
+            }
+        }
+        Ok(entries.into_values().collect())
+    }
+
+    /// The internal topics to create. The others must have the partitions that they need.
+    fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, Stop> {
+        let mut missing = Vec::new();
+        for &(topic, partitions) in topics {
+            let name = &topic.name;
+            match (self.existing)(name) {
+                Some(found) if found == partitions => {}
+                Some(found) => {
+                    return Err(incorrectly_partitioned(format!(
+                        "Existing topic {name} has different number of partitions: expected \
+                         {partitions}, found {found}"
+                    )));
+                }
+                None => {
+                    let mut topic = InternalTopic { partitions, ..topic.clone() };
+                    if topic.replication_factor == 0 {
+                        topic.replication_factor = -1;
+                    }
+                    sort(&mut topic.configs);
+                    missing.push(topic);
+                }
+            }
+        }
+        Ok(missing)
+    }
+}

@@ -1,0 +1,188 @@
+//! What `StreamsGroupDescribe` returns.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::barrier::TopologyEpochs;
+use super::config::EffectiveConfig;
+use super::group::{Streams, StreamsGroup, Summary};
+use super::tasks::{Task, Tasks};
+use super::topology::by_id;
+use super::topology_description::TopologyDescription;
+use crate::group::modern::{GroupType, Member};
+use crate::group::shared_list::SharedList;
+use crate::group_record::{Endpoint, InternalTopic, StreamsTopology, Subtopology};
+use crate::sort::{sort, sort_by};
+
+/// How far a streams group is with its assignment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum StreamsGroupState {
+    /// It has no members.
+    Empty,
+    /// Topics of its topology are missing, or do not fit.
+    NotReady,
+    /// It needs a new target assignment.
+    Assigning,
+    /// Members are on their way to the target.
+    Reconciling,
+    /// All members have their targets.
+    Stable,
+}
+
+impl StreamsGroupState {
+    /// Its name, as `StreamsGroupDescribe` and `ListGroups` return it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::NotReady => "NotReady",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+            Self::Stable => "Stable",
+        }
+    }
+}
+
+impl fmt::Display for StreamsGroupState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// A streams group, as `StreamsGroupDescribe` shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsGroupDescription {
+    /// How far it is.
+    pub state: StreamsGroupState,
+    /// Counts the changes for which it needs a new assignment.
+    pub epoch: i32,
+    /// The epoch for which the present target was made.
+    pub assignment_epoch: i32,
+    /// The assignor that makes the target.
+    pub assignor: Box<str>,
+    /// Its topology, with subtopologies by id and topics by name, and without copartition groups.
+    /// Once the topology is ready, internal topics have their numbers of partitions. If a damaged
+    /// log has none, it is empty and has epoch -1.
+    pub topology: StreamsTopology,
+    /// Its members, by id.
+    pub members: Vec<StreamsMemberDescription>,
+    /// The epochs that decide whether the plugin is asked for the description of the topology.
+    pub topology_epochs: TopologyEpochs,
+    /// What the plugin has returned. The coordinator leaves it `None`.
+    pub topology_description: Option<TopologyDescription>,
+    /// Kafka's `TopologyDescriptionStatus`. The coordinator leaves it 0, `NOT_REQUESTED`.
+    pub topology_description_status: i8,
+}
+
+/// A member, as `StreamsGroupDescribe` shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsMemberDescription {
+    /// Its id.
+    pub member_id: Box<str>,
+    /// Its epoch; -2 if it has left temporarily.
+    pub epoch: i32,
+    /// The instance id of a static member.
+    pub instance_id: Option<String>,
+    /// Its rack.
+    pub rack_id: Option<String>,
+    /// The client id of its requests.
+    pub client_id: String,
+    /// Where it connects from.
+    pub client_host: String,
+    /// The epoch of the topology that it has joined with.
+    pub topology_epoch: i32,
+    /// The instance of the application that it is a thread of.
+    pub process_id: String,
+    /// Where its process serves interactive queries.
+    pub user_endpoint: Option<Endpoint>,
+    /// Its tags, by key.
+    pub client_tags: Vec<(String, String)>,
+    /// The task offsets that it has last sent to this coordinator, by task.
+    pub task_offsets: SharedList<(Task, i64)>,
+    /// The same for the ends of the changelogs.
+    pub task_end_offsets: SharedList<(Task, i64)>,
+    /// The tasks that it may run, without those that it has to revoke.
+    pub assignment: Tasks,
+    /// The tasks that it is to have.
+    pub target: Tasks,
+}
+
+impl StreamsGroup {
+    /// O(members, tasks and the size of the topology).
+    pub(in crate::group) fn describe(&self, config: &EffectiveConfig) -> StreamsGroupDescription {
+        let Summary { state, epochs } = Streams::state(self);
+        StreamsGroupDescription {
+            state,
+            epoch: self.epoch(),
+            assignment_epoch: self.assignment_epoch(),
+            assignor: config.assignor.as_ref().map(|it| it.0.name().into()).unwrap_or_default(),
+            topology: StreamsTopology {
+                epoch: epochs.current,
+                subtopologies: self.subtopologies(),
+            },
+            members: self.members().map(|(_, member)| self.describe_member(member)).collect(),
+            topology_epochs: epochs,
+            topology_description: None,
+            topology_description_status: 0,
+        }
+    }
+
+    fn subtopologies(&self) -> Vec<Subtopology> {
+        let configuration = self.own.soft.configuration.as_ref();
+        let configured = configuration.and_then(|it| it.topology.as_ref().ok());
+        let counts =
+            configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
+        let names = |names: &[String]| {
+            let mut names = names.to_vec();
+            sort(&mut names);
+            names.dedup();
+            names
+        };
+        let topics = |topics: &[InternalTopic]| {
+            let mut topics = topics.to_vec();
+            for topic in &mut topics {
+                let index = counts.binary_search_by(|(name, _)| name.cmp(&topic.name));
+                let count = index.ok().and_then(|index| counts.get(index));
+                topic.partitions = count.map_or(topic.partitions, |&(_, count)| count);
+                sort(&mut topic.configs);
+            }
+            sort_by(&mut topics, |one, other| one.name.cmp(&other.name));
+            topics
+        };
+        let subtopologies = self.own.topology.iter().flat_map(|topology| by_id(&topology.value));
+        let described = subtopologies.map(|subtopology| Subtopology {
+            id: subtopology.id.clone(),
+            source_topics: names(&subtopology.source_topics),
+            state_changelog_topics: topics(&subtopology.state_changelog_topics),
+            repartition_sink_topics: names(&subtopology.repartition_sink_topics),
+            repartition_source_topics: topics(&subtopology.repartition_source_topics),
+            ..Subtopology::default()
+        });
+        described.collect()
+    }
+
+    fn describe_member(&self, member: &Member<Streams>) -> StreamsMemberDescription {
+        let metadata = member.metadata().clone();
+        let offsets = self.own.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        StreamsMemberDescription {
+            member_id: member.id().into(),
+            epoch: member.assignment().epoch,
+            instance_id: metadata.instance_id,
+            rack_id: metadata.rack_id,
+            client_id: metadata.client_id,
+            client_host: metadata.client_host,
+            topology_epoch: metadata.topology_epoch,
+            process_id: metadata.process_id,
+            user_endpoint: metadata.user_endpoint,
+            client_tags: metadata.client_tags,
+            task_offsets: offsets.offsets,
+            task_end_offsets: offsets.end_offsets,
+            assignment: member.assignment().assigned.tasks.clone(),
+            target: member.target().clone(),
+        }
+    }
+}

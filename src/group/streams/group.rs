@@ -1,0 +1,369 @@
+//! What a streams group has beyond its members: its records, its indexes and its soft state.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::mem;
+
+use super::barrier::{DescriptionEpochs, TopologyEpochs};
+use super::config::EffectiveConfig;
+use super::configure::{ConfiguredTopology, TopologyError};
+use super::describe::StreamsGroupState;
+use super::endpoints::Endpoints;
+use super::member::{MemberMetadata, TaskOffsets};
+use super::reconcile::Holder;
+use super::records;
+use super::tasks::{CurrentTasks, Task, TaskRole, Tasks};
+use super::topology::Topology;
+use crate::codec::TextTooLong;
+use crate::group::counts::Counts;
+use crate::group::heap::{self, HeapSize};
+use crate::group::modern::{Change, FIRST_EPOCH, GroupType, Member, ModernGroup, ModernGroupMut};
+use crate::group::runtime::{Records, Timer, TimerKey, Timers};
+use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::topic_hash::MetadataHash;
+use crate::group_record::{AssignmentConfig, StreamsGroupMetadataValue};
+use crate::topic::TopicName;
+
+/// A streams group (KIP-1071).
+pub(in crate::group) type StreamsGroup = ModernGroup<Streams>;
+
+/// A borrowed streams group.
+pub(in crate::group) type StreamsGroupMut<'c> = ModernGroupMut<'c, Streams>;
+
+/// A task, its role, and the process that holds it; `None` counts all processes.
+type Holding = (Task, TaskRole, Option<Arc<str>>);
+
+/// A task of a member: in its target, in its current assignment, in the index of holders, and in
+/// the input of the assignor.
+pub(super) const TASK_BYTES: usize =
+    3 * size_of::<Task>() + 2 * heap::tree_entry::<(Holding, u32)>();
+
+/// A record of the group as a whole, or its tombstone.
+#[derive(Clone, Debug)]
+pub(in crate::group) enum GroupRecord {
+    /// Its assignment configs are sorted by key, and never null.
+    Metadata(Option<Box<StreamsGroupMetadataValue>>),
+    Topology(Option<Arc<Topology>>),
+}
+
+impl HeapSize for GroupRecord {
+    fn heap_size(&self) -> usize {
+        match self {
+            Self::Metadata(value) => metadata_bytes(value.as_deref()),
+            Self::Topology(topology) => topology.as_deref().map_or(0, HeapSize::heap_size),
+        }
+    }
+}
+
+fn metadata_bytes(value: Option<&StreamsGroupMetadataValue>) -> usize {
+    let configs = value.iter().flat_map(|value| value.last_assignment_configs.iter().flatten());
+    let configs = configs.map(|AssignmentConfig { key, value }| {
+        heap::array::<AssignmentConfig>(4) + heap::allocation(key.len() + value.len())
+    });
+    heap::array::<StreamsGroupMetadataValue>(1) + configs.sum::<usize>()
+}
+
+/// What the committed view of a group is asked for most. Each undo entry has a copy.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct Summary {
+    pub(in crate::group) state: StreamsGroupState,
+    pub(in crate::group) epochs: TopologyEpochs,
+}
+
+/// What follows from the topology and the metadata image.
+#[derive(Debug)]
+pub(super) struct Configuration {
+    pub(super) metadata_hash: MetadataHash,
+    pub(super) topology: Result<ConfiguredTopology, TopologyError>,
+}
+
+/// What no record holds. A load begins without it, and a rollback leaves it alone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SoftState {
+    pub(super) configuration: Option<Arc<Configuration>>,
+    /// By member id.
+    task_offsets: BTreeMap<Box<str>, TaskOffsets>,
+    task_offsets_bytes: usize,
+    /// The member that has requested the application to shut down, until the group is empty.
+    pub(super) shutdown: Option<Box<str>>,
+    pub(super) endpoints: Endpoints,
+}
+
+impl SoftState {
+    pub(super) fn task_offsets(&self, member_id: &str) -> Option<&TaskOffsets> {
+        self.task_offsets.get(member_id)
+    }
+
+    /// Replaces the task offsets of a member, and returns those that it had.
+    pub(super) fn set_task_offsets(
+        &mut self,
+        member_id: &str,
+        offsets: Option<TaskOffsets>,
+    ) -> Option<TaskOffsets> {
+        let bytes = |offsets: Option<&TaskOffsets>| {
+            offsets.map_or(0, |it| heap::allocation(member_id.len()) + it.heap_size())
+        };
+        self.task_offsets_bytes += bytes(offsets.as_ref());
+        let former = match offsets {
+            Some(offsets) => self.task_offsets.insert(member_id.into(), offsets),
+            None => self.task_offsets.remove(member_id),
+        };
+        self.task_offsets_bytes -= bytes(former.as_ref());
+        former
+    }
+}
+
+/// What a streams group has beyond its members.
+#[derive(Clone, Debug, Default)]
+pub(in crate::group) struct Streams {
+    pub(super) record: Option<Box<StreamsGroupMetadataValue>>,
+    pub(super) topology: Option<Arc<Topology>>,
+    /// Whether `Subscriptions` has the topics of `topology`.
+    is_subscribed: bool,
+    /// The tasks that members hold, assigned or pending revocation.
+    ///
+    /// Deviation: they follow from the members, whatever is rolled back or compacted. In Kafka
+    /// members then wait for a standby that no member holds, or two get the same active task.
+    holders: Counts<Holding>,
+    /// How many members have other assigned tasks than their target has.
+    misaligned: usize,
+    /// The [memory](tasks_bytes) for the tasks of all targets, and for those that are held.
+    target_bytes: usize,
+    held_bytes: usize,
+    pub(super) soft: SoftState,
+    /// The initial rebalance delay, while it runs.
+    pub(in crate::group) delay: Option<Timer>,
+}
+
+/// The memory of tasks on their way from a target to a member.
+fn tasks_bytes(tasks: &Tasks) -> usize {
+    tasks.len() * TASK_BYTES + 2 * tasks.subtopology_bytes()
+}
+
+impl HeapSize for Streams {
+    /// O(1), apart from the assignment configs of its record.
+    fn heap_size(&self) -> usize {
+        let SoftState { task_offsets, task_offsets_bytes, shutdown, endpoints, .. } = &self.soft;
+        metadata_bytes(self.record.as_deref())
+            + self.topology.as_deref().map_or(0, HeapSize::heap_size)
+            + heap::tree::<(Holding, u32)>(0)
+            + self.task_bytes()
+            + heap::tree::<(Box<str>, TaskOffsets)>(task_offsets.len())
+            + task_offsets_bytes
+            + heap::allocation(shutdown.as_deref().map_or(0, str::len))
+            + endpoints.heap_size()
+    }
+}
+
+impl Streams {
+    /// The memory that is counted for tasks. Members reach their targets within it.
+    pub(super) fn task_bytes(&self) -> usize {
+        self.target_bytes.max(self.held_bytes)
+    }
+
+    /// The group is deleted or converted. As in Kafka, a rollback brings back neither its initial
+    /// delay nor a shutdown.
+    pub(in crate::group) fn end(&mut self, timers: &mut Timers<TimerKey>) {
+        timers.cancel(&mut self.delay);
+        self.soft.shutdown = None;
+    }
+
+    /// Where a task is held, as a member of this process sees it. O(log tasks).
+    pub(super) fn holder(&self, role: TaskRole, task: &Task, process: &Arc<str>) -> Holder {
+        let is_held = |process| self.holders.of(&(task.clone(), role, process)) > 0;
+        if !is_held(None) {
+            Holder::None
+        } else if is_held(Some(Arc::clone(process))) {
+            Holder::SameProcess
+        } else {
+            Holder::OtherProcess
+        }
+    }
+
+    /// Whether a member's assigned tasks differ from its target. O(1) if no member's do.
+    pub(super) fn is_misaligned(&self, member: &Member<Self>) -> bool {
+        self.misaligned > 0 && member.assignment().assigned.tasks != *member.target()
+    }
+
+    /// Replaces what a member holds in a process by what it holds now.
+    fn update_holders(&mut self, member: &Member<Self>, before: &CurrentTasks, process: &str) {
+        for holding in holdings(before, process) {
+            self.holders.remove(&holding);
+        }
+        for holding in holdings(member.assignment(), &member.metadata().process_id) {
+            self.holders.add(holding);
+        }
+    }
+
+    fn update_misaligned(&mut self, member: &Member<Self>, was_misaligned: bool) {
+        self.misaligned += usize::from(member.assignment().assigned.tasks != *member.target());
+        self.misaligned -= usize::from(was_misaligned);
+    }
+}
+
+fn holdings<'a>(
+    member: &'a CurrentTasks,
+    process: &str,
+) -> impl Iterator<Item = Holding> + use<'a> {
+    let process = Arc::<str>::from(process);
+    let tasks = member.assigned.tasks.iter().chain(member.pending.tasks.iter());
+    tasks.flat_map(move |(role, task)| {
+        [None, Some(Arc::clone(&process))].map(|process| (task.clone(), role, process))
+    })
+}
+
+static NO_TASKS: Tasks = Tasks::EMPTY;
+
+impl Member<Streams> {
+    /// Its part of the target assignment.
+    pub(super) fn target(&self) -> &Tasks {
+        self.target_record().unwrap_or(&NO_TASKS)
+    }
+}
+
+impl GroupType for Streams {
+    type Metadata = MemberMetadata;
+    type Target = Tasks;
+    type Assignment = CurrentTasks;
+    type Record = GroupRecord;
+    type State = Summary;
+    type Context<'c> = &'c EffectiveConfig;
+
+    fn new(_hash_seed: u64) -> Self {
+        Self::default()
+    }
+
+    fn apply(group: &mut StreamsGroup, record: GroupRecord) -> GroupRecord {
+        match record {
+            GroupRecord::Metadata(value) => {
+                let (epoch, hash) =
+                    value.as_ref().map_or((FIRST_EPOCH, MetadataHash::NONE), |it| {
+                        (it.epoch, MetadataHash::from_i64(it.metadata_hash))
+                    });
+                group.metadata.load(epoch, hash);
+                GroupRecord::Metadata(mem::replace(&mut group.own.record, value))
+            }
+            GroupRecord::Topology(topology) => {
+                (group.own.is_subscribed, group.own.soft.configuration) = (false, None);
+                GroupRecord::Topology(mem::replace(&mut group.own.topology, topology))
+            }
+        }
+    }
+
+    fn encode(
+        change: &Change<'_, Self>,
+        group_id: &str,
+        records: &mut Records,
+    ) -> Result<(), TextTooLong> {
+        records::put(change, group_id, records)
+    }
+
+    fn state(group: &StreamsGroup) -> Summary {
+        let (record, topology) = (group.own.record.as_deref(), group.own.topology.as_deref());
+        let current = topology.map(|topology| topology.value.epoch);
+        let state = if group.is_empty() {
+            StreamsGroupState::Empty
+        } else if current != Some(record.map_or(-1, |record| record.validated_topology_epoch)) {
+            StreamsGroupState::NotReady
+        } else if group.needs_target() {
+            StreamsGroupState::Assigning
+        } else if group.is_reconciled() {
+            StreamsGroupState::Stable
+        } else {
+            StreamsGroupState::Reconciling
+        };
+        let description = record.map_or(DescriptionEpochs::NONE, |record| DescriptionEpochs {
+            stored: record.stored_description_topology_epoch,
+            failed: record.failed_description_topology_epoch,
+        });
+        let (current, is_empty) = (current.unwrap_or(-1), group.is_empty());
+        Summary { state, epochs: TopologyEpochs { current, description, is_empty } }
+    }
+
+    fn is_gone(group: &StreamsGroup) -> bool {
+        group.own.record.is_none() && group.own.topology.is_none() && !group.has_member_records()
+    }
+
+    fn is_consistent(group: &StreamsGroup) -> bool {
+        let members = || group.members().map(|(_, member)| member);
+        let is_held =
+            |(role, task): (_, &Task)| group.own.holders.of(&(task.clone(), role, None)) > 0;
+        // A target without a member counts too.
+        members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
+            <= group.own.misaligned
+            && members().all(|it| it.assignment().assigned.tasks.iter().take(32).all(is_held))
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.topology.iter().flat_map(|topology| &topology.required_topics)
+    }
+
+    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, unused: Unused) {
+        if !mem::replace(&mut self.is_subscribed, true) {
+            subscriptions.replace(id, self.topics(), unused);
+        }
+    }
+
+    fn metadata_changed(&mut self, member: &Member<Self>, before: &MemberMetadata) {
+        if member.metadata().process_id != before.process_id {
+            self.update_holders(member, member.assignment(), &before.process_id);
+        }
+        if member.metadata().user_endpoint != before.user_endpoint {
+            self.soft.endpoints.invalidate();
+        }
+        if !member.has_metadata() {
+            self.soft.set_task_offsets(member.id(), None);
+        }
+    }
+
+    fn target_changed(&mut self, member: &Member<Self>, before: Option<&Tasks>) {
+        let before = before.unwrap_or(&NO_TASKS);
+        self.update_misaligned(member, member.assignment().assigned.tasks != *before);
+        self.target_bytes = self.target_bytes + tasks_bytes(member.target()) - tasks_bytes(before);
+    }
+
+    fn assignment_changed(&mut self, member: &Member<Self>, before: &CurrentTasks) {
+        let now = member.assignment();
+        if (&now.assigned.tasks, &now.pending.tasks)
+            == (&before.assigned.tasks, &before.pending.tasks)
+        {
+            return;
+        }
+        self.update_holders(member, before, &member.metadata().process_id);
+        self.update_misaligned(member, before.assigned.tasks != *member.target());
+        let bytes =
+            |it: &CurrentTasks| tasks_bytes(&it.assigned.tasks) + tasks_bytes(&it.pending.tasks);
+        self.held_bytes = self.held_bytes + bytes(now) - bytes(before);
+        if member.metadata().user_endpoint.is_some() {
+            self.soft.endpoints.invalidate();
+        }
+    }
+}
+
+impl StreamsGroup {
+    /// Whether its members read a topic. O(log topics).
+    pub(in crate::group) fn reads(&self, topic: &str) -> bool {
+        !self.is_empty() && self.own.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
+    }
+
+    /// The epoch at which a member got the active task that reads a partition. O(log size).
+    pub(in crate::group) fn task_epoch(
+        &self,
+        member: &CurrentTasks,
+        topic: &str,
+        partition: i32,
+    ) -> Option<i32> {
+        let subtopology = self.own.topology.as_ref()?.reader(topic)?;
+        let assigned = member.assigned.epoch_of(subtopology, partition);
+        assigned.or_else(|| member.pending.epoch_of(subtopology, partition))
+    }
+
+    /// Adds the tombstones of a group without members, and does not apply them: the caller removes
+    /// or replaces the group as a whole.
+    pub(in crate::group) fn put_tombstones(id: &str, records: &mut Records) {
+        Change::<Streams>::Assigned(None).put(id, records);
+        Change::<Streams>::Group(GroupRecord::Metadata(None)).put(id, records);
+        Change::<Streams>::Group(GroupRecord::Topology(None)).put(id, records);
+    }
+}

@@ -1,0 +1,365 @@
+//! `StreamsGroupHeartbeat`, from the request to its response.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::cell::LazyCell;
+use tracing::{debug, info};
+
+use super::barrier::DescriptionEpochs;
+use super::configure::{ConfiguredTopology, TopologyError, check_ids, configure};
+use super::describe::StreamsGroupState;
+use super::group::{Configuration, GroupRecord, SoftState, Streams, StreamsGroupMut};
+use super::member::{MemberMetadata, Update};
+use super::reconcile::{TaskTarget, reconcile};
+use super::request::StreamsHeartbeat;
+use super::response::{Status, StatusCode, StreamsGroupError, StreamsHeartbeatResponse};
+use super::tasks::{TaskReport, Tasks};
+use super::topology::Topology;
+use crate::group::heap::HeapSize;
+use crate::group::modern::{Change, GroupType, LEAVE, ModernError, Removal, Sender};
+use crate::group::runtime::MemberKey;
+use crate::group::topic_hash::MetadataHash;
+use crate::group_record::{StreamsGroupMetadataValue, StreamsTopology};
+use crate::metadata::TopicView;
+
+/// The first version whose clients know [`StatusCode::MissingClientTags`].
+const MISSING_CLIENT_TAGS: i16 = 1;
+
+/// What a heartbeat has done to its member's tasks.
+#[derive(Clone, Copy)]
+struct Progress {
+    is_delayed: bool,
+    has_new_tasks: bool,
+}
+
+impl StreamsGroupMut<'_> {
+    /// The steps of a heartbeat that does not leave.
+    pub(in crate::group) fn heartbeat(
+        &mut self,
+        request: &StreamsHeartbeat<'_>,
+    ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
+        let (id, joins, report) = (request.member_id, request.joins(), request.report());
+        let max_size = if joins { self.context.max_size } else { usize::MAX };
+        let sender = self.group.sender(id, request.instance_id, joins, max_size)?;
+        if let Sender::Member(key) = sender {
+            self.group.check_epoch(key, request.member_epoch, |member| {
+                report.is_some_and(|report| report.is_within(&member.assigned.tasks))
+            })?;
+        }
+        let state = Streams::state(self.group).state;
+        let update = self.update_member(sender, request)?;
+        if let Some(topology) = request.topology {
+            self.accept_topology(topology, update.is_new)?;
+        }
+        let configuration = self.configuration()?;
+        let configured = configuration.topology.as_ref().map_err(Clone::clone)?;
+        if let Some(report) = report.filter(|_| configured.is_ready()) {
+            check_report(report, configured)?;
+        }
+        let offsets = self.updated_task_offsets(request)?;
+        let replaced = offsets.map(|it| self.group.own.soft.set_task_offsets(id, Some(it)));
+        let progress =
+            self.rebalance(update, state, configured, configuration.metadata_hash, report);
+        if let Some(offsets) = replaced.filter(|_| progress.is_err()) {
+            self.group.own.soft.set_task_offsets(id, offsets);
+        }
+        self.respond(request, update, progress?, configured)
+    }
+
+    /// As in Kafka, the heartbeat that creates a group leaves no soft state behind but timers. So
+    /// it cannot shut the application down, and the delay does not assign to a lone member.
+    pub(in crate::group) fn forget_first_heartbeat(&mut self) {
+        self.group.own.soft = SoftState::default();
+    }
+
+    /// Stores the topology of a member that joins, or compares it with the group's.
+    fn accept_topology(
+        &mut self,
+        topology: &StreamsTopology,
+        is_new_member: bool,
+    ) -> Result<(), StreamsGroupError> {
+        check_ids(topology)?;
+        if topology.epoch < 0 {
+            return Err(TopologyError::Malformed("a negative epoch").into());
+        }
+        if let Some(known) = &self.group.own.topology {
+            let is_accepted = topology.epoch < known.value.epoch || known.is_same(topology);
+            return if is_accepted { Ok(()) } else { Err(StreamsGroupError::TopologyUpdate) };
+        }
+        let topology = Topology::new(topology.clone());
+        if !topology.fits_record() {
+            return Err(StreamsGroupError::Failed);
+        }
+        self.check_growth(topology.heap_size(), is_new_member)?;
+        self.write(Change::Group(GroupRecord::Topology(Some(Arc::new(topology)))));
+        Ok(())
+    }
+
+    /// The configuration for the present metadata image. O(1), unless a required topic has changed.
+    fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
+        let known = self.group.own.soft.configuration.as_ref();
+        if let Some(known) = known.filter(|_| !self.group.metadata.has_expired(self.now)) {
+            return Ok(Arc::clone(known));
+        }
+        let topology = self.group.own.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
+        let partitions =
+            |topic: &str| self.image.topic_by_name(topic).map(TopicView::partition_count);
+        let topology = configure(&topology.value, partitions);
+        let configuration =
+            Arc::new(Configuration { topology, metadata_hash: self.metadata_hash() });
+        self.group.metadata.refreshed(self.now);
+        self.group.own.soft.endpoints.invalidate();
+        self.group.own.soft.configuration = Some(Arc::clone(&configuration));
+        Ok(configuration)
+    }
+
+    /// Bumps the group epoch, makes a target and reconciles the member, each if it is due. `state`
+    /// is the group's before the request.
+    fn rebalance(
+        &mut self,
+        update: Update,
+        state: StreamsGroupState,
+        configured: &ConfiguredTopology,
+        hash: MetadataHash,
+        report: Option<TaskReport<'_>>,
+    ) -> Result<Progress, StreamsGroupError> {
+        let (own, config) = (&self.group.own, self.context);
+        let topology = own.topology.as_ref().filter(|_| configured.is_ready());
+        let validated = topology.map_or(-1, |topology| topology.value.epoch);
+        let record = own.record.as_deref();
+        let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
+        let bump = if update.bump.is_some() {
+            update.bump
+        } else if hash != self.group.metadata.metadata_hash() {
+            Some("topic metadata changed")
+        } else if record.is_none_or(|record| record.validated_topology_epoch != validated) {
+            Some("topology validated")
+        } else {
+            (configs != Some(&config.assignment)).then_some("assignment configs changed")
+        };
+        // Only an odd log leaves a member of a stable group beside its target.
+        let realigns = bump.is_none()
+            && state == StreamsGroupState::Stable
+            && self.group.member(update.member).is_some_and(|member| own.is_misaligned(member));
+        if let Some(reason) = bump.or_else(|| realigns.then_some("member differs from its target"))
+        {
+            self.bump_epoch(reason, |record| {
+                (record.metadata_hash, record.validated_topology_epoch) =
+                    (hash.as_i64(), validated);
+                record.last_assignment_configs = Some(config.assignment.clone());
+            })?;
+        }
+        if state == StreamsGroupState::Empty {
+            self.start_initial_delay();
+        }
+        let is_delayed = self.update_target(configured, realigns, update.is_new)?;
+        Ok(Progress { is_delayed, has_new_tasks: self.reconcile_member(update.member, report)? })
+    }
+
+    /// Writes the group's record with the next epoch.
+    fn bump_epoch(
+        &mut self,
+        reason: &'static str,
+        change: impl FnOnce(&mut StreamsGroupMetadataValue),
+    ) -> Result<(), ModernError> {
+        let epoch = self.group.next_epoch()?;
+        self.write_metadata(|record| {
+            record.epoch = epoch;
+            change(record);
+        });
+        self.stats.epochs += 1;
+        info!(group = self.id, epoch, reason, "rebalance");
+        Ok(())
+    }
+
+    /// Writes the group's record. What `change` leaves alone stays as it is stored.
+    fn write_metadata(&mut self, change: impl FnOnce(&mut StreamsGroupMetadataValue)) {
+        let mut record = self.group.own.record.clone().unwrap_or_else(|| {
+            Box::new(StreamsGroupMetadataValue::new(
+                self.group.epoch(),
+                MetadataHash::NONE.as_i64(),
+            ))
+        });
+        record.last_assignment_configs.get_or_insert_default();
+        change(&mut record);
+        self.write(Change::Group(GroupRecord::Metadata(Some(record))));
+        if self.group.is_empty() {
+            self.group.own.soft.shutdown = None;
+        }
+    }
+
+    pub(in crate::group) fn write_description_epochs(&mut self, epochs: DescriptionEpochs) {
+        self.write_metadata(|record| {
+            record.stored_description_topology_epoch = epochs.stored;
+            record.failed_description_topology_epoch = epochs.failed;
+        });
+    }
+
+    /// Moves a member one step towards its target. Returns whether its assigned tasks changed.
+    ///
+    /// Deviation: the target is the stored one. Kafka reads a copy, in which a refused request with
+    /// the instance id of another member takes that member's tasks away.
+    fn reconcile_member(
+        &mut self,
+        key: MemberKey,
+        owned: Option<TaskReport<'_>>,
+    ) -> Result<bool, StreamsGroupError> {
+        let (group, nothing) = (&*self.group, Tasks::EMPTY);
+        let member = group.member(key).ok_or(StreamsGroupError::UnknownMember)?;
+        let tasks = if group.own.delay.is_some() { &nothing } else { member.target() };
+        let target = TaskTarget { epoch: group.assignment_epoch(), tasks, owned };
+        let process = LazyCell::new(|| Arc::from(&*member.metadata().process_id));
+        let before = member.assignment();
+        let next = reconcile(before, &target, |role, task| group.own.holder(role, task, &process));
+        let Some(next) = next.map_err(|_| StreamsGroupError::UnknownState)? else {
+            return Ok(false);
+        };
+        drop(process);
+        let has_new_tasks = before.assigned != next.assigned;
+        let id = Box::<str>::from(member.id());
+        debug!(group = self.id, member = &*id, next.epoch, state = ?next.state, "member reconciled");
+        self.write(Change::Assignment(&id, Some(next)));
+        self.sync_revocation_timer(key, true);
+        Ok(has_new_tasks)
+    }
+
+    /// Renews the session, and makes the response.
+    ///
+    /// Deviation: it has the member's tasks whenever the request reports others. Kafka sends them
+    /// once, so after one lost response the group is stable with tasks that no member runs.
+    fn respond(
+        &mut self,
+        request: &StreamsHeartbeat<'_>,
+        update: Update,
+        progress: Progress,
+        configured: &ConfiguredTopology,
+    ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
+        self.renew_session(update.member);
+        self.note_shutdown(request);
+        let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
+        let (metadata, assignment) = (member.metadata(), member.assignment());
+        let tasks = &assignment.assigned.tasks;
+        let is_unknown = request.report().is_some_and(|report| !report.is_exactly(tasks));
+        let mut response = StreamsHeartbeatResponse {
+            member_epoch: assignment.epoch,
+            heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
+            task_offset_interval_ms: self.context.task_offset_interval_ms,
+            acceptable_recovery_lag: self.context.acceptable_recovery_lag,
+            status: self.status(metadata, request.version, progress.is_delayed, configured),
+            tasks: (request.joins() || progress.has_new_tasks || is_unknown).then(|| tasks.clone()),
+            topics_to_create: configured.topics_to_create.clone(),
+            topology_epochs: Streams::state(self.group).epochs,
+            ..StreamsHeartbeatResponse::default()
+        };
+        if update.has_new_endpoint || progress.has_new_tasks && metadata.user_endpoint.is_some() {
+            self.group.own.soft.endpoints.bump_epoch();
+        }
+        response.endpoint_epoch = self.group.own.soft.endpoints.epoch;
+        if response.endpoint_epoch != request.endpoint_epoch {
+            response.endpoints = Some(self.endpoints());
+        }
+        Ok(response)
+    }
+
+    /// The conditions that a member's response reports, in Kafka's order.
+    fn status(
+        &self,
+        member: &MemberMetadata,
+        version: i16,
+        is_delayed: bool,
+        configured: &ConfiguredTopology,
+    ) -> Vec<Status> {
+        let mut status = Vec::new();
+        let mut add = |code, detail: String| status.push(Status { code, detail });
+        let (own, epoch) = (&self.group.own, member.topology_epoch);
+        let current = own.topology.as_ref().map_or(-1, |topology| topology.value.epoch);
+        if epoch < current {
+            let detail =
+                format!("The member's topology epoch {epoch} is behind the group's, {current}.");
+            add(StatusCode::StaleTopology, detail);
+        }
+        if is_delayed {
+            let cause = match own.delay {
+                Some(_) => "the initial rebalance delay",
+                None => "the assignment interval",
+            };
+            add(StatusCode::AssignmentDelayed, format!("The assignment waits for {cause}."));
+        }
+        if let Some(Status { code, detail }) = &configured.status {
+            add(*code, detail.clone());
+        }
+        if let Some(member) = &own.soft.shutdown {
+            // A whole id could exceed what a string of the response holds.
+            let detail =
+                format!("The member {member:.256} has requested the application to shut down.");
+            add(StatusCode::ShutdownApplication, detail);
+        }
+        let lacks =
+            |tag: &&String| member.client_tags.binary_search_by(|(key, _)| key.cmp(tag)).is_err();
+        let missing = self.context.rack_aware_tags.iter().filter(lacks).map(String::as_str);
+        let missing: Vec<_> = missing.filter(|_| version >= MISSING_CLIENT_TAGS).collect();
+        if !missing.is_empty() {
+            let detail = format!("The member lacks the client tags {}.", missing.join(", "));
+            add(StatusCode::MissingClientTags, detail);
+        }
+        status
+    }
+
+    fn note_shutdown(&mut self, request: &StreamsHeartbeat<'_>) {
+        let shutdown = &mut self.group.own.soft.shutdown;
+        if request.shutdown_application && shutdown.is_none() {
+            info!(group = self.id, member = request.member_id, "application shutdown requested");
+            *shutdown = Some(request.member_id.into());
+        }
+    }
+
+    /// A heartbeat with epoch -1 or -2. As in Kafka, a request for a shutdown counts even if the
+    /// member was removed before: its thread has failed all the same.
+    pub(in crate::group) fn leave(
+        &mut self,
+        request: &StreamsHeartbeat<'_>,
+    ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
+        self.note_shutdown(request);
+        let key = self.group.validate_member(request.member_id, request.instance_id)?;
+        if request.member_epoch == LEAVE {
+            self.remove(key, Removal::Left)?;
+        } else {
+            self.leave_temporarily(key)?;
+        }
+        Ok(StreamsHeartbeatResponse {
+            member_epoch: request.member_epoch,
+            acceptable_recovery_lag: -1,
+            topology_epochs: Streams::state(self.group).epochs,
+            ..StreamsHeartbeatResponse::default()
+        })
+    }
+
+    /// Removes a member, and bumps the group epoch.
+    pub(in crate::group) fn remove(
+        &mut self,
+        key: MemberKey,
+        why: Removal,
+    ) -> Result<(), ModernError> {
+        self.log_removal(&[key], why);
+        self.remove_members(&[key], |group| group.bump_epoch(why.reason(), |_| {}))
+    }
+}
+
+/// Checks that the reported tasks exist.
+fn check_report(
+    report: TaskReport<'_>,
+    configured: &ConfiguredTopology,
+) -> Result<(), StreamsGroupError> {
+    let exists = |(_, id, partitions): (_, &str, &[i32])| {
+        let tasks = configured.subtopology(id).map(|(_, subtopology)| 0..subtopology.tasks);
+        tasks.is_some_and(|tasks| partitions.iter().all(|partition| tasks.contains(partition)))
+    };
+    if report.entries().all(exists) {
+        return Ok(());
+    }
+    let field = "ActiveTasks, StandbyTasks or WarmupTasks";
+    Err(StreamsGroupError::Request { field, fault: "has a task that the topology lacks" })
+}

@@ -1,0 +1,249 @@
+//! What a heartbeat changes in its member: the metadata, and the task offsets.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use tracing::debug;
+
+use super::group::{Streams, StreamsGroupMut};
+use super::request::{StreamsHeartbeat, TaskOffset};
+use super::response::StreamsGroupError;
+use super::tasks::Task;
+use super::topology::pairs_bytes;
+use crate::codec::SHORT_STRING_MAX;
+use crate::group::heap::{self, HeapSize};
+use crate::group::modern::{Change, Member, MetadataRecord, Sender};
+use crate::group::runtime::{MemberKey, Usage};
+use crate::group::shared_list::SharedList;
+use crate::group_record::Endpoint;
+use crate::sort::{sort, sort_by_key};
+
+/// The value of a member's metadata record. Its tags are sorted by key, and each key is there once.
+pub(super) type MemberMetadata = crate::group_record::StreamsGroupMemberMetadataValue;
+
+impl MetadataRecord for MemberMetadata {
+    fn blank() -> Self {
+        Self {
+            instance_id: None,
+            rack_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            rebalance_timeout_ms: -1,
+            topology_epoch: -1,
+            process_id: String::new(),
+            user_endpoint: None,
+            client_tags: Vec::new(),
+        }
+    }
+
+    fn instance_id(&self) -> Option<&str> {
+        self.instance_id.as_deref()
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        self.rebalance_timeout_ms
+    }
+}
+
+impl HeapSize for MemberMetadata {
+    /// Indexes have copies of the instance id, the process id and the endpoint.
+    fn heap_size(&self) -> usize {
+        let strings = strings(self).map(|string| 2 * heap::allocation(string.len()));
+        let instance =
+            self.instance_id.as_ref().map(|_| heap::tree_entry::<(Box<str>, MemberKey)>());
+        strings.sum::<usize>() + instance.unwrap_or_default() + pairs_bytes(&self.client_tags)
+    }
+}
+
+/// Its strings, without the tags.
+fn strings(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
+    let MemberMetadata { instance_id, rack_id, client_id, client_host, process_id, .. } = metadata;
+    let host = metadata.user_endpoint.iter().map(|endpoint| &endpoint.host);
+    [client_id, client_host, process_id].into_iter().chain(instance_id).chain(rack_id).chain(host)
+}
+
+/// Whether Kafka can read the record. It takes no longer string in a value than in a key.
+fn fits_record(metadata: &MemberMetadata) -> bool {
+    let tags = metadata.client_tags.iter().flat_map(|(key, value)| [key, value]);
+    strings(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
+}
+
+/// The metadata after a request; `None` if it is unchanged. Then nothing is allocated, unless the
+/// request has tags that are not sorted.
+fn updated(
+    known: &MemberMetadata,
+    request: &StreamsHeartbeat<'_>,
+) -> Result<Option<MemberMetadata>, StreamsGroupError> {
+    let instance_id = request.instance_id.or(known.instance_id.as_deref());
+    let rack_id = request.rack_id.or(known.rack_id.as_deref());
+    let process_id = request.process_id.unwrap_or(&known.process_id);
+    let topology_epoch = request.topology.map_or(known.topology_epoch, |topology| topology.epoch);
+    let rebalance_timeout_ms = match request.rebalance_timeout_ms {
+        -1 => known.rebalance_timeout_ms,
+        timeout_ms => timeout_ms,
+    };
+    let known_endpoint = known.user_endpoint.as_ref().map(|it| (&*it.host, it.port));
+    let endpoint = request.user_endpoint.or_else(|| known_endpoint.filter(|_| !request.joins()));
+    let known_tags = || known.client_tags.iter().map(|(key, value)| (&**key, &**value));
+    let tags = request.client_tags.filter(|tags| !known_tags().eq(tags.iter().copied()));
+    let is_same = tags.is_none()
+        && (instance_id, rack_id) == (known.instance_id.as_deref(), known.rack_id.as_deref())
+        && (request.client_id, request.client_host) == (&*known.client_id, &*known.client_host)
+        && (rebalance_timeout_ms, topology_epoch)
+            == (known.rebalance_timeout_ms, known.topology_epoch)
+        && (process_id, endpoint) == (&*known.process_id, known_endpoint);
+    if is_same {
+        return Ok(None);
+    }
+    let mut tags = tags.map_or_else(|| known_tags().collect(), <[_]>::to_vec);
+    sort(&mut tags);
+    let is_distinct = tags.is_sorted_by(|one, next| one.0 < next.0);
+    let metadata = MemberMetadata {
+        instance_id: instance_id.map(String::from),
+        rack_id: rack_id.map(String::from),
+        client_id: request.client_id.into(),
+        client_host: request.client_host.into(),
+        rebalance_timeout_ms,
+        topology_epoch,
+        process_id: process_id.into(),
+        user_endpoint: endpoint.map(|(host, port)| Endpoint { host: host.into(), port }),
+        client_tags: tags.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+    };
+    if !is_distinct || !fits_record(&metadata) {
+        return Err(StreamsGroupError::Failed);
+    }
+    Ok((metadata != *known).then_some(metadata))
+}
+
+/// What a request has changed in its member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Update {
+    pub(super) member: MemberKey,
+    /// The request has added it to the group.
+    pub(super) is_new: bool,
+    pub(super) has_new_endpoint: bool,
+    /// The reason for a new group epoch, if there is one.
+    pub(super) bump: Option<&'static str>,
+}
+
+/// How much of the changelogs a member has on disk, and where they end, each by task.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TaskOffsets {
+    pub(super) offsets: SharedList<(Task, i64)>,
+    pub(super) end_offsets: SharedList<(Task, i64)>,
+}
+
+impl HeapSize for TaskOffsets {
+    fn heap_size(&self) -> usize {
+        let bytes = |list: &[(Task, i64)]| {
+            let runs = list.chunk_by(|one, next| one.0.subtopology == next.0.subtopology);
+            let ids =
+                runs.filter_map(|run| Some(heap::allocation(run.first()?.0.subtopology.len() + 1)));
+            heap::array::<(Task, i64)>(list.len()) + ids.sum::<usize>()
+        };
+        bytes(&self.offsets) + bytes(&self.end_offsets)
+    }
+}
+
+/// The offsets of a request by task, which may not occur twice.
+fn by_task(
+    field: &'static str,
+    sent: &[TaskOffset<'_>],
+) -> Result<SharedList<(Task, i64)>, StreamsGroupError> {
+    let mut sent = sent.to_vec();
+    sort_by_key(&mut sent, |it| (it.subtopology, it.partition));
+    if !sent.is_sorted_by(|a, b| (a.subtopology, a.partition) < (b.subtopology, b.partition)) {
+        return Err(StreamsGroupError::Request { field, fault: "has a task twice" });
+    }
+    let mut offsets = Vec::with_capacity(sent.len());
+    for run in sent.chunk_by(|one, next| one.subtopology == next.subtopology) {
+        let id = run.first().map_or("", |first| first.subtopology);
+        if id.len() > SHORT_STRING_MAX {
+            return Err(StreamsGroupError::Failed);
+        }
+        let id = Arc::<str>::from(id);
+        offsets.extend(run.iter().map(|it| (Task::new(Arc::clone(&id), it.partition), it.offset)));
+    }
+    Ok(offsets.into())
+}
+
+impl StreamsGroupMut<'_> {
+    /// Applies the fields of a heartbeat to its member, which is created or replaced if need be.
+    pub(super) fn update_member(
+        &mut self,
+        sender: Sender,
+        request: &StreamsHeartbeat<'_>,
+    ) -> Result<Update, StreamsGroupError> {
+        let id = request.member_id;
+        let (key, mut bump) = match sender {
+            Sender::Member(key) => (Some(key), None),
+            Sender::New => (None, None),
+            Sender::Replaces(former) => {
+                let has_displaced = self.replace_member(former, id, |_, _| {})?;
+                if self.group.len() == 1 {
+                    // Deviation: the whole application has restarted, so the shutdown has taken
+                    // place. Kafka shuts it down once more.
+                    self.group.own.soft.shutdown = None;
+                }
+                (self.group.find(id), has_displaced.then_some("member replaced"))
+            }
+        };
+        let blank = MemberMetadata::blank();
+        let before = key.and_then(|key| self.group.member(key)).map_or(&blank, Member::metadata);
+        let mut has_new_endpoint = false;
+        if let Some(metadata) = updated(before, request)? {
+            let bytes = metadata.heap_size().saturating_sub(before.heap_size());
+            let member_bytes = size_of::<Member<Streams>>() + Member::<Streams>::bytes(id);
+            let growth = if key.is_some() {
+                Usage::bytes(bytes)
+            } else {
+                Usage::member(bytes + member_bytes)
+            };
+            self.quota().check(growth)?;
+            // A static member restarts without a rebalance, unless the assignor could tell.
+            let is_for_assignor = metadata.topology_epoch != before.topology_epoch
+                || metadata.rack_id != before.rack_id
+                || metadata.client_tags != before.client_tags
+                || metadata.process_id != before.process_id;
+            if is_for_assignor || request.instance_id.is_none() {
+                bump = Some(if key.is_some() { "member changed" } else { "member joined" });
+            }
+            has_new_endpoint = metadata.user_endpoint != before.user_endpoint;
+            self.write(Change::Metadata(id, Some(Box::new(metadata))));
+        }
+        let member = key.or_else(|| self.group.find(id)).ok_or(StreamsGroupError::UnknownMember)?;
+        Ok(Update { member, is_new: key.is_none(), has_new_endpoint, bump })
+    }
+
+    /// The task offsets of a member after its request; `None` if they stay as they are.
+    ///
+    /// Deviation: those that exceed the coordinator's memory are dropped. They only guide the
+    /// assignor.
+    pub(super) fn updated_task_offsets(
+        &self,
+        request: &StreamsHeartbeat<'_>,
+    ) -> Result<Option<TaskOffsets>, StreamsGroupError> {
+        if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
+            return Ok(None);
+        }
+        let known =
+            self.group.own.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
+        let known_bytes = known.heap_size();
+        let list = |field, sent: Option<_>, known| sent.map_or(Ok(known), |it| by_task(field, it));
+        let offsets = TaskOffsets {
+            offsets: list("TaskOffsets", request.task_offsets, known.offsets)?,
+            end_offsets: list("TaskEndOffsets", request.task_end_offsets, known.end_offsets)?,
+        };
+        let mut quota = self.quota();
+        // They are not written, so a backlog of the log does not matter.
+        quota.pending_bytes = 0;
+        if let Err(limit) =
+            quota.check(Usage::bytes(offsets.heap_size().saturating_sub(known_bytes)))
+        {
+            debug!(group = self.id, member = request.member_id, %limit, "task offsets dropped");
+            return Ok(None);
+        }
+        Ok(Some(offsets))
+    }
+}

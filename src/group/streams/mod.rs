@@ -1,0 +1,162 @@
+//! Streams groups (KIP-1071): the groups of Kafka Streams applications with
+//! `group.protocol=streams`.
+//!
+//! A streams group is a consumer group with *tasks* in place of partitions, and one *topology* in
+//! place of subscriptions. The coordinator derives the tasks from the topology and the topics that
+//! exist, assigns them, and leads each member to its target by its heartbeats.
+//!
+//! Streams groups are off by default: their ids stay reserved, and their requests get
+//! `UNSUPPORTED_VERSION`. The [config](super::GroupConfig::with_streams_groups) turns them on.
+//!
+//! # An application starts
+//!
+//! ```
+//! use kafka_coordination::group::streams::{StreamsConfig, StreamsHeartbeat, Task};
+//! use kafka_coordination::group::{
+//!     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
+//! };
+//! use kafka_coordination::group_record::{StreamsTopology, Subtopology};
+//! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+//! use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+//!
+//! // The cluster has a topic with two partitions.
+//! let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
+//! let lines = TopicId::from_u128(1);
+//! delta.create_topic(lines, "lines").add_partition(lines, 0, &[1]).add_partition(lines, 1, &[1]);
+//! image.apply(&delta)?;
+//! let env = &mut GroupEnv {
+//!     now: Monotonic::from_millis(0),
+//!     time: Timestamp::from_millis(1_700_000_000_000),
+//!     image: &image,
+//!     random: &mut SeededRandom::new(7),
+//! };
+//! let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
+//! let mut groups = GroupCoordinator::new(GroupConfig::default().with_streams_groups(streams));
+//! groups.loaded(env);
+//!
+//! let source_topics = vec!["lines".into()];
+//! let subtopologies = vec![Subtopology { id: "0".into(), source_topics, ..Default::default() }];
+//! let join = StreamsHeartbeat {
+//!     group_id: "words",
+//!     member_id: "hRTLD2W6Q3mYpvr0Hd3dRw",
+//!     member_epoch: 0,
+//!     rebalance_timeout_ms: 300_000,
+//!     topology: Some(&StreamsTopology { epoch: 0, subtopologies }),
+//!     active_tasks: Some(&[]),
+//!     standby_tasks: Some(&[]),
+//!     warmup_tasks: Some(&[]),
+//!     process_id: Some("first"),
+//!     ..Default::default()
+//! };
+//! groups.streams_heartbeat(RequestId(1), &join, env);
+//!
+//! // The response waits until the group's records are committed.
+//! let Some(GroupOutput::Append(write)) = groups.poll() else { unreachable!() };
+//! groups.appended(write.id(), Ok(0), env);
+//! groups.committed(write.records().count() as i64, env);
+//! let Some(GroupOutput::Respond { response, .. }) = groups.poll() else { unreachable!() };
+//! let GroupResponse::StreamsGroupHeartbeat(response) = response else { unreachable!() };
+//! let tasks = response?.tasks.unwrap_or_default();
+//! assert_eq!(*tasks.active, [Task::new("0", 0), Task::new("0", 1)]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Vocabulary
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | [topology](crate::group_record::StreamsTopology) | what the application reads and writes. The first member brings it, and it stays until the group is deleted |
+//! | [subtopology](crate::group_record::Subtopology) | a part of it, which is connected to the others by *repartition topics* |
+//! | changelog | the topic that backs a state store |
+//! | [task](Task) | one partition of each input of a subtopology |
+//! | [role](TaskRole) | whether a member processes a task (active), or replicates its state (standby, warm-up) |
+//! | process | one instance of the application. Each of its threads is a member |
+//! | [status](StatusCode) | a condition that a successful response reports |
+//!
+//! # What the host does
+//!
+//! Beside [what it does for all groups](super#what-the-host-does):
+//!
+//! | when | call |
+//! | --- | --- |
+//! | a member sends `StreamsGroupHeartbeat` | [`streams_heartbeat`](super::GroupCoordinator::streams_heartbeat) |
+//! | an administrator sends `StreamsGroupDescribe` | [`describe_streams_group`](super::GroupCoordinator::describe_streams_group) |
+//! | a group has `streams.*` configs | [`configure_streams`](super::GroupCoordinator::configure_streams) |
+//!
+//! Offsets, `ListGroups`, `DeleteGroups` and expiration work as for consumer groups. A group
+//! without members converts to a classic group on a `JoinGroup`, and back on a heartbeat. Its
+//! offsets stay.
+//!
+//! ## Internal topics
+//!
+//! Clients do not create their repartition topics and changelogs. While some are missing, each
+//! response has [`topics_to_create`](StreamsHeartbeatResponse::topics_to_create). The host creates
+//! them as a `CreateTopics` of that client would, whatever `auto.create.topics.enable` is, and
+//! skips those whose creation is under way or has just failed. It appends a failure to the detail
+//! of [`StatusCode::MissingInternalTopics`]. [`InternalTopics`](crate::broker::InternalTopics) does
+//! this bookkeeping. Once the metadata image has the topics, the next heartbeat assigns the tasks.
+//!
+//! ## Topology descriptions
+//!
+//! The group's record has the epochs that the [barrier](crate::topology) of KIP-1331 keeps. The
+//! [`broker`](crate::broker) layer joins the two. A host that does so itself declares its
+//! [plugin](StreamsConfig::with_description_plugin), and uses:
+//!
+//! | the barrier | calls |
+//! | --- | --- |
+//! | reads a group | [`topology_epochs`](super::GroupCoordinator::topology_epochs), [`committed_topology_epochs`](super::GroupCoordinator::committed_topology_epochs), [`has_streams_member`](super::GroupCoordinator::has_streams_member), [`has_offsets`](super::GroupCoordinator::has_offsets) |
+//! | writes its epochs, or waits for a commit | [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) |
+//! | follows changes and results | [`poll_description_event`](super::GroupCoordinator::poll_description_event) |
+//!
+//! # Limits that Kafka shares
+//!
+//! - A group's topology cannot change, and has no source topics by regular expression. No target
+//!   has warm-up tasks, and the sticky assignor ignores racks.
+//! - More partitions in a source topic stop a stateful application, until its internal topics have
+//!   as many.
+//! - No record holds task offsets, a requested shutdown, or the epoch of the endpoints. When the
+//!   coordinator moves, the first two are lost, and a member may miss one change of the endpoints.
+//! - A shutdown that an unknown member requests as it leaves an empty group stops the next start.
+//!
+//! # Without a coordinator
+//!
+//! A host that keeps groups elsewhere takes their rules alone: [`StreamsHeartbeat::validate`],
+//! [`configure()`], the [`assignor`] and [`reconcile()`].
+
+pub mod assignor;
+
+mod barrier;
+mod config;
+mod configure;
+mod describe;
+mod endpoints;
+mod group;
+mod heartbeat;
+mod inspect;
+mod member;
+mod reconcile;
+mod records;
+mod request;
+mod response;
+mod target;
+mod tasks;
+mod topology;
+mod topology_description;
+
+pub use barrier::{DescriptionEpochs, DescriptionEvent, TopologyEpochs};
+pub use config::{StreamsConfig, StreamsSettings};
+pub use configure::{ConfiguredSubtopology, ConfiguredTopology, TopologyError, configure};
+pub use describe::{StreamsGroupDescription, StreamsGroupState, StreamsMemberDescription};
+#[doc(hidden)]
+pub use inspect::{InspectedStreamsGroup, InspectedStreamsMember};
+pub use reconcile::{Holder, TaskTarget, reconcile};
+pub use request::{StreamsHeartbeat, TaskOffset};
+pub use response::{
+    EndpointPartitions, Status, StatusCode, StreamsGroupError, StreamsHeartbeatResponse,
+};
+pub use tasks::{CurrentTasks, OwnedTasks, Task, TaskList, TaskReport, TaskRole, Tasks};
+pub use topology_description::{TopologyDescription, TopologyNode};
+
+pub(super) use config::EffectiveConfig;
+pub(super) use group::{Streams, StreamsGroup};
+pub(super) use records::change_of;

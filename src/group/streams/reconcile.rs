@@ -1,0 +1,171 @@
+//! One step of one member towards its target. Kafka: `CurrentAssignmentBuilder`.
+
+use alloc::vec::Vec;
+
+use super::tasks::TaskRole::{Active, Standby, Warmup};
+use super::tasks::{CurrentTasks, OwnedTasks, Task, TaskReport, TaskRole, Tasks};
+use crate::group::modern::{MemberState, UnknownMemberState};
+
+/// What a member is to reach, and what its request reports.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "all that decides")]
+pub struct TaskTarget<'a> {
+    /// The epoch of the target assignment.
+    pub epoch: i32,
+    /// The member's part of it.
+    pub tasks: &'a Tasks,
+    /// The tasks that the client runs; `None` if the request has no lists of tasks.
+    pub owned: Option<TaskReport<'a>>,
+}
+
+/// Where a task is held in some role, assigned or pending revocation, as a member sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums, reason = "all that decides")]
+pub enum Holder {
+    /// By no member.
+    None,
+    /// Only by members of other processes.
+    OtherProcess,
+    /// By a member of its own process.
+    SameProcess,
+}
+
+/// Moves a member one step towards its target. Returns what it becomes, or `None` if it stays as
+/// it is. O(t log t), with t tasks in the member, its target and its report.
+///
+/// A member first revokes the tasks that it must, in its old epoch. It gets an active task once no
+/// other member has it as active, and any task once no other member of its process holds it, since
+/// they share a state directory. A task that only changes its role is not revoked first.
+///
+/// `holder` tells where other members hold a task. It may count this member too.
+///
+/// ```
+/// use kafka_coordination::group::MemberState;
+/// use kafka_coordination::group::streams::{
+///     CurrentTasks, Holder, Task, TaskRole, TaskTarget, Tasks, reconcile,
+/// };
+///
+/// let tasks: Tasks = (0..2).map(|it| (TaskRole::Active, Task::new("0", it))).collect();
+/// let target = TaskTarget { epoch: 3, tasks: &tasks, owned: None };
+/// // Another process still runs the second task.
+/// let holder = |role, task: &Task| match (role, task.partition) {
+///     (TaskRole::Active, 1) => Holder::OtherProcess,
+///     _ => Holder::None,
+/// };
+/// let member = reconcile(&CurrentTasks::NEW, &target, holder)?.ok_or("it moves")?;
+/// assert_eq!((member.state, member.epoch), (MemberState::Unreleased, 3));
+/// assert_eq!(*member.assigned.tasks.active, [Task::new("0", 0)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// [`UnknownMemberState`], unless the client reports that it runs no task.
+pub fn reconcile(
+    member: &CurrentTasks,
+    target: &TaskTarget<'_>,
+    holder: impl Fn(TaskRole, &Task) -> Holder,
+) -> Result<Option<CurrentTasks>, UnknownMemberState> {
+    let revocation_epoch = match member.state {
+        MemberState::Stable if member.epoch == target.epoch => return Ok(None),
+        MemberState::Stable | MemberState::Unreleased => member.epoch,
+        MemberState::Unrevoked if target.may_run(&member.pending.tasks) => return Ok(None),
+        MemberState::Unrevoked => member.epoch.saturating_add(1),
+        MemberState::Unknown if target.owned.is_some_and(|it| it.entries().next().is_none()) => {
+            target.epoch
+        }
+        MemberState::Unknown => return Err(UnknownMemberState),
+    };
+    let next = advance(member, target, revocation_epoch, &holder);
+    Ok((next != *member).then_some(next))
+}
+
+impl TaskTarget<'_> {
+    /// Whether the client may still run one of these tasks.
+    fn may_run(&self, tasks: &Tasks) -> bool {
+        self.owned.is_none_or(|owned| owned.has_any(tasks))
+    }
+}
+
+/// Whether a member has to wait for a task that it does not have in this role.
+fn is_blocked(
+    member: &CurrentTasks,
+    role: TaskRole,
+    task: &Task,
+    holder: &dyn Fn(TaskRole, &Task) -> Holder,
+) -> bool {
+    let is_here = |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
+    // The member can change the role of a task that is assigned to itself.
+    let is_kept_here = |role| is_here(role) && !member.assigned.tasks.contains(role, task);
+    match role {
+        Active => {
+            is_here(Active)
+                || holder(Active, task) != Holder::None
+                || is_kept_here(Standby)
+                || is_kept_here(Warmup)
+        }
+        Standby => is_here(Standby) || is_kept_here(Active) || is_kept_here(Warmup),
+        Warmup => is_here(Warmup) || is_here(Active) || is_kept_here(Standby),
+    }
+}
+
+/// The member's next step. It is in `revocation_epoch` if it has to revoke tasks.
+fn advance(
+    member: &CurrentTasks,
+    target: &TaskTarget<'_>,
+    revocation_epoch: i32,
+    holder: &dyn Fn(TaskRole, &Task) -> Holder,
+) -> CurrentTasks {
+    let assigned = &member.assigned.tasks;
+    // `converted` has the old roles of tasks that go from standby to warm-up, or back.
+    let (mut kept, mut free, mut converted) = (Vec::new(), Vec::new(), Vec::new());
+    let mut is_waiting = false;
+    for (role, task) in target.tasks.iter() {
+        if assigned.contains(role, task) {
+            kept.push((role, task));
+        } else if is_blocked(member, role, task, holder) {
+            is_waiting = true;
+        } else if role == Standby && assigned.contains(Active, task) {
+            // A demotion. The active task is revoked all the same.
+            kept.push((role, task));
+        } else if role != Active && assigned.contains(counterpart(role), task) {
+            kept.push((role, task));
+            converted.push((counterpart(role), task));
+        } else {
+            free.push((role, task));
+        }
+    }
+    let (converted, free_tasks) = (collect(converted), collect(free.iter().copied()));
+    let is_promoted =
+        |&(role, task): &(TaskRole, &Task)| role != Active && target.tasks.contains(Active, task);
+    let dropped = collect(assigned.iter().filter(|held @ &(role, task)| {
+        !target.tasks.contains(role, task) && !converted.contains(role, task) && !is_promoted(held)
+    }));
+    let is_revoking = !dropped.is_empty() && target.may_run(&dropped);
+    // A task stays in its old role until it is promoted, so that its state stays open.
+    let promoted = assigned.iter().filter(is_promoted);
+    kept.extend(promoted.filter(|(_, task)| is_revoking || !free_tasks.contains(Active, task)));
+
+    let with_epochs = |tasks: Tasks| {
+        let epoch = |task: &Task| member.assigned.epoch_of(&task.subtopology, task.partition);
+        let epochs = tasks.active.iter().map(|task| epoch(task).unwrap_or(target.epoch));
+        OwnedTasks { active_epochs: epochs.collect(), tasks }
+    };
+    let (state, epoch, pending) = if is_revoking {
+        (MemberState::Unrevoked, revocation_epoch, with_epochs(dropped))
+    } else {
+        kept.extend(free);
+        let state = if is_waiting { MemberState::Unreleased } else { MemberState::Stable };
+        (state, target.epoch, OwnedTasks::EMPTY)
+    };
+    let assigned = with_epochs(collect(kept));
+    CurrentTasks { state, epoch, previous_epoch: member.epoch, assigned, pending }
+}
+
+/// The other role in which a member replicates a task's state.
+fn counterpart(role: TaskRole) -> TaskRole {
+    if role == Standby { Warmup } else { Standby }
+}
+
+fn collect<'t>(tasks: impl IntoIterator<Item = (TaskRole, &'t Task)>) -> Tasks {
+    tasks.into_iter().map(|(role, task)| (role, task.clone())).collect()
+}

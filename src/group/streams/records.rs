@@ -1,0 +1,222 @@
+//! The records of streams groups, from and to the changes that they make.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::group::{GroupRecord, Streams};
+use super::tasks::{CurrentTasks, OwnedTasks, Task, TaskRole, Tasks};
+use super::topology::Topology;
+use crate::codec::TextTooLong;
+use crate::group::heap::{self, HeapSize};
+use crate::group::modern::{AWAY, AssignmentRecord, Change, MemberState, TargetRecord};
+use crate::group::runtime::Records;
+use crate::group_record::{
+    AssignmentConfig, StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupRecord,
+    StreamsGroupTargetAssignmentMemberValue as TargetValue,
+    StreamsGroupTargetAssignmentMetadataValue as AssignedValue, StreamsRecordValue as Value,
+    TaskIds,
+};
+use crate::sort::sort;
+
+/// The change that a record makes.
+pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
+    match value {
+        Value::Metadata(mut value) => {
+            if let Some(value) = &mut value {
+                let configs = value.last_assignment_configs.take().into_iter().flatten();
+                let configs = by_key(configs.map(|config| (config.key, config.value)));
+                let configs = configs.map(|(key, value)| AssignmentConfig { key, value });
+                value.last_assignment_configs = Some(configs.collect());
+            }
+            Change::Group(GroupRecord::Metadata(value.map(Box::new)))
+        }
+        Value::Topology(value) => {
+            Change::Group(GroupRecord::Topology(value.map(Topology::new).map(Arc::new)))
+        }
+        Value::TargetAssignmentMetadata(value) => {
+            Change::Assigned(value.map(|it| (it.epoch, it.time)))
+        }
+        Value::MemberMetadata(id, mut value) => {
+            if let Some(value) = &mut value {
+                value.client_tags = by_key(core::mem::take(&mut value.client_tags)).collect();
+            }
+            Change::Metadata(id, value.map(Box::new))
+        }
+        Value::TargetAssignmentMember(id, value) => {
+            let target =
+                |it: TargetValue| read([it.active_tasks, it.standby_tasks, it.warmup_tasks], 0);
+            Change::Target(id, value.map(|value| target(value).tasks))
+        }
+        Value::CurrentMemberAssignment(id, value) => {
+            Change::Assignment(id, value.map(read_current))
+        }
+    }
+}
+
+/// Pairs by key; of equal keys the last.
+fn by_key<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
+    let mut map = BTreeMap::new();
+    map.extend(pairs);
+    map.into_iter()
+}
+
+fn read_current(value: CurrentValue) -> CurrentTasks {
+    let pending = [
+        value.active_tasks_pending_revocation,
+        value.standby_tasks_pending_revocation,
+        value.warmup_tasks_pending_revocation,
+    ];
+    CurrentTasks {
+        state: MemberState::from_number(value.state.wrapping_sub(1)),
+        epoch: value.epoch,
+        previous_epoch: value.previous_epoch,
+        assigned: read([value.active_tasks, value.standby_tasks, value.warmup_tasks], value.epoch),
+        pending: read(pending, value.epoch),
+    }
+}
+
+/// The tasks of three lists, by role. `since` is the epoch of those whose record lacks it.
+fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
+    let mut all = Vec::new();
+    for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
+        for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
+            let id = Arc::<str>::from(subtopology_id);
+            let epochs = assignment_epochs.filter(|epochs| epochs.len() == partitions.len());
+            let mut epochs = epochs.into_iter().flatten();
+            all.extend(partitions.into_iter().map(|partition| {
+                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(since))
+            }));
+        }
+    }
+    sort(&mut all);
+    all.dedup_by(|next, first| next.0 == first.0);
+    let active = all.iter().filter(|((role, _), _)| *role == TaskRole::Active);
+    let active_epochs = active.map(|&(_, epoch)| epoch).collect();
+    OwnedTasks { tasks: all.into_iter().map(|(task, _)| task).collect(), active_epochs }
+}
+
+/// Adds the record of a change.
+pub(super) fn put(
+    change: &Change<'_, Streams>,
+    group_id: &str,
+    records: &mut Records,
+) -> Result<(), TextTooLong> {
+    let value = match change {
+        Change::Group(GroupRecord::Metadata(value)) => Value::Metadata(value.as_deref().cloned()),
+        Change::Group(GroupRecord::Topology(topology)) => {
+            Value::Topology(topology.as_ref().map(|topology| topology.value.clone()))
+        }
+        Change::Assigned(value) => Value::TargetAssignmentMetadata(
+            value.map(|(epoch, time)| AssignedValue { epoch, time }),
+        ),
+        Change::Metadata(id, metadata) => Value::MemberMetadata(id, metadata.as_deref().cloned()),
+        Change::Target(id, target) => {
+            let value = target.as_ref().map(|tasks| TargetValue {
+                active_tasks: list(&tasks.active, None),
+                standby_tasks: list(&tasks.standby, None),
+                warmup_tasks: list(&tasks.warmup, None),
+            });
+            Value::TargetAssignmentMember(id, value)
+        }
+        Change::Assignment(id, member) => {
+            Value::CurrentMemberAssignment(id, member.as_ref().map(current_value))
+        }
+    };
+    let record = StreamsGroupRecord { group_id, value };
+    records.put_encoded(|key| record.encode_key(key), |value| Ok(record.encode_value(value)))
+}
+
+fn current_value(member: &CurrentTasks) -> CurrentValue {
+    let CurrentTasks { assigned, pending, .. } = member;
+    CurrentValue {
+        epoch: member.epoch,
+        previous_epoch: member.previous_epoch,
+        // The number of the unknown state is the largest.
+        state: member.state.number().saturating_add(1),
+        active_tasks: list(&assigned.tasks.active, Some(&assigned.active_epochs)),
+        standby_tasks: list(&assigned.tasks.standby, None),
+        warmup_tasks: list(&assigned.tasks.warmup, None),
+        active_tasks_pending_revocation: list(&pending.tasks.active, Some(&pending.active_epochs)),
+        standby_tasks_pending_revocation: list(&pending.tasks.standby, None),
+        warmup_tasks_pending_revocation: list(&pending.tasks.warmup, None),
+    }
+}
+
+fn list(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
+    let mut epochs = epochs.map(|epochs| epochs.iter().copied());
+    let entries = Task::by_subtopology(tasks).map(|(id, tasks)| TaskIds {
+        subtopology_id: id.into(),
+        partitions: tasks.iter().map(|task| task.partition).collect(),
+        assignment_epochs: epochs.as_mut().map(|epochs| epochs.take(tasks.len()).collect()),
+    });
+    entries.collect()
+}
+
+impl Tasks {
+    /// The memory of the ids of its subtopologies, if each list has its own. It is more than their
+    /// entries take in a record.
+    pub(super) fn subtopology_bytes(&self) -> usize {
+        let entries =
+            TaskRole::ALL.into_iter().flat_map(|role| Task::by_subtopology(self.of(role)));
+        entries.map(|(id, _)| heap::allocation(id.len() + 1)).sum()
+    }
+}
+
+impl HeapSize for Tasks {
+    fn heap_size(&self) -> usize {
+        let lists = TaskRole::ALL.into_iter().map(|role| heap::array::<Task>(self.of(role).len()));
+        lists.sum::<usize>() + self.subtopology_bytes()
+    }
+}
+
+impl TargetRecord for Tasks {
+    fn record_bytes(&self) -> usize {
+        self.subtopology_bytes() + size_of::<i32>() * self.len()
+    }
+
+    fn without_revoked(&self, next: &Self) -> Option<Self> {
+        let kept = self.iter().filter(|&(role, task)| next.contains(role, task));
+        let kept: Self = kept.map(|(role, task)| (role, task.clone())).collect();
+        (kept.len() < self.len()).then_some(kept)
+    }
+}
+
+impl HeapSize for CurrentTasks {
+    fn heap_size(&self) -> usize {
+        let bytes =
+            |it: &OwnedTasks| it.tasks.heap_size() + heap::array::<i32>(it.active_epochs.len());
+        bytes(&self.assigned) + bytes(&self.pending)
+    }
+}
+
+impl AssignmentRecord for CurrentTasks {
+    fn blank() -> &'static Self {
+        static NEW: CurrentTasks = CurrentTasks::NEW;
+        &NEW
+    }
+
+    fn state(&self) -> MemberState {
+        self.state
+    }
+
+    fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    fn former_epoch(&self) -> i32 {
+        self.previous_epoch
+    }
+
+    fn for_replacement(&self) -> Self {
+        Self { epoch: 0, previous_epoch: 0, ..self.clone() }
+    }
+
+    fn for_absence(&self) -> Self {
+        let tasks = self.assigned.tasks.clone();
+        let assigned =
+            OwnedTasks { active_epochs: tasks.active.iter().map(|_| 0).collect(), tasks };
+        Self { epoch: AWAY, assigned, pending: OwnedTasks::EMPTY, ..*self }
+    }
+}

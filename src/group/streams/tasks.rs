@@ -1,0 +1,251 @@
+//! Tasks, and the tasks of a member.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::group::modern::MemberState;
+use crate::group::shared_list::SharedList;
+use crate::sort::sort;
+
+/// The unit of work of a streams group: one partition of each input of a subtopology.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "all that names a task")]
+pub struct Task {
+    /// The id of the subtopology.
+    pub subtopology: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+}
+
+impl Task {
+    /// The task of a subtopology for a partition.
+    pub fn new(subtopology: impl Into<Arc<str>>, partition: i32) -> Self {
+        Self { subtopology: subtopology.into(), partition }
+    }
+
+    /// Divides a sorted list of tasks by subtopology, as messages and records have them.
+    pub fn by_subtopology(tasks: &[Self]) -> impl Iterator<Item = (&str, &[Self])> {
+        let groups = tasks.chunk_by(|one, next| one.subtopology == next.subtopology);
+        groups.filter_map(|tasks| Some((&*tasks.first()?.subtopology, tasks)))
+    }
+}
+
+/// What a member does with a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums, reason = "the roles of KIP-1071")]
+pub enum TaskRole {
+    /// It processes the task.
+    Active,
+    /// It keeps a copy of the task's state.
+    Standby,
+    /// It restores the task's state, so that the task can become active there. Kafka 4.4 assigns
+    /// none, but a log may have them.
+    Warmup,
+}
+
+impl TaskRole {
+    /// All roles, in the order of messages and records.
+    pub const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
+}
+
+/// Tasks by role. Each list is sorted, and has no task twice. Cloning is O(1).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "one list for each role")]
+#[doc(alias = "TasksTuple")]
+pub struct Tasks {
+    /// The active tasks.
+    pub active: SharedList<Task>,
+    /// The standby tasks.
+    pub standby: SharedList<Task>,
+    /// The warm-up tasks.
+    pub warmup: SharedList<Task>,
+}
+
+impl Tasks {
+    /// No tasks.
+    pub const EMPTY: Self =
+        Self { active: SharedList::EMPTY, standby: SharedList::EMPTY, warmup: SharedList::EMPTY };
+
+    /// The tasks of one role.
+    pub fn of(&self, role: TaskRole) -> &[Task] {
+        match role {
+            TaskRole::Active => &self.active,
+            TaskRole::Standby => &self.standby,
+            TaskRole::Warmup => &self.warmup,
+        }
+    }
+
+    /// All tasks with their roles, by role.
+    pub fn iter(&self) -> impl Iterator<Item = (TaskRole, &Task)> {
+        let of = |role| self.of(role).iter().map(move |task| (role, task));
+        TaskRole::ALL.into_iter().flat_map(of)
+    }
+
+    /// Whether it has the task in this role. O(log tasks).
+    pub fn contains(&self, role: TaskRole, task: &Task) -> bool {
+        self.of(role).binary_search(task).is_ok()
+    }
+
+    /// How many tasks it has in all roles.
+    pub fn len(&self) -> usize {
+        self.active.len() + self.standby.len() + self.warmup.len()
+    }
+
+    /// Whether it has no task in any role.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn from_unsorted(mut tasks: Vec<(TaskRole, Task)>) -> Self {
+        sort(&mut tasks);
+        tasks.dedup();
+        let mut rest = tasks.into_iter().peekable();
+        let [active, standby, warmup] = TaskRole::ALL.map(|role| {
+            core::iter::from_fn(|| Some(rest.next_if(|(next, _)| *next == role)?.1)).collect()
+        });
+        Self { active, standby, warmup }
+    }
+
+    /// The tasks of one subtopology in a role, and the position of the first.
+    fn of_subtopology(&self, role: TaskRole, id: &str) -> (usize, &[Task]) {
+        let tasks = self.of(role);
+        let start = tasks.partition_point(|task| (*task.subtopology).cmp(id).is_lt());
+        let end = tasks.partition_point(|task| (*task.subtopology).cmp(id).is_le());
+        (start, tasks.get(start..end).unwrap_or_default())
+    }
+
+    fn position(&self, role: TaskRole, subtopology: &str, partition: i32) -> Option<usize> {
+        let wanted = (subtopology, partition);
+        self.of(role)
+            .binary_search_by(|task| (&*task.subtopology, task.partition).cmp(&wanted))
+            .ok()
+    }
+}
+
+/// Takes tasks in any order, and more than once.
+impl FromIterator<(TaskRole, Task)> for Tasks {
+    fn from_iter<I: IntoIterator<Item = (TaskRole, Task)>>(tasks: I) -> Self {
+        Self::from_unsorted(Vec::from_iter(tasks))
+    }
+}
+
+/// Tasks that a member holds, with the epochs at which it got the active ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+#[doc(alias = "TasksTupleWithEpochs")]
+pub struct OwnedTasks {
+    /// The tasks.
+    pub tasks: Tasks,
+    /// The assignment epoch of each active task, in the same order. Offset commits with an older
+    /// epoch are refused.
+    pub active_epochs: SharedList<i32>,
+}
+
+impl OwnedTasks {
+    /// No tasks.
+    pub const EMPTY: Self = Self { tasks: Tasks::EMPTY, active_epochs: SharedList::EMPTY };
+
+    /// The assignment epoch of an active task. O(log tasks).
+    pub fn epoch_of(&self, subtopology: &str, partition: i32) -> Option<i32> {
+        let position = self.tasks.position(TaskRole::Active, subtopology, partition)?;
+        self.active_epochs.get(position).copied()
+    }
+}
+
+/// What a member holds: the value of its `StreamsGroupCurrentMemberAssignment` record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+pub struct CurrentTasks {
+    /// How far it has come. The record's numbers are one higher than a consumer group's.
+    pub state: MemberState,
+    /// Its epoch; -2 for a static member that has left temporarily.
+    pub epoch: i32,
+    /// The epoch before its last move.
+    pub previous_epoch: i32,
+    /// The tasks that it may run.
+    pub assigned: OwnedTasks,
+    /// The tasks that it has to revoke. It still holds them.
+    pub pending: OwnedTasks,
+}
+
+impl CurrentTasks {
+    /// That of a member that has just joined.
+    pub const NEW: Self = Self {
+        state: MemberState::Stable,
+        epoch: 0,
+        previous_epoch: 0,
+        assigned: OwnedTasks::EMPTY,
+        pending: OwnedTasks::EMPTY,
+    };
+
+    /// Whether it holds a task in this role, assigned or pending revocation. O(log tasks).
+    pub fn holds(&self, role: TaskRole, task: &Task) -> bool {
+        self.assigned.tasks.contains(role, task) || self.pending.tasks.contains(role, task)
+    }
+}
+
+/// Tasks in a request: the partitions of each subtopology, in any order.
+pub type TaskList<'a> = &'a [(&'a str, &'a [i32])];
+
+/// The tasks that a client runs, according to its request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "one list for each role")]
+pub struct TaskReport<'a> {
+    /// The active tasks.
+    pub active: TaskList<'a>,
+    /// The standby tasks.
+    pub standby: TaskList<'a>,
+    /// The warm-up tasks.
+    pub warmup: TaskList<'a>,
+}
+
+impl<'a> TaskReport<'a> {
+    /// Each entry of the three lists.
+    pub(super) fn entries(self) -> impl Iterator<Item = (TaskRole, &'a str, &'a [i32])> {
+        let lists = TaskRole::ALL.into_iter().zip([self.active, self.standby, self.warmup]);
+        lists.flat_map(|(role, list)| list.iter().map(move |&(id, tasks)| (role, id, tasks)))
+    }
+
+    fn tasks(self) -> impl Iterator<Item = (TaskRole, &'a str, i32)> {
+        self.entries().flat_map(|(role, id, tasks)| tasks.iter().map(move |&it| (role, id, it)))
+    }
+
+    /// The role of each of its tasks, and its position among `tasks`; `None` if it is not there.
+    /// An id may be long, so it is looked up once for all partitions of its entry.
+    fn positions(self, tasks: &Tasks) -> impl Iterator<Item = Option<(TaskRole, usize)>> {
+        self.entries().flat_map(move |(role, id, partitions)| {
+            let (start, known) = tasks.of_subtopology(role, id);
+            partitions.iter().map(move |partition| {
+                let index = known.binary_search_by(|task| task.partition.cmp(partition));
+                index.ok().map(|index| (role, start + index))
+            })
+        })
+    }
+
+    /// Whether it has one of these tasks, in the same role.
+    pub fn has_any(self, tasks: &Tasks) -> bool {
+        self.positions(tasks).any(|position| position.is_some())
+    }
+
+    /// Whether it has nothing but these tasks. As in Kafka, an entry without partitions counts for
+    /// its subtopology.
+    pub fn is_within(self, tasks: &Tasks) -> bool {
+        let has_subtopology = |(role, id, _): (TaskRole, &str, _)| {
+            tasks.of(role).binary_search_by(|task| (*task.subtopology).cmp(id)).is_ok()
+        };
+        self.entries().all(has_subtopology) && self.positions(tasks).all(|it| it.is_some())
+    }
+
+    /// Whether it has exactly these tasks. Allocates nothing if it has them in their order.
+    pub fn is_exactly(self, tasks: &Tasks) -> bool {
+        let expected = || tasks.iter().map(|(role, it)| (role, &*it.subtopology, it.partition));
+        if self.tasks().eq(expected()) {
+            return true;
+        }
+        let reported: Option<Vec<(TaskRole, usize)>> = self.positions(tasks).collect();
+        let Some(mut reported) = reported else { return false };
+        sort(&mut reported);
+        reported.dedup();
+        reported.len() == tasks.len()
+    }
+}

@@ -1,0 +1,156 @@
+//! Whole records of streams groups.
+
+use alloc::vec::Vec;
+
+use super::StreamsGroupMetadataValue;
+use super::member::{
+    StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue,
+    StreamsGroupTargetAssignmentMemberValue,
+};
+use super::topology::StreamsTopology;
+use crate::codec::{Flexible, Reader, Text, TextTooLong, put_short_string};
+use crate::group_record::{
+    ConsumerGroupTargetAssignmentMetadataValue, GroupRecordError, read_version,
+};
+
+/// The types of records, as the first number of a key has them.
+const METADATA: i16 = 17;
+const MEMBER_METADATA: i16 = 19;
+const TARGET_ASSIGNMENT_METADATA: i16 = 20;
+const TARGET_ASSIGNMENT_MEMBER: i16 = 21;
+const CURRENT_MEMBER_ASSIGNMENT: i16 = 22;
+const TOPOLOGY: i16 = 23;
+
+/// The only version of these values.
+const VERSION: i16 = 0;
+
+/// The epoch of a streams group's assignment. It has the format of a consumer group's.
+pub type StreamsGroupTargetAssignmentMetadataValue = ConsumerGroupTargetAssignmentMetadataValue;
+
+/// A record of a streams group (KIP-1071). The key is borrowed, and the value is owned.
+///
+/// ```
+/// use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue, StreamsTopology};
+///
+/// let value = StreamsRecordValue::Topology(Some(StreamsTopology::default()));
+/// let record = StreamsGroupRecord { group_id: "words", value };
+/// let (mut key, mut value) = (Vec::new(), Vec::new());
+/// record.encode_key(&mut key)?;
+/// assert!(record.encode_value(&mut value));
+/// assert_eq!(key, b"\0\x17\0\x05words");
+/// assert_eq!(StreamsGroupRecord::decode(&key, Some(&value)), Ok(record));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "every key begins with the group")]
+pub struct StreamsGroupRecord<'a> {
+    /// The group's id.
+    pub group_id: &'a str,
+    /// The type of the record, the rest of its key, and its value.
+    pub value: StreamsRecordValue<'a>,
+}
+
+/// What a record stores of a streams group. `None` is a tombstone. The records of a member have
+/// its id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamsRecordValue<'a> {
+    /// The group's epoch.
+    Metadata(Option<StreamsGroupMetadataValue>),
+    /// The group's topology.
+    Topology(Option<StreamsTopology>),
+    /// The epoch of the target assignment.
+    TargetAssignmentMetadata(Option<StreamsGroupTargetAssignmentMetadataValue>),
+    /// A member.
+    MemberMetadata(&'a str, Option<StreamsGroupMemberMetadataValue>),
+    /// The tasks that a member is to have.
+    TargetAssignmentMember(&'a str, Option<StreamsGroupTargetAssignmentMemberValue>),
+    /// The tasks that a member has.
+    CurrentMemberAssignment(&'a str, Option<StreamsGroupCurrentMemberAssignmentValue>),
+}
+
+impl<'a> StreamsGroupRecord<'a> {
+    /// Reads a record. O(bytes), in time and in memory.
+    ///
+    /// As in Kafka, bytes behind the last field and unknown tagged fields are skipped, and the
+    /// parts of a value's strings that are not UTF-8 become `U+FFFD`.
+    ///
+    /// # Errors
+    /// [`GroupRecordError`]: `KeyType` for every other record of the log, and `Text` for an id that
+    /// is not UTF-8, which no client can name.
+    pub fn decode(key: &'a [u8], value: Option<&[u8]>) -> Result<Self, GroupRecordError> {
+        use StreamsRecordValue as Value;
+        let mut key = Reader::new(key);
+        let key_type = key.int16("type")?;
+        let mut id = |field| {
+            let id = Text::read(&mut key, false, field)?;
+            id.as_str().ok_or(GroupRecordError::Text)
+        };
+        let group_id = id("group id");
+        let value = match key_type {
+            METADATA => Value::Metadata(value.map(StreamsGroupMetadataValue::read).transpose()?),
+            TOPOLOGY => Value::Topology(read(value)?),
+            TARGET_ASSIGNMENT_METADATA => Value::TargetAssignmentMetadata(
+                value.map(StreamsGroupTargetAssignmentMetadataValue::read).transpose()?,
+            ),
+            MEMBER_METADATA => Value::MemberMetadata(id("member id")?, read(value)?),
+            TARGET_ASSIGNMENT_MEMBER => {
+                Value::TargetAssignmentMember(id("member id")?, read(value)?)
+            }
+            CURRENT_MEMBER_ASSIGNMENT => {
+                Value::CurrentMemberAssignment(id("member id")?, read(value)?)
+            }
+            key_type => return Err(GroupRecordError::KeyType { key_type }),
+        };
+        Ok(Self { group_id: group_id?, value })
+    }
+
+    /// Appends the key to `out`. O(bytes).
+    ///
+    /// # Errors
+    /// [`TextTooLong`]. Nothing was written.
+    pub fn encode_key(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
+        use StreamsRecordValue as Value;
+        let (key_type, member_id) = match self.value {
+            Value::Metadata(_) => (METADATA, None),
+            Value::Topology(_) => (TOPOLOGY, None),
+            Value::TargetAssignmentMetadata(_) => (TARGET_ASSIGNMENT_METADATA, None),
+            Value::MemberMetadata(id, _) => (MEMBER_METADATA, Some(id)),
+            Value::TargetAssignmentMember(id, _) => (TARGET_ASSIGNMENT_MEMBER, Some(id)),
+            Value::CurrentMemberAssignment(id, _) => (CURRENT_MEMBER_ASSIGNMENT, Some(id)),
+        };
+        let start = out.len();
+        key_type.put(out);
+        let mut put = |id: &str, field| put_short_string(Some(id.as_bytes()), field, out);
+        put(self.group_id, "a group id")
+            .and_then(|()| member_id.map_or(Ok(()), |id| put(id, "a member id")))
+            .inspect_err(|_| out.truncate(start))
+    }
+
+    /// Appends the value to `out`. Returns whether there is one: a tombstone has none. O(bytes).
+    pub fn encode_value(&self, out: &mut Vec<u8>) -> bool {
+        use StreamsRecordValue as Value;
+        match &self.value {
+            Value::Metadata(Some(value)) => value.encode(out),
+            Value::Topology(Some(value)) => put(value, out),
+            Value::TargetAssignmentMetadata(Some(value)) => value.put(out),
+            Value::MemberMetadata(_, Some(value)) => put(value, out),
+            Value::TargetAssignmentMember(_, Some(value)) => put(value, out),
+            Value::CurrentMemberAssignment(_, Some(value)) => put(value, out),
+            _ => return false,
+        }
+        true
+    }
+}
+
+fn read<T: Flexible>(value: Option<&[u8]>) -> Result<Option<T>, GroupRecordError> {
+    let Some(value) = value else { return Ok(None) };
+    let mut reader = Reader::new(value);
+    read_version(&mut reader, VERSION)?;
+    Ok(Some(T::read(&mut reader)?))
+}
+
+fn put(value: &impl Flexible, out: &mut Vec<u8>) {
+    VERSION.put(out);
+    value.put(out);
+}

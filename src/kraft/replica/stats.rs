@@ -1,0 +1,98 @@
+//! What an operator sees of a replica: its metrics, and the events of elections and voter changes.
+
+use super::Replica;
+use crate::kraft::epoch::{EpochState, ReplicaRole};
+use crate::kraft::voters::VoterSet;
+use tracing::info;
+
+/// The metrics of a [`Replica`]. Where Kafka has one in its group `raft-metrics`, the field names
+/// it. Counters start at 0 with the replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(alias = "KafkaRaftMetrics")]
+pub struct ReplicaStats {
+    /// `current-state`.
+    pub role: ReplicaRole,
+    /// `current-epoch`.
+    pub epoch: i32,
+    /// `current-leader`, if it is known.
+    pub leader_id: Option<i32>,
+    /// `high-watermark`: the offset below which the log is known to be committed.
+    pub high_watermark: i64,
+    /// `log-end-offset`.
+    pub log_end_offset: i64,
+    /// `number-of-voters`: the latest voters in the log, committed or not.
+    pub voters: u64,
+    /// `number-of-observers`: the observers that a leader tracks. 0 in any other role.
+    pub observers: u64,
+    /// The fetches that wait at a leader for new records.
+    pub delayed_fetches: u64,
+    /// The elections in which this replica was a candidate. Pre-votes do not count.
+    pub elections: u64,
+    /// The epochs whose leader it has learned or become.
+    pub leader_changes: u64,
+    /// The truncations of its log after it has diverged from a leader's.
+    pub truncations: u64,
+}
+
+/// The counters of [`ReplicaStats`].
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    elections: u64,
+    leader_changes: u64,
+    truncations: u64,
+}
+
+impl Replica {
+    /// The replica's metrics. O(1).
+    pub fn stats(&self) -> ReplicaStats {
+        let observers = match self.quorum.state() {
+            EpochState::Leader(leader) => leader.observer_states().len(),
+            _ => 0,
+        };
+        ReplicaStats {
+            role: self.role(),
+            epoch: self.epoch(),
+            leader_id: self.leader_id(),
+            high_watermark: self.log.committed_offset(),
+            log_end_offset: self.log.end_offset(),
+            voters: self.control.voters().len() as u64,
+            observers: observers as u64,
+            delayed_fetches: self.delayed.len() as u64,
+            elections: self.counters.elections,
+            leader_changes: self.counters.leader_changes,
+            truncations: self.counters.truncations,
+        }
+    }
+
+    /// Counts and logs the transition from the state `left` to the current one.
+    pub(super) fn report_transition(&mut self, left: &EpochState) {
+        let (epoch, leader_id) = (self.epoch(), self.leader_id());
+        match self.role() {
+            ReplicaRole::Candidate => {
+                self.counters.elections = self.counters.elections.saturating_add(1);
+                info!(epoch, "election started");
+            }
+            ReplicaRole::Resigned => info!(epoch, "leader resigned"),
+            _ if leader_id.is_some() && (left.epoch(), left.leader_id()) != (epoch, leader_id) => {
+                self.counters.leader_changes = self.counters.leader_changes.saturating_add(1);
+                info!(epoch, leader_id, "leader elected");
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts and logs a truncation of the log, which ended at offset `from`.
+    pub(super) fn report_truncation(&mut self, from: i64) {
+        self.counters.truncations = self.counters.truncations.saturating_add(1);
+        info!(from, to = self.log.end_offset(), "log truncated");
+    }
+
+    /// Logs the latest voters, if an append, a truncation or a snapshot has changed them.
+    pub(super) fn report_voters(&self, before: &VoterSet) {
+        let voters = self.control.voters();
+        if voters != before {
+            info!(offset = self.control.voters_offset(), %voters, "voters changed");
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The requests of admin clients, which name many ids or none, and so concern many coordinators.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::any::Any;
+use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeTransactionsRequest, DescribeTransactionsResponse, GroupId, ListGroupsRequest,
+    ListGroupsResponse, ListTransactionsRequest, ListTransactionsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::call::Outcome;
+use super::{Context, Exchange, GroupCall, Operation, Reply, Resource, ShardCall, TransactionCall};
+use crate::broker::{GroupShard, Shard, TransactionShard};
+use crate::error_code::ErrorCode;
+use crate::group::{ClassicGroupError, DeleteGroupError, GroupResponse};
+use crate::wire::group::{
+    deleted_groups, described_consumer_group, described_group, listed_group, named_groups,
+    with_group_filter,
+};
+use crate::wire::text;
+use crate::wire::transaction::{ListFilters, transaction_state};
+
+/// The ids of a request by the partition of their coordinator, and those that the client may not
+/// use. As in Kafka, the latter come first in the response.
+pub(super) struct Split {
+    unauthorized: Vec<(Box<str>, ErrorCode)>,
+    by_partition: Vec<(u32, Arc<[Box<str>]>)>,
+}
+
+impl Split {
+    fn new<'a>(
+        ids: impl IntoIterator<Item = &'a str>,
+        route: impl Fn(&str) -> Result<u32, ErrorCode>,
+    ) -> Self {
+        let (mut unauthorized, mut by_partition) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for id in ids {
+            match route(id) {
+                Ok(partition) => by_partition.entry(partition).or_default().push(id.into()),
+                Err(code) => unauthorized.push((id.into(), code)),
+            }
+        }
+        let by_partition = by_partition.into_iter().map(|(index, ids)| (index, ids.into()));
+        Self { unauthorized, by_partition: by_partition.collect() }
+    }
+
+    pub(super) fn groups(ids: &[GroupId], operation: Operation, context: &Context<'_>) -> Self {
+        Self::new(named_groups(ids), |id| {
+            context.authorize(operation, Resource::Group(id))?;
+            Ok(context.group_partition(id))
+        })
+    }
+
+    /// A call for each partition, which reads a `T` for each of its ids.
+    pub(super) fn queries<S: Shard, T: Any + Send + Sync>(
+        &self,
+        read: impl Fn(&mut S, &str, &S::Env<'_>) -> T + Copy + Send + Sync + 'static,
+    ) -> Vec<ShardCall<S>> {
+        let calls = self.by_partition.iter().cloned().map(|(partition, ids)| {
+            ShardCall::query(partition, move |shard, env| {
+                Ok(ids.iter().map(|id| read(shard, id, env)).collect::<Vec<T>>())
+            })
+        });
+        calls.collect()
+    }
+
+    /// The results for all ids, from the results of the calls.
+    pub(super) fn merge<T>(
+        self,
+        results: impl IntoIterator<Item = Result<Vec<T>, ErrorCode>>,
+        refuse: impl Fn(&str, ErrorCode) -> T,
+    ) -> Vec<T> {
+        let mut merged: Vec<T> = self.unauthorized.iter().map(|it| refuse(&it.0, it.1)).collect();
+        for ((_, ids), result) in self.by_partition.iter().zip(results) {
+            match result {
+                Ok(results) => merged.extend(results),
+                Err(code) => merged.extend(ids.iter().map(|id| refuse(id, code))),
+            }
+        }
+        merged
+    }
+}
+
+pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
+    let (version, has_operations) = (context.version(), request.include_authorized_operations);
+    let split = Split::groups(&request.groups, Operation::Describe, context);
+    let calls = split.queries(move |shard: &mut GroupShard, id, _| {
+        described_group(id, shard.coordinator().describe(id), version)
+    });
+    Exchange::of(calls, move |replies, context| {
+        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), |id, code| {
+            described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
+        });
+        for group in groups.iter_mut().filter(|group| has_operations && group.error_code == 0) {
+            group.authorized_operations = context.group_operations(&group.group_id);
+        }
+        DescribeGroupsResponse::default().with_groups(groups)
+    })
+}
+
+pub(super) fn describe_consumer(
+    request: &ConsumerGroupDescribeRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    const HIDDEN: &str =
+        "The group has described topic(s) that the client is not authorized to describe.";
+    let has_operations = request.include_authorized_operations;
+    let split = Split::groups(&request.group_ids, Operation::Describe, context);
+    let calls = split.queries(|shard: &mut GroupShard, id, env| {
+        let group = shard.coordinator().describe_consumer_group(id, env.image);
+        described_consumer_group(id, group, env.image)
+    });
+    let refuse = |id: &str, code: ErrorCode| {
+        let group = DescribedConsumerGroup::default().with_group_id(text(id).into());
+        group.with_error_code(code.code())
+    };
+    Exchange::of(calls, move |replies, context| {
+        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), refuse);
+        for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+            let assignments =
+                group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+            let topics = assignments.flat_map(|it| &it.topic_partitions);
+            let topics: BTreeSet<&str> = topics.map(|it| it.topic_name.as_str()).collect();
+            if !topics.into_iter().all(|topic| context.may_describe(topic)) {
+                *group = refuse(&group.group_id, ErrorCode::TopicAuthorizationFailed)
+                    .with_error_message(Some(StrBytes::from_static_str(HIDDEN)));
+            } else if has_operations {
+                group.authorized_operations = context.group_operations(&group.group_id);
+            }
+        }
+        ConsumerGroupDescribeResponse::default().with_groups(groups)
+    })
+}
+
+pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>) -> Exchange {
+    let split = Split::groups(&request.groups_names, Operation::Delete, context);
+    let calls = split.by_partition.iter().cloned().map(|(partition, ids)| {
+        GroupCall::deferred(partition, move |shard, request, env| {
+            let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
+            shard.coordinator().delete_groups(request, &ids, env);
+        })
+    });
+    Exchange::of(calls.collect::<Vec<_>>(), |replies, context| {
+        /// The first version with `GROUP_DELETION_FAILED`.
+        const KNOWS_PLUGINS: i16 = 3;
+        let results = replies.into_iter().map(|reply| match reply.0 {
+            Outcome::Group(GroupResponse::DeleteGroups(results)) => Ok(results),
+            other => Err(other.refusal()),
+        });
+        let mut results = split
+            .merge(results, |id, code| (id.into(), Err(DeleteGroupError::Coordinator { code })));
+        for (_, result) in results.iter_mut().filter(|_| context.version() < KNOWS_PLUGINS) {
+            if *result == Err(DeleteGroupError::DescriptionStored) {
+                *result =
+                    Err(DeleteGroupError::Coordinator { code: ErrorCode::UnknownServerError });
+            }
+        }
+        DeleteGroupsResponse::default().with_results(deleted_groups(results).collect())
+    })
+}
+
+/// The lists of all partitions that this broker leads. It is an error if one of them is loading.
+fn concatenate<T: Any>(replies: Vec<Reply>) -> Result<Vec<T>, ErrorCode> {
+    let mut all = Vec::new();
+    for reply in replies {
+        match reply.into_value::<Vec<T>>() {
+            Ok(listed) => all.extend(listed),
+            Err(ErrorCode::NotCoordinator) => {}
+            Err(code) => return Err(code),
+        }
+    }
+    Ok(all)
+}
+
+pub(super) fn list_groups(request: ListGroupsRequest, context: &Context<'_>) -> Exchange {
+    let request = Arc::new(request);
+    let calls = (0..context.group_partitions).map(|partition| {
+        let request = Arc::clone(&request);
+        GroupCall::query(partition, move |shard, _| {
+            with_group_filter(&request, |filter| {
+                Ok(shard.coordinator().list(filter)?.map(listed_group).collect::<Vec<_>>())
+            })
+        })
+    });
+    Exchange::of(calls, |replies, context| match concatenate::<ListedGroup>(replies) {
+        Ok(mut groups) => {
+            if !context.allows(Operation::Describe, Resource::Cluster) {
+                groups.retain(|it| {
+                    context.allows(Operation::Describe, Resource::Group(&it.group_id))
+                });
+            }
+            ListGroupsResponse::default().with_groups(groups)
+        }
+        Err(code) => ListGroupsResponse::default().with_error_code(code.code()),
+    })
+}
+
+/// Deviation: Kafka describes a transactional id as often as it is named. A small request could get
+/// a response of any size.
+pub(super) fn describe_transactions(
+    request: &DescribeTransactionsRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    let mut named = BTreeSet::new();
+    let ids = request.transactional_ids.iter().map(|id| id.as_str());
+    let split = Split::new(ids.filter(|id| named.insert(*id)), |id| {
+        context.authorize_transaction(Operation::Describe, id)
+    });
+    let calls = split.queries(|shard: &mut TransactionShard, id, _| {
+        transaction_state(id, shard.coordinator().describe(id).map_err(|error| error.code()))
+    });
+    Exchange::of(calls, |replies, context| {
+        let results = replies.into_iter().map(Reply::into_value);
+        let mut states = split.merge(results, |id, code| transaction_state(id, Err(code)));
+        for state in &mut states {
+            state.topics.retain(|it| context.may_describe(&it.topic));
+        }
+        DescribeTransactionsResponse::default().with_transaction_states(states)
+    })
+}
+
+pub(super) fn list_transactions(
+    request: ListTransactionsRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    let refuse = |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
+    let filters = ListFilters::new(&request);
+    let compiled = match filters.pattern().map(context.compile_id_pattern) {
+        Some(None) => return Exchange::done(refuse(ErrorCode::InvalidRegularExpression)),
+        compiled => compiled.flatten(),
+    };
+    let (response, shared) = (filters.response([]), Arc::new((request, compiled)));
+    let calls = (0..context.transaction_partitions).map(|partition| {
+        let shared = Arc::clone(&shared);
+        TransactionCall::query(partition, move |shard, env| {
+            let filters = ListFilters::new(&shared.0);
+            let matches = |id: &str| shared.1.as_ref().is_none_or(|matches| matches(id));
+            let filter = filters.filter(&matches);
+            let listed = shard.coordinator().list(&filter, env.time).map_err(|it| it.code())?;
+            Ok(filters.response(listed).transaction_states)
+        })
+    });
+    Exchange::of(calls, move |replies, context| match concatenate::<ListedTransaction>(replies) {
+        Ok(mut listed) => {
+            listed.retain(|it| {
+                context.allows(Operation::Describe, Resource::TransactionalId(&it.transactional_id))
+            });
+            response.with_transaction_states(listed)
+        }
+        Err(code) => refuse(code),
+    })
+}

@@ -1,0 +1,272 @@
+//! The parts of a request that the host runs, and their results.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::any::Any;
+use core::fmt;
+use tracing::error;
+
+use super::offsets::AdmissionCall;
+use crate::broker::{GroupShard, PartitionLog, Shard, TransactionShard};
+use crate::error_code::ErrorCode;
+use crate::group::GroupResponse;
+use crate::group::offsets::OffsetsAnswer;
+use crate::request_id::RequestId;
+use crate::topic::TopicPartition;
+use crate::transaction::{MarkOutcome, TransactionMarker, TransactionResponse};
+
+/// What the host does for a request. The result is a [`Reply`]. Any call may be refused, with an
+/// [`ErrorCode`] for its reply.
+#[derive(Debug)]
+#[must_use = "the request waits for its reply"]
+#[non_exhaustive]
+pub enum Call {
+    /// [Start](ShardCall::start) it on the shard of a partition of `__consumer_offsets`.
+    Group(GroupCall),
+    /// [Start](ShardCall::start) it on the shard of a partition of `__transaction_state`.
+    Transaction(TransactionCall),
+    /// Send an admission to its transaction coordinator, which may be on another broker, as for a
+    /// produced batch.
+    Admission(AdmissionCall),
+    /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is the error code,
+    /// `NONE` once the marker is committed.
+    Marker {
+        /// The marker.
+        marker: TransactionMarker,
+        /// The partition, which is not one of `__consumer_offsets`.
+        partition: TopicPartition,
+    },
+    /// Take an id for an idempotent producer, and reply with [`Reply::producer_id`].
+    NewProducerId,
+}
+
+impl Call {
+    /// The call that writes a marker to a partition of this broker, through the group coordinator
+    /// if the partition has one. Its reply converts to the [`MarkOutcome`] for the transaction
+    /// coordinator.
+    pub fn write_marker(marker: TransactionMarker, partition: TopicPartition) -> Self {
+        match u32::try_from(partition.partition) {
+            Ok(index) if partition.topic.as_str() == GroupShard::TOPIC => {
+                Self::Group(GroupCall::deferred(index, move |shard, request, env| {
+                    shard.write_marker(request, &marker, env);
+                }))
+            }
+            _ => Self::Marker { marker, partition },
+        }
+    }
+}
+
+type Start<S> = Box<
+    dyn FnOnce(&mut S, &mut PartitionLog, RequestId, &mut <S as Shard>::Env<'_>) -> Option<Reply>
+        + Send
+        + Sync,
+>;
+
+/// A call for the shard of one partition of an internal topic.
+///
+/// It does not show the request, so a host cannot pass that to the wrong method, such as a
+/// `TxnOffsetCommit` to [`commit_offsets`](crate::group::GroupCoordinator::commit_offsets).
+#[must_use = "the request waits for its reply"]
+pub struct ShardCall<S: Shard> {
+    partition: u32,
+    start: Start<S>,
+}
+
+/// A call for a [`GroupShard`].
+pub type GroupCall = ShardCall<GroupShard>;
+
+/// A call for a [`TransactionShard`].
+pub type TransactionCall = ShardCall<TransactionShard>;
+
+impl<S: Shard> ShardCall<S> {
+    pub(super) fn new(
+        partition: u32,
+        start: impl FnOnce(&mut S, &mut PartitionLog, RequestId, &mut S::Env<'_>) -> Option<Reply>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        Self { partition, start: Box::new(start) }
+    }
+
+    /// A call whose reply is the coordinator's response.
+    pub(super) fn deferred(
+        partition: u32,
+        start: impl FnOnce(&mut S, RequestId, &mut S::Env<'_>) + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(partition, |shard, _, request, env| {
+            start(shard, request, env);
+            None
+        })
+    }
+
+    /// A call that reads the committed state, for [`Reply::into_value`].
+    pub(super) fn query<T: Any + Send + Sync>(
+        partition: u32,
+        read: impl FnOnce(&mut S, &S::Env<'_>) -> Result<T, ErrorCode> + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(partition, |shard, _, _, env| Some(Reply::value(read(shard, env))))
+    }
+
+    /// The partition of the shard. A broker that does not lead it replies with `NOT_COORDINATOR`.
+    pub const fn partition(&self) -> u32 {
+        self.partition
+    }
+
+    /// Passes the call to the shard of its [partition](Self::partition), whose log is `log`. Poll
+    /// the shard afterwards.
+    ///
+    /// Returns the reply, or `None` if the shard's response to `request` is the reply. On another
+    /// partition it logs an error and replies with `NOT_COORDINATOR`.
+    #[must_use = "there is no other reply"]
+    pub fn start(
+        self,
+        shard: &mut S,
+        log: &mut PartitionLog,
+        request: RequestId,
+        env: &mut S::Env<'_>,
+    ) -> Option<Reply> {
+        let TopicPartition { topic, partition } = log.partition();
+        if topic.as_str() != S::TOPIC || u32::try_from(*partition) != Ok(self.partition) {
+            error!(%topic, partition, expected = self.partition, "call on the wrong partition");
+            return Some(ErrorCode::NotCoordinator.into());
+        }
+        (self.start)(shard, log, request, env)
+    }
+}
+
+impl<S: Shard> fmt::Debug for ShardCall<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardCall")
+            .field("topic", &S::TOPIC)
+            .field("partition", &self.partition)
+            .finish_non_exhaustive()
+    }
+}
+
+impl From<GroupCall> for Call {
+    fn from(call: GroupCall) -> Self {
+        Self::Group(call)
+    }
+}
+
+impl From<TransactionCall> for Call {
+    fn from(call: TransactionCall) -> Self {
+        Self::Transaction(call)
+    }
+}
+
+/// The result of a [`Call`]: a coordinator's response, an [`ErrorCode`], or what the call has
+/// returned.
+#[derive(Debug)]
+#[must_use = "the exchange waits for it"]
+pub struct Reply(pub(super) Outcome);
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Code(ErrorCode),
+    Group(GroupResponse),
+    Transaction(TransactionResponse),
+    /// The result for each partition of a verification.
+    Verified(Vec<Result<(), ErrorCode>>),
+    Value(Box<dyn Any + Send + Sync>),
+    /// The call has another step.
+    Then(Box<Call>),
+}
+
+impl Reply {
+    /// The reply to [`Call::NewProducerId`], from
+    /// [`ProducerIds::take`](crate::producer::ProducerIds::take) or the like.
+    pub fn producer_id(id: Result<i64, ErrorCode>) -> Self {
+        Self::value(id)
+    }
+
+    /// The result of an [admission](TransactionCall::admit), for [`PartitionLog::admit`].
+    pub fn error_code(&self) -> ErrorCode {
+        let result = match &self.0 {
+            Outcome::Code(code) => Err(*code),
+            Outcome::Verified(results) => results.iter().copied().collect(),
+            Outcome::Transaction(TransactionResponse::AddPartitions(result)) => {
+                result.map_err(|error| error.code())
+            }
+            Outcome::Group(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(result))) => {
+                *result
+            }
+            _ => Err(ErrorCode::UnknownServerError),
+        };
+        result.err().unwrap_or(ErrorCode::None)
+    }
+
+    /// The result of a marker, as a partition's leader reports it.
+    pub(super) fn marker_code(&self) -> ErrorCode {
+        match self.error_code() {
+            ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable => ErrorCode::NotLeaderOrFollower,
+            code => code,
+        }
+    }
+
+    pub(super) const fn missing() -> Self {
+        Self(Outcome::Code(ErrorCode::CoordinatorNotAvailable))
+    }
+
+    pub(super) fn then(call: impl Into<Call>) -> Self {
+        Self(Outcome::Then(Box::new(call.into())))
+    }
+
+    #[allow(clippy::result_large_err, reason = "the reply is handed back, as it was passed")]
+    pub(super) fn into_next_call(self) -> Result<Call, Self> {
+        if let Outcome::Then(call) = self.0 { Ok(*call) } else { Err(self) }
+    }
+
+    pub(super) fn value<T: Any + Send + Sync>(result: Result<T, ErrorCode>) -> Self {
+        Self(result.map_or_else(Outcome::Code, |value| Outcome::Value(Box::new(value))))
+    }
+
+    pub(super) fn into_value<T: Any>(self) -> Result<T, ErrorCode> {
+        match self.0 {
+            Outcome::Value(it) => {
+                it.downcast().map(|it| *it).or(Err(ErrorCode::UnknownServerError))
+            }
+            other => Err(other.refusal()),
+        }
+    }
+}
+
+impl Outcome {
+    /// The error of a call that lacks the result it expects. A host cannot make that a success.
+    pub(super) fn refusal(self) -> ErrorCode {
+        match self {
+            Self::Code(code) if code != ErrorCode::None => code,
+            reply => {
+                error!(?reply, "a call was completed with the reply to another");
+                ErrorCode::UnknownServerError
+            }
+        }
+    }
+}
+
+impl From<ErrorCode> for Reply {
+    fn from(code: ErrorCode) -> Self {
+        Self(Outcome::Code(code))
+    }
+}
+
+impl From<GroupResponse> for Reply {
+    fn from(response: GroupResponse) -> Self {
+        Self(Outcome::Group(response))
+    }
+}
+
+impl From<TransactionResponse> for Reply {
+    fn from(response: TransactionResponse) -> Self {
+        Self(Outcome::Transaction(response))
+    }
+}
+
+impl From<Reply> for MarkOutcome {
+    fn from(reply: Reply) -> Self {
+        Self::Answered(reply.marker_code())
+    }
+}

@@ -1,0 +1,193 @@
+//! What a request is served with: its client, the cluster's metadata, and the host's hooks.
+
+use alloc::boxed::Box;
+use core::fmt;
+use core::net::IpAddr;
+use kafka_protocol::messages::RequestHeader;
+
+use crate::coordinator::partition_of;
+use crate::error_code::ErrorCode;
+use crate::metadata::{MetadataImage, TopicView};
+
+/// What a client wants to do: Kafka's `AclOperation`, whose code is the discriminant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+#[doc(alias = "AclOperation")]
+pub enum Operation {
+    /// `READ`.
+    Read = 3,
+    /// `WRITE`.
+    Write = 4,
+    /// `CREATE`.
+    Create = 5,
+    /// `DELETE`.
+    Delete = 6,
+    /// `ALTER`.
+    Alter = 7,
+    /// `DESCRIBE`. Kafka's ACLs for `READ`, `WRITE`, `DELETE` and `ALTER` imply it.
+    Describe = 8,
+    /// `CLUSTER_ACTION`.
+    ClusterAction = 9,
+    /// `DESCRIBE_CONFIGS`.
+    DescribeConfigs = 10,
+    /// `ALTER_CONFIGS`.
+    AlterConfigs = 11,
+    /// `IDEMPOTENT_WRITE`.
+    IdempotentWrite = 12,
+    /// `TWO_PHASE_COMMIT`.
+    TwoPhaseCommit = 15,
+}
+
+/// What an [`Operation`] is done to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Resource<'a> {
+    /// The cluster.
+    Cluster,
+    /// The topic with this name.
+    Topic(&'a str),
+    /// At least one topic: Kafka's `authorizeByResourceType`.
+    AnyTopic,
+    /// The group with this id.
+    Group(&'a str),
+    /// A transactional id.
+    TransactionalId(&'a str),
+}
+
+/// A compiled regular expression: whether it matches a whole transactional id.
+pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
+/// What a request is served with. An [`Exchange`](super::Exchange) does not borrow it, and calls
+/// the hooks only when it is created and when it builds the response: never under a shard's lock.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    pub(super) header: &'a RequestHeader,
+    pub(super) client_address: IpAddr,
+    pub(super) image: &'a (dyn MetadataImage + Sync),
+    pub(super) group_partitions: u32,
+    pub(super) transaction_partitions: u32,
+    authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
+    pub(super) is_valid_regex: &'a (dyn Fn(&str) -> bool + Sync),
+    pub(super) compile_id_pattern: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync),
+}
+
+impl<'a> Context<'a> {
+    /// The context of a request with this header, from a client that may do everything.
+    ///
+    /// The two numbers are the partitions that `__consumer_offsets` and `__transaction_state` have,
+    /// or will be created with. Pass 0 for a topic that is missing, if its size is not certain.
+    pub fn new(
+        header: &'a RequestHeader,
+        client_address: IpAddr,
+        image: &'a (dyn MetadataImage + Sync),
+        group_partitions: u32,
+        transaction_partitions: u32,
+    ) -> Self {
+        Self {
+            header,
+            client_address,
+            image,
+            group_partitions,
+            transaction_partitions,
+            authorizer: &|_, _| true,
+            is_valid_regex: &|_| false,
+            compile_id_pattern: &|_| None,
+        }
+    }
+
+    /// Sets the function that returns whether the client's principal is allowed an operation.
+    #[must_use]
+    pub fn with_authorizer(
+        self,
+        authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
+    ) -> Self {
+        Self { authorizer, ..self }
+    }
+
+    /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then
+    /// handles [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes). By default they get
+    /// `INVALID_REGULAR_EXPRESSION`.
+    #[must_use]
+    pub fn with_topic_regexes(self, is_valid: &'a (dyn Fn(&str) -> bool + Sync)) -> Self {
+        Self { is_valid_regex: is_valid, ..self }
+    }
+
+    /// Lets `ListTransactions` filter by the regular expressions, in RE2's syntax, that `compile`
+    /// accepts. By default they get `INVALID_REGULAR_EXPRESSION`.
+    #[must_use]
+    pub fn with_id_patterns(self, compile: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync)) -> Self {
+        Self { compile_id_pattern: compile, ..self }
+    }
+
+    pub(super) const fn version(&self) -> i16 {
+        self.header.request_api_version
+    }
+
+    pub(super) fn group_partition(&self, group_id: &str) -> u32 {
+        partition_of(group_id, self.group_partitions)
+    }
+
+    /// The partition of a transactional id, if the client may use the id for this operation.
+    pub(super) fn authorize_transaction(
+        &self,
+        operation: Operation,
+        transactional_id: &str,
+    ) -> Result<u32, ErrorCode> {
+        self.authorize(operation, Resource::TransactionalId(transactional_id))?;
+        if transactional_id.is_empty() {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        Ok(partition_of(transactional_id, self.transaction_partitions))
+    }
+
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        (self.authorizer)(operation, resource)
+    }
+
+    pub(super) fn may_read(&self, topic: &str) -> bool {
+        self.allows(Operation::Read, Resource::Topic(topic))
+    }
+
+    pub(super) fn may_describe(&self, topic: &str) -> bool {
+        self.allows(Operation::Describe, Resource::Topic(topic))
+    }
+
+    pub(super) fn authorize(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        match resource {
+            _ if self.allows(operation, resource) => Ok(()),
+            Resource::Cluster | Resource::AnyTopic => Err(ErrorCode::ClusterAuthorizationFailed),
+            Resource::Topic(_) => Err(ErrorCode::TopicAuthorizationFailed),
+            Resource::Group(_) => Err(ErrorCode::GroupAuthorizationFailed),
+            Resource::TransactionalId(_) => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+        }
+    }
+
+    /// The `authorized_operations` of a group (KIP-430).
+    pub(super) fn group_operations(&self, group_id: &str) -> i32 {
+        use Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read};
+        let operations = [Read, Delete, Describe, DescribeConfigs, AlterConfigs].into_iter();
+        let allowed = operations.filter(|&it| self.allows(it, Resource::Group(group_id)));
+        allowed.map(|it| 1 << it as u32).sum()
+    }
+
+    /// Checks that the image has a partition.
+    pub(super) fn find_partition(&self, topic: &str, partition: i32) -> Result<(), ErrorCode> {
+        let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
+        (0..count).contains(&partition).then_some(()).ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+}
+
+impl fmt::Debug for Context<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context")
+            .field("header", self.header)
+            .field("client_address", &self.client_address)
+            .field("group_partitions", &self.group_partitions)
+            .field("transaction_partitions", &self.transaction_partitions)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,145 @@
+//! How clients learn what a broker serves, and where their coordinator is.
+
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+
+use super::{Context, Operation, Resource};
+use crate::broker::{GroupShard, Shard as _, TransactionShard};
+use crate::coordinator::partition_of;
+use crate::error_code::ErrorCode;
+use crate::wire::text;
+
+/// The APIs that [`Exchange`](super::Exchange) and [`find_coordinator`] serve, in all versions of
+/// Kafka 4.4.0. A host advertises them beside its own, of which clients need these versions:
+///
+/// | API | from version | for |
+/// | --- | --- | --- |
+/// | `Metadata` | 10 | the topic ids in the assignments of consumer groups |
+/// | `Fetch`, `ListOffsets` | 4, 2 | the isolation level |
+/// | `Produce` | 12 | `transaction.version` 2, at which a batch adds its partition |
+pub const APIS: [(ApiKey, RangeInclusive<i16>); 21] = [
+    (ApiKey::OffsetCommit, 2..=10),
+    (ApiKey::OffsetFetch, 1..=10),
+    (ApiKey::FindCoordinator, 0..=6),
+    (ApiKey::JoinGroup, 0..=9),
+    (ApiKey::Heartbeat, 0..=4),
+    (ApiKey::LeaveGroup, 0..=5),
+    (ApiKey::SyncGroup, 0..=5),
+    (ApiKey::DescribeGroups, 0..=6),
+    (ApiKey::ListGroups, 0..=5),
+    (ApiKey::InitProducerId, 0..=5),
+    (ApiKey::AddPartitionsToTxn, 0..=5),
+    (ApiKey::AddOffsetsToTxn, 0..=4),
+    (ApiKey::EndTxn, 0..=5),
+    (ApiKey::WriteTxnMarkers, 1..=2),
+    (ApiKey::TxnOffsetCommit, 0..=6),
+    (ApiKey::DeleteGroups, 0..=3),
+    (ApiKey::OffsetDelete, 0..=0),
+    (ApiKey::DescribeTransactions, 0..=0),
+    (ApiKey::ListTransactions, 0..=2),
+    (ApiKey::ConsumerGroupHeartbeat, 0..=1),
+    (ApiKey::ConsumerGroupDescribe, 0..=1),
+];
+
+/// The features that the coordinators support, each from level 0 up to this one.
+///
+/// Clients choose their protocol by the finalized levels. That of `transaction.version` has to be
+/// the one in each [`TransactionEnv`](crate::transaction::TransactionEnv).
+pub const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+
+/// The response to an `ApiVersions` request of this version, from a broker that serves `apis`, and
+/// has finalized `features` at the highest levels that it supports.
+///
+/// ```
+/// use kafka_coordination::wire::dispatch::{APIS, FEATURES, api_versions_response};
+/// use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
+///
+/// let own = [(ApiKey::ApiVersions, 0..=4), (ApiKey::Produce, 3..=13)];
+/// let response = api_versions_response(4, own.into_iter().chain(APIS), &FEATURES);
+/// assert_eq!(response.api_keys.len(), 2 + APIS.len());
+/// ```
+pub fn api_versions_response(
+    version: i16,
+    apis: impl IntoIterator<Item = (ApiKey, RangeInclusive<i16>)>,
+    features: &[(&str, i16)],
+) -> ApiVersionsResponse {
+    /// The first version whose clients can parse a supported level 0 (KAFKA-17492).
+    const KNOWS_LEVEL_0: i16 = 4;
+    let apis = apis.into_iter().map(|(key, versions)| {
+        // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from
+        // version 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
+        let min = if key == ApiKey::Produce { 0 } else { *versions.start() };
+        let api = ApiVersion::default().with_api_key(key as i16);
+        api.with_min_version(min).with_max_version(*versions.end())
+    });
+    let supported = features.iter().filter(|_| version >= KNOWS_LEVEL_0).map(|&(name, max)| {
+        SupportedFeatureKey::default().with_name(text(name)).with_max_version(max)
+    });
+    let finalized = features.iter().filter(|(_, level)| *level > 0).map(|&(name, level)| {
+        let feature = FinalizedFeatureKey::default().with_name(text(name));
+        feature.with_min_version_level(level).with_max_version_level(level)
+    });
+    ApiVersionsResponse::default()
+        .with_api_keys(apis.collect())
+        .with_supported_features(supported.collect())
+        .with_finalized_features_epoch(0)
+        .with_finalized_features(finalized.collect())
+}
+
+/// The response to `FindCoordinator`. Keys of other types than groups and transactions get
+/// `INVALID_REQUEST`. O(keys).
+///
+/// `leader` gets a partition of an internal topic, and returns the id, host and port of its leader.
+/// Its error is `COORDINATOR_NOT_AVAILABLE` if no leader is alive. A host that lacks the topic
+/// starts to create it.
+#[allow(clippy::needless_pass_by_value, reason = "as `Exchange::new` takes its request")]
+pub fn find_coordinator<'a>(
+    request: FindCoordinatorRequest,
+    context: &Context<'_>,
+    mut leader: impl FnMut(&'static str, u32) -> Result<(i32, &'a str, u16), ErrorCode>,
+) -> FindCoordinatorResponse {
+    coordinators_response(&request, context.version(), |key| {
+        let (resource, topic, partitions) = match request.key_type {
+            0 => (Resource::Group(key), GroupShard::TOPIC, context.group_partitions),
+            1 => {
+                let partitions = context.transaction_partitions;
+                (Resource::TransactionalId(key), TransactionShard::TOPIC, partitions)
+            }
+            _ => return Err(ErrorCode::InvalidRequest),
+        };
+        context.authorize(Operation::Describe, resource)?;
+        leader(topic, partition_of(key, partitions))
+    })
+}
+
+/// The response to `FindCoordinator`, from the id, host and port that `find` returns for each key.
+pub(in crate::wire) fn coordinators_response<'a>(
+    request: &FindCoordinatorRequest,
+    version: i16,
+    mut find: impl FnMut(&str) -> Result<(i32, &'a str, u16), ErrorCode>,
+) -> FindCoordinatorResponse {
+    /// The first version with several keys.
+    const BATCHED: i16 = 4;
+    let mut find = |key: &str| {
+        let (error, id, host, port) = match find(key) {
+            Ok((id, host, port)) => (ErrorCode::None, id, host, port.into()),
+            Err(error) => (error, -1, "", -1),
+        };
+        let coordinator = Coordinator::default().with_error_code(error.code());
+        coordinator.with_node_id(id.into()).with_host(text(host)).with_port(port)
+    };
+    let response = FindCoordinatorResponse::default();
+    if version < BATCHED {
+        let Coordinator { error_code, node_id, host, port, .. } = find(&request.key);
+        let response = response.with_error_code(error_code);
+        return response.with_node_id(node_id).with_host(host).with_port(port);
+    }
+    let keys = request.coordinator_keys.iter();
+    response.with_coordinators(keys.map(|key| find(key).with_key(key.clone())).collect())
+}

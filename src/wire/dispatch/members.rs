@@ -1,0 +1,127 @@
+//! The requests of group members, of both protocols.
+//!
+//! A call owns its request, so nothing of its bytes is held while a member waits for the others.
+
+use alloc::format;
+use alloc::string::String;
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    SyncGroupRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::call::Outcome;
+use super::{Context, Exchange, GroupCall};
+use crate::error_code::ErrorCode;
+use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
+use crate::wire::group::{
+    self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_group_response,
+    leave_group_response, refused_join, sync_group_response, with_consumer_heartbeat,
+    with_join_group, with_leave_group, with_sync_group,
+};
+
+/// The owned form of a [`GroupClient`].
+pub(super) struct Client {
+    id: StrBytes,
+    host: String,
+}
+
+impl Client {
+    pub(super) fn of(context: &Context<'_>) -> Self {
+        // As Java prints addresses, and so Kafka's tools.
+        let host = format!("/{}", context.client_address);
+        Self { id: context.header.client_id.clone().unwrap_or_default(), host }
+    }
+
+    pub(super) fn view(&self) -> GroupClient<'_> {
+        GroupClient { id: &self.id, host: &self.host }
+    }
+}
+
+fn refused<T>(outcome: Outcome) -> Result<T, ClassicGroupError> {
+    Err(ClassicGroupError::Coordinator { code: outcome.refusal() })
+}
+
+pub(super) fn join(request: JoinGroupRequest, context: &Context<'_>) -> Exchange {
+    let (version, client) = (context.version(), Client::of(context));
+    let partition = context.group_partition(&request.group_id);
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        with_join_group(&request, version, client.view(), |join| {
+            shard.join(id, join, env);
+        });
+    });
+    Exchange::one(call, move |reply| match reply.0 {
+        Outcome::Group(GroupResponse::JoinGroup(joined)) => join_group_response(joined, version),
+        other => refused_join(other.refusal(), version),
+    })
+}
+
+pub(super) fn sync(request: SyncGroupRequest, context: &Context<'_>) -> Exchange {
+    let version = context.version();
+    let partition = context.group_partition(&request.group_id);
+    let call = GroupCall::new(partition, move |shard, _, id, env| {
+        let started =
+            with_sync_group(&request, version, |it| shard.coordinator().sync(id, it, env));
+        started.err().map(|error| GroupResponse::SyncGroup(Err(error)).into())
+    });
+    Exchange::one(call, |reply| {
+        sync_group_response(match reply.0 {
+            Outcome::Group(GroupResponse::SyncGroup(result)) => result,
+            other => refused(other),
+        })
+    })
+}
+
+pub(super) fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange {
+    let partition = context.group_partition(&request.group_id);
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        shard.coordinator().heartbeat(id, &group::heartbeat(&request), env);
+    });
+    Exchange::one(call, |reply| {
+        heartbeat_response(match reply.0 {
+            Outcome::Group(GroupResponse::Heartbeat(result)) => result,
+            // As in Kafka, a load does not make members look for another coordinator.
+            Outcome::Code(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
+            other => refused(other),
+        })
+    })
+}
+
+pub(super) fn leave(request: LeaveGroupRequest, context: &Context<'_>) -> Exchange {
+    let version = context.version();
+    let partition = context.group_partition(&request.group_id);
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        with_leave_group(&request, version, |leave| shard.coordinator().leave(id, leave, env));
+    });
+    Exchange::one(call, move |reply| {
+        let result = match reply.0 {
+            Outcome::Group(GroupResponse::LeaveGroup(result)) => result,
+            other => refused(other),
+        };
+        leave_group_response(result, version)
+    })
+}
+
+pub(super) fn consumer_heartbeat(
+    request: ConsumerGroupHeartbeatRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    let (version, client) = (context.version(), Client::of(context));
+    let partition = context.group_partition(&request.group_id);
+    let member_id = request.member_id.clone();
+    let regex = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
+    let is_valid = regex.is_none_or(context.is_valid_regex);
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        let compiles = |_: &str| is_valid;
+        with_consumer_heartbeat(&request, version, client.view(), compiles, |heartbeat| {
+            shard.coordinator().consumer_heartbeat(id, heartbeat, env);
+        });
+    });
+    Exchange::one(call, move |reply| {
+        let result = match reply.0 {
+            Outcome::Group(GroupResponse::ConsumerGroupHeartbeat(result)) => result,
+            other => Err(ConsumerGroupError::Unavailable { code: other.refusal() }),
+        };
+        consumer_heartbeat_response(&member_id, result)
+    })
+}

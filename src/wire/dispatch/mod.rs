@@ -1,0 +1,255 @@
+//! Serves the APIs of groups and transactions on the [`broker`](crate::broker) layer: Kafka's
+//! `KafkaApis` and `GroupCoordinatorService`.
+//!
+//! An [`Exchange`] authorizes a request, looks up its topics, and splits it into [`Call`]s, one for
+//! each coordinator or partition that it concerns. The host runs the calls and passes back each
+//! [`Reply`]. The exchange then builds the response. Locks and waiting stay with the host, whose
+//! code is the same for all [`APIS`].
+//!
+//! ```
+//! use kafka_coordination::broker::{GroupShard, PartitionLog};
+//! use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput};
+//! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+//! use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+//! use kafka_coordination::wire::dispatch::{Call, Context, Exchange};
+//! use kafka_coordination::wire::{Preamble, decode_request, encode_response};
+//! use kafka_coordination::{
+//!     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
+//! };
+//!
+//! // The cluster has the topic "orders", and this broker leads `__consumer_offsets-0`.
+//! let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
+//! let orders = TopicId::from_u128(1);
+//! delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
+//! image.apply(&delta)?;
+//! let env = &mut GroupEnv {
+//!     now: Monotonic::from_millis(0),
+//!     time: Timestamp::from_millis(1_700_000_000_000),
+//!     image: &image,
+//!     random: &mut SeededRandom::new(7),
+//! };
+//! let log = &mut PartitionLog::new(TopicPartition::new("__consumer_offsets", 0), <_>::default());
+//! log.set_leader_epoch(Some(0));
+//! let shard = &mut GroupShard::new(GroupConfig::default(), 0);
+//! assert!(shard.poll(log, env, |_| Ok(())).is_none());
+//!
+//! // OffsetCommit (8) version 2 of the group "billing": it continues at offset 42 of orders-0.
+//! let frame = b"\0\x08\0\x02\0\0\0\x07\xff\xff\0\x07billing\xff\xff\xff\xff\0\0\
+//!     \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\x01\0\x06orders\0\0\0\x01\
+//!     \0\0\0\0\0\0\0\0\0\0\0\x2a\xff\xff";
+//! let (header, request) = decode_request(Bytes::from_static(frame))?;
+//! let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
+//! let mut exchange = Exchange::new(request, &context).map_err(|_| "another API")?;
+//! while let Some((id, call)) = exchange.next_call() {
+//!     let Call::Group(call) = call else {
+//!         exchange.complete(id, ErrorCode::NotCoordinator.into());
+//!         continue;
+//!     };
+//!     let mut reply = call.start(shard, log, RequestId(1), env);
+//!     while reply.is_none() {
+//!         match shard.poll(log, env, |_batch| Ok(())) {
+//!             Some(GroupOutput::Respond { response, .. }) => reply = Some(response.into()),
+//!             // The batch is appended. Here a broker waits until the followers have it.
+//!             _ => log.advance_high_watermark(log.end_offset()),
+//!         }
+//!     }
+//!     exchange.complete(id, reply.unwrap());
+//! }
+//!
+//! let mut response = BytesMut::new();
+//! encode_response(Preamble::read(frame)?, &exchange.into_response(&context), &mut response)?;
+//! // No error for orders-0.
+//! assert_eq!(&response[..], b"\0\0\0\x07\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0\0\0");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Authorization
+//!
+//! The [authorizer](Context::with_authorizer) gets the checks that Kafka makes.
+//! [`wire::group`](super::group#access-control) lists those of groups. These are the others:
+//!
+//! | API | needs |
+//! | --- | --- |
+//! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` for that. Without an id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
+//! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
+//! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
+//! | `EndTxn` | `WRITE` on the transactional id |
+//! | `WriteTxnMarkers` | `ALTER` or `CLUSTER_ACTION` on the cluster |
+//! | `DescribeTransactions`, `ListTransactions` | `DESCRIBE` on each transactional id, and on the topics to show |
+//! | `StreamsGroupHeartbeat` | `READ` on the group, `DESCRIBE` on the topics of its topology. Internal topics are created with `CREATE` on the cluster or on all of them |
+//! | `StreamsGroupDescribe` | `DESCRIBE` on the group and on the topics of its topology |
+//! | `StreamsGroupTopologyDescriptionUpdate` | `READ` on the group |
+//! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id |
+
+mod admin;
+mod call;
+mod context;
+mod discovery;
+mod members;
+mod offsets;
+mod streams;
+mod transactions;
+
+pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
+pub use context::{Context, IdMatcher, Operation, Resource};
+#[cfg(feature = "cluster")]
+pub(super) use discovery::coordinators_response;
+pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
+pub use offsets::AdmissionCall;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::fmt;
+use kafka_protocol::messages::{RequestKind, ResponseKind};
+
+use super::group::error_response;
+use crate::error_code::ErrorCode;
+
+/// Names a [`Call`] within its [`Exchange`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct CallId(usize);
+
+type Respond<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
+
+/// One request until its response, of type `R`, is built.
+///
+/// Its calls are independent. Run them one after the other, or start all and complete them in any
+/// order: markers for many partitions then wait for their replication together.
+#[must_use = "the client waits for the response"]
+pub struct Exchange<R = ResponseKind> {
+    calls: VecDeque<(CallId, Call)>,
+    replies: Vec<Option<Reply>>,
+    missing: usize,
+    respond: Respond<R>,
+}
+
+impl Exchange {
+    /// Authorizes a request and splits it into calls. O(n log n) in its elements, and O(partitions
+    /// of the internal topic) for `ListGroups` and `ListTransactions`.
+    ///
+    /// # Errors
+    /// The request, if it is not for a coordinator. That includes `FindCoordinator`: see
+    /// [`find_coordinator`].
+    pub fn new(request: RequestKind, context: &Context<'_>) -> Result<Self, Box<RequestKind>> {
+        if let Err(code) = authorize_group(&request, context)
+            && let Some(response) = error_response(&request, context.version(), code)
+        {
+            return Ok(Self::done(response));
+        }
+        Ok(match request {
+            RequestKind::JoinGroup(it) => members::join(it, context),
+            RequestKind::SyncGroup(it) => members::sync(it, context),
+            RequestKind::Heartbeat(it) => members::heartbeat(it, context),
+            RequestKind::LeaveGroup(it) => members::leave(it, context),
+            RequestKind::ConsumerGroupHeartbeat(it) => members::consumer_heartbeat(it, context),
+            RequestKind::OffsetCommit(it) => offsets::commit(it, context),
+            RequestKind::TxnOffsetCommit(it) => offsets::commit_in_transaction(it, context),
+            RequestKind::OffsetFetch(it) => offsets::fetch(it, context),
+            RequestKind::OffsetDelete(it) => offsets::delete(it, context),
+            RequestKind::DescribeGroups(it) => admin::describe_classic(&it, context),
+            RequestKind::ConsumerGroupDescribe(it) => admin::describe_consumer(&it, context),
+            RequestKind::ListGroups(it) => admin::list_groups(it, context),
+            RequestKind::DeleteGroups(it) => admin::delete_groups(&it, context),
+            RequestKind::DescribeTransactions(it) => admin::describe_transactions(&it, context),
+            RequestKind::ListTransactions(it) => admin::list_transactions(it, context),
+            RequestKind::InitProducerId(it) => transactions::init(it, context),
+            RequestKind::AddPartitionsToTxn(it) => transactions::add_partitions(&it, context),
+            RequestKind::AddOffsetsToTxn(it) => transactions::add_offsets(&it, context),
+            RequestKind::EndTxn(it) => transactions::end(it, context),
+            RequestKind::WriteTxnMarkers(it) => transactions::write_markers(&it, context),
+            other => return Err(Box::new(other)),
+        })
+    }
+}
+
+impl<R> Exchange<R> {
+    /// `respond` gets a reply for each call, in their order.
+    fn of<T: Into<R>>(
+        calls: impl IntoIterator<Item = impl Into<Call>>,
+        respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
+    ) -> Self {
+        let calls = calls.into_iter().enumerate().map(|(index, it)| (CallId(index), it.into()));
+        let calls: VecDeque<_> = calls.collect();
+        Self {
+            replies: calls.iter().map(|_| None).collect(),
+            missing: calls.len(),
+            calls,
+            respond: Box::new(|replies, context| respond(replies, context).into()),
+        }
+    }
+
+    fn one<T: Into<R>>(
+        call: impl Into<Call>,
+        respond: impl FnOnce(Reply) -> T + Send + Sync + 'static,
+    ) -> Self {
+        Self::of([call], |mut replies, _| respond(replies.pop().unwrap_or_else(Reply::missing)))
+    }
+
+    fn done(response: impl Into<R> + Send + Sync + 'static) -> Self {
+        Self::of(None::<Call>, |_, _| response)
+    }
+
+    /// The next call to run. A [completed](Self::complete) call may be followed by another. O(1).
+    pub fn next_call(&mut self) -> Option<(CallId, Call)> {
+        self.calls.pop_front()
+    }
+
+    /// Takes the reply to a call. The first one counts. O(1).
+    pub fn complete(&mut self, id: CallId, reply: Reply) {
+        let Some(slot @ None) = self.replies.get_mut(id.0) else { return };
+        match reply.into_next_call() {
+            Ok(call) => self.calls.push_back((id, call)),
+            Err(reply) => {
+                *slot = Some(reply);
+                self.missing -= 1;
+            }
+        }
+    }
+
+    /// Whether every call has its reply.
+    pub const fn is_complete(&self) -> bool {
+        self.missing == 0
+    }
+
+    /// The response. A call without a reply has failed with a retriable error, so a host may call
+    /// this after a timeout. O(size of the response).
+    pub fn into_response(self, context: &Context<'_>) -> R {
+        let replies = self.replies.into_iter().map(|it| it.unwrap_or_else(Reply::missing));
+        (self.respond)(replies.collect(), context)
+    }
+}
+
+impl<R> fmt::Debug for Exchange<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exchange")
+            .field("calls", &self.calls)
+            .field("replies", &self.replies)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The checks that refuse a request about one group as a whole.
+fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), ErrorCode> {
+    let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
+    match request {
+        RequestKind::JoinGroup(it) => read(&it.group_id),
+        RequestKind::SyncGroup(it) => read(&it.group_id),
+        RequestKind::Heartbeat(it) => read(&it.group_id),
+        RequestKind::LeaveGroup(it) => read(&it.group_id),
+        RequestKind::OffsetCommit(it) => read(&it.group_id),
+        RequestKind::ConsumerGroupHeartbeat(it) => {
+            read(&it.group_id)?;
+            let mut topics = it.subscribed_topic_names.iter().flatten();
+            topics.try_for_each(|it| context.authorize(Operation::Describe, Resource::Topic(it)))
+        }
+        RequestKind::TxnOffsetCommit(it) => {
+            context.authorize(Operation::Write, Resource::TransactionalId(&it.transactional_id))?;
+            read(&it.group_id)
+        }
+        RequestKind::OffsetDelete(it) => {
+            context.authorize(Operation::Delete, Resource::Group(&it.group_id))
+        }
+        _ => Ok(()),
+    }
+}

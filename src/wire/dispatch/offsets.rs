@@ -1,0 +1,150 @@
+//! Committed offsets, alone and in transactions.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
+};
+
+use super::call::Outcome;
+use super::{Call, Context, Exchange, GroupCall, Operation, Reply, Resource};
+use crate::broker::{Admission, Admitted, GroupShard};
+use crate::error_code::ErrorCode;
+use crate::group::offsets::{OffsetsAnswer, OffsetsError, RefusedPartitions};
+use crate::group::{GroupEnv, GroupResponse};
+use crate::request_id::RequestId;
+use crate::wire::group::{
+    PendingCommit, PendingDelete, PendingFetch, PendingTxnCommit, offset_fetch_response,
+};
+
+/// The result of a commit or a deletion.
+fn written(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
+    match reply.0 {
+        Outcome::Group(GroupResponse::Offsets(
+            OffsetsAnswer::Commit(result) | OffsetsAnswer::Delete(result),
+        )) => result,
+        other => Err(OffsetsError::NotWritten { code: other.refusal() }),
+    }
+}
+
+pub(super) fn commit(request: OffsetCommitRequest, context: &Context<'_>) -> Exchange {
+    let may_read = |topic: &str| context.may_read(topic);
+    let pending = match PendingCommit::new(request, context.version(), context.image, may_read) {
+        Ok(pending) => Arc::new(pending),
+        Err(response) => return Exchange::done(response),
+    };
+    let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        shared.ask(|commit| shard.coordinator().commit_offsets(id, commit, env));
+    });
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+}
+
+pub(super) fn commit_in_transaction(
+    request: TxnOffsetCommitRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    let (version, may_read) = (context.version(), |topic: &str| context.may_read(topic));
+    let pending = match PendingTxnCommit::new(request, version, context.image, may_read) {
+        Ok(pending) => Arc::new(pending),
+        Err(response) => return Exchange::done(response),
+    };
+    let (partition, commit) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let call = GroupCall::new(partition, move |shard, log, id, env| {
+        match log.offset_commit_admission(commit.producer().into(), version, env.time) {
+            Ok(None) => stage(shard, id, &commit, None, env),
+            Ok(Some(admission)) => {
+                Some(Reply::then(Call::Admission(AdmissionCall { admission, partition, commit })))
+            }
+            Err(error) => Some(error.code().into()),
+        }
+    });
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+}
+
+fn stage(
+    shard: &mut GroupShard,
+    id: RequestId,
+    commit: &PendingTxnCommit,
+    admitted: Option<Admitted>,
+    env: &mut GroupEnv<'_>,
+) -> Option<Reply> {
+    commit
+        .ask(|producer, offsets| shard.stage_offsets(id, producer.into(), offsets, admitted, env));
+    None
+}
+
+/// The first `TxnOffsetCommit` of a transaction, which waits for the transaction coordinator.
+#[derive(Debug)]
+#[must_use = "the request waits for its reply"]
+pub struct AdmissionCall {
+    admission: Admission,
+    partition: u32,
+    commit: Arc<PendingTxnCommit>,
+}
+
+impl AdmissionCall {
+    /// The transactional id, by which the host finds the coordinator.
+    pub fn transactional_id(&self) -> &str {
+        self.commit.transactional_id()
+    }
+
+    /// The request for the coordinator.
+    pub const fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
+    /// The reply, from the coordinator's error code: `NONE` if it consents, and
+    /// `NETWORK_EXCEPTION` if there was no response.
+    pub fn finish(self, code: ErrorCode) -> Reply {
+        let Self { admission, partition, commit } = self;
+        Reply::then(GroupCall::new(partition, move |shard, log, id, env| {
+            match log.admit(admission, code) {
+                Ok(admitted) => stage(shard, id, &commit, Some(admitted), env),
+                Err(error) => Some(error.code().into()),
+            }
+        }))
+    }
+}
+
+pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Exchange {
+    let (version, may_describe) = (context.version(), |topic: &str| context.may_describe(topic));
+    let (mut calls, mut groups) = (Vec::new(), Vec::new());
+    for pending in PendingFetch::each(request, version, context.image, may_describe) {
+        let pending = Arc::new(pending);
+        let allowed = context.authorize(Operation::Describe, Resource::Group(pending.group_id()));
+        if allowed.is_ok() {
+            let partition = context.group_partition(pending.group_id());
+            let shared = Arc::clone(&pending);
+            calls.push(GroupCall::deferred(partition, move |shard, id, env| {
+                shared.ask(|fetch| shard.coordinator().fetch_offsets(id, fetch, env));
+            }));
+        }
+        groups.push((pending, allowed.err()));
+    }
+    Exchange::of(calls, move |replies, context| {
+        let mut replies = replies.into_iter();
+        let groups = groups.into_iter().map(|(pending, refusal)| {
+            let reply = refusal.map(Reply::from).or_else(|| replies.next());
+            let result = match reply.unwrap_or_else(Reply::missing).0 {
+                Outcome::Group(GroupResponse::Offsets(OffsetsAnswer::Fetch(result))) => result,
+                other => Err(OffsetsError::NotWritten { code: other.refusal() }),
+            };
+            let may_describe = |topic: &str| context.may_describe(topic);
+            Arc::unwrap_or_clone(pending).response_for(result, context.image, may_describe)
+        });
+        offset_fetch_response(groups.collect(), version)
+    })
+}
+
+pub(super) fn delete(request: OffsetDeleteRequest, context: &Context<'_>) -> Exchange {
+    let pending = match PendingDelete::new(request, context.image, |it| context.may_read(it)) {
+        Ok(pending) => Arc::new(pending),
+        Err(response) => return Exchange::done(response),
+    };
+    let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let call = GroupCall::deferred(partition, move |shard, id, env| {
+        shared.ask(|group, offsets| shard.coordinator().delete_offsets(id, group, offsets, env));
+    });
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+}

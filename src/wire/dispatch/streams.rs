@@ -1,0 +1,164 @@
+//! The requests of streams groups.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::call::Outcome;
+use super::members::Client;
+use super::{Context, Exchange, GroupCall, Operation, Reply, Resource};
+use crate::error_code::ErrorCode;
+use crate::group::streams::{StatusCode, StreamsGroupError, StreamsHeartbeatResponse};
+use crate::group::{GroupResponse, SharedList};
+use crate::group_record::StreamsTopology;
+use crate::topic::{is_internal, is_valid_name};
+use crate::wire::streams::{
+    DescribeRequest, DescribedGroup, DescriptionUpdateRequest, HeartbeatRequest, StreamsRequest,
+    StreamsResponse,
+};
+
+impl Exchange<StreamsResponse> {
+    /// As [`new`](Exchange::new), for a request of [streams groups](crate::wire::streams). All its
+    /// calls are [`Call::Group`](super::Call::Group).
+    pub fn streams(request: StreamsRequest, context: &Context<'_>) -> Self {
+        if let Err(code) = authorize(&request, context) {
+            return Self::done(request.error_response(code));
+        }
+        match request {
+            StreamsRequest::Heartbeat(request) => heartbeat(*request, context),
+            StreamsRequest::Describe(request) => describe(&request, context),
+            StreamsRequest::TopologyDescriptionUpdate(request) => push(request, context),
+        }
+    }
+}
+
+fn authorize(request: &StreamsRequest, context: &Context<'_>) -> Result<(), ErrorCode> {
+    let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
+    match request {
+        StreamsRequest::Heartbeat(request) => {
+            read(&request.group_id)?;
+            // The authorizer sees no invalid name: the coordinator refuses such a topology.
+            let topics: BTreeSet<_> =
+                request.topology.iter().flat_map(StreamsTopology::topics).collect();
+            if topics.iter().any(|topic| is_internal(topic) || !is_valid_name(topic)) {
+                return Ok(());
+            }
+            let describe = |topic| context.authorize(Operation::Describe, Resource::Topic(topic));
+            topics.into_iter().try_for_each(describe)
+        }
+        StreamsRequest::Describe(_) => Ok(()),
+        StreamsRequest::TopologyDescriptionUpdate(request) => read(&request.group_id),
+    }
+}
+
+fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
+    let (version, client) = (context.version(), Client::of(context));
+    let member_id = request.member_id.clone();
+    let call =
+        GroupCall::deferred(context.group_partition(&request.group_id), move |shard, id, env| {
+            request
+                .with_heartbeat(version, client.view(), |it| shard.streams_heartbeat(id, it, env));
+        });
+    Exchange::of([call], |mut replies, context| {
+        let mut result = match replies.pop().unwrap_or_else(Reply::missing).0 {
+            Outcome::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
+            other => Err(StreamsGroupError::Unavailable { code: other.refusal() }),
+        };
+        if let Ok(response) = &mut result {
+            authorize_creation(response, context);
+        }
+        StreamsResponse::Heartbeat { member_id, result }
+    })
+}
+
+/// No internal topic is created unless the client may create all of them.
+fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context<'_>) {
+    if response.topics_to_create.is_empty() || context.allows(Operation::Create, Resource::Cluster)
+    {
+        return;
+    }
+    let topics = response.topics_to_create.iter().map(|topic| topic.name.as_str());
+    let denied: Vec<&str> =
+        topics.filter(|topic| !context.allows(Operation::Create, Resource::Topic(topic))).collect();
+    if denied.is_empty() {
+        return;
+    }
+    let reason = format!("; Unauthorized to CREATE on topics {}.", denied.join(", "));
+    for status in &mut response.status {
+        if status.code == StatusCode::MissingInternalTopics {
+            status.detail.push_str(&reason);
+        }
+    }
+    response.topics_to_create = SharedList::default();
+}
+
+/// Each group has a call of its own, since it may wait for the plugin. As in Kafka, the groups that
+/// are refused here come first in the response.
+fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
+    let has_operations = request.include_authorized_operations;
+    let has_description = request.include_topology_description;
+    let (mut groups, mut empty, mut called) = (Vec::new(), None, Vec::new());
+    let mut named = BTreeSet::new();
+    for group_id in request.group_ids.iter().filter(|&id| named.insert(id)).cloned() {
+        match context.authorize(Operation::Describe, Resource::Group(&group_id)) {
+            Err(code) => groups.push(DescribedGroup::refused(group_id, code)),
+            Ok(()) if group_id.is_empty() => empty = Some(group_id),
+            Ok(()) => called.push(group_id),
+        }
+    }
+    groups.extend(empty.map(|id| DescribedGroup::refused(id, ErrorCode::InvalidGroupId)));
+    let calls = called.iter().cloned().map(|group_id: String| {
+        GroupCall::deferred(context.group_partition(&group_id), move |shard, id, _| {
+            shard.describe_streams_group(id, &group_id, has_description);
+        })
+    });
+    Exchange::of(calls.collect::<Vec<_>>(), move |replies, context| {
+        groups.extend(called.into_iter().zip(replies).map(|(group_id, reply)| {
+            let mut group = described(group_id, reply, context);
+            if has_operations && group.result.is_ok() {
+                group.authorized_operations = Some(context.group_operations(&group.group_id));
+            }
+            group
+        }));
+        StreamsResponse::Describe(groups)
+    })
+}
+
+fn described(group_id: String, reply: Reply, context: &Context<'_>) -> DescribedGroup {
+    match reply.0 {
+        Outcome::Group(GroupResponse::StreamsGroupDescribe(Ok(group)))
+            if !group.topology.topics().all(|topic| context.may_describe(topic)) =>
+        {
+            DescribedGroup::refused(group_id, ErrorCode::TopicAuthorizationFailed)
+        }
+        Outcome::Group(GroupResponse::StreamsGroupDescribe(result)) => {
+            DescribedGroup::new(group_id, result)
+        }
+        other => DescribedGroup::refused(group_id, other.refusal()),
+    }
+}
+
+fn push(request: DescriptionUpdateRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
+    let DescriptionUpdateRequest { group_id, member_id, topology_epoch, description } = request;
+    let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
+        shard.push_topology_description(
+            id,
+            &group_id,
+            &member_id,
+            topology_epoch,
+            description,
+            env,
+        );
+    });
+    Exchange::one(call, |reply| {
+        let (code, message) = match reply.0 {
+            Outcome::Group(GroupResponse::StreamsGroupTopologyDescriptionUpdate {
+                code,
+                message,
+            }) => (code, message),
+            other => (other.refusal(), None),
+        };
+        StreamsResponse::TopologyDescriptionUpdate { code, message }
+    })
+}

@@ -1,0 +1,235 @@
+//! The requests of transactional producers, and those that brokers send each other for them.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest,
+    InitProducerIdRequest, WriteTxnMarkersRequest,
+};
+
+use super::call::Outcome;
+use super::{Call, Context, Exchange, Operation, Reply, Resource, TransactionCall};
+use crate::broker::{Admission, GroupShard, Shard as _};
+use crate::coordinator::partition_of;
+use crate::error_code::ErrorCode;
+use crate::topic::{TopicName, TopicPartition};
+use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions, TransactionResponse};
+use crate::wire::transaction::{
+    AddPartitionsReply, BATCHED, add_offsets_response, added_partitions, end_transaction,
+    end_transaction_response, init_producer_id, init_producer_id_response, markers,
+    markers_response, with_add_offsets,
+};
+
+impl TransactionCall {
+    /// The call that passes an admission to a coordinator on this broker. `partitions` is the
+    /// number that `__transaction_state` has. The reply has the [code](Reply::error_code).
+    pub fn admit(transactional_id: &str, admission: &Admission, partitions: u32) -> Self {
+        admission.with_request(transactional_id, |add, verify_only| {
+            Self::add_partitions(add, verify_only, partitions)
+        })
+    }
+
+    fn add_partitions(add: &AddPartitions<'_>, verify_only: bool, partitions: u32) -> Self {
+        let &AddPartitions { transactional_id, producer, client_version, .. } = add;
+        let topics = add.partitions.iter().map(|it| (it.topic.clone(), it.partitions.to_vec()));
+        let (id, topics): (Box<str>, Vec<_>) = (transactional_id.into(), topics.collect());
+        Self::new(partition_of(&id, partitions), move |shard, _, request, env| {
+            let topics =
+                topics.iter().map(|(topic, partitions)| TopicPartitions { topic, partitions });
+            let partitions = &topics.collect::<Vec<_>>();
+            let add = AddPartitions { transactional_id: &id, producer, partitions, client_version };
+            if !verify_only {
+                shard.coordinator().add_partitions(request, &add, env);
+                return None;
+            }
+            Some(Reply(match shard.coordinator().verify(&add) {
+                Ok(results) => {
+                    Outcome::Verified(results.map(|it| it.2.map_err(|it| it.code())).collect())
+                }
+                Err(error) => Outcome::Code(error.code()),
+            }))
+        })
+    }
+}
+
+pub(super) fn init(request: InitProducerIdRequest, context: &Context<'_>) -> Exchange {
+    let version = context.version();
+    let respond = move |result| init_producer_id_response(result, version);
+    let partition = match authorize_init(&request, context) {
+        Ok(Some(partition)) => partition,
+        Ok(None) => {
+            return Exchange::one(Call::NewProducerId, move |reply| {
+                respond(reply.into_value().map(|id| ProducerKey::new(id, 0)))
+            });
+        }
+        Err(code) => return Exchange::done(respond(Err(code))),
+    };
+    let call = TransactionCall::new(partition, move |shard, _, id, env| {
+        let Ok(Some(init)) = init_producer_id(&request) else {
+            return Some(ErrorCode::InvalidRequest.into());
+        };
+        shard.coordinator().init_producer_id(id, &init, env);
+        None
+    });
+    Exchange::one(call, move |reply| {
+        respond(match reply.0 {
+            Outcome::Transaction(TransactionResponse::InitProducerId(result)) => {
+                result.map_err(|error| error.code())
+            }
+            other => Err(other.refusal()),
+        })
+    })
+}
+
+/// The partition of the request's coordinator, or `None` if it needs none.
+fn authorize_init(
+    request: &InitProducerIdRequest,
+    context: &Context<'_>,
+) -> Result<Option<u32>, ErrorCode> {
+    let mut partition = None;
+    if let Some(id) = &request.transactional_id {
+        partition = Some(context.authorize_transaction(Operation::Write, id)?);
+        if request.enable_2_pc {
+            context.authorize(Operation::TwoPhaseCommit, Resource::TransactionalId(id))?;
+        }
+    } else if !context.allows(Operation::IdempotentWrite, Resource::Cluster) {
+        context.authorize(Operation::Write, Resource::AnyTopic)?;
+    }
+    init_producer_id(request).map(|_| partition).map_err(|error| error.code())
+}
+
+fn added(outcome: Outcome) -> Result<(), ErrorCode> {
+    match outcome {
+        Outcome::Transaction(TransactionResponse::AddPartitions(result)) => {
+            result.map_err(|error| error.code())
+        }
+        other => Err(other.refusal()),
+    }
+}
+
+pub(super) fn add_partitions(
+    request: &AddPartitionsToTxnRequest,
+    context: &Context<'_>,
+) -> Exchange {
+    let version = context.version();
+    let is_broker = version >= BATCHED;
+    if is_broker && let Err(code) = context.authorize(Operation::ClusterAction, Resource::Cluster) {
+        return Exchange::done(AddPartitionsToTxnResponse::default().with_error_code(code.code()));
+    }
+    let authorize = |resource: Resource<'_>| {
+        if is_broker { Ok(()) } else { context.authorize(Operation::Write, resource) }
+    };
+    let mut response = AddPartitionsReply::new(request, version);
+    let (mut calls, mut indexes) = (Vec::new(), Vec::new());
+    for (index, it) in added_partitions(request, version).enumerate() {
+        if let Err(code) = authorize(Resource::TransactionalId(it.transactional_id())) {
+            response.answer(index, Err(code));
+            continue;
+        }
+        let mut last: Option<TopicName> = None;
+        let names = it.check(|topic, partition| {
+            let name = match last.take().filter(|name| name.as_str() == topic) {
+                Some(name) => name,
+                None => authorize(Resource::Topic(topic)).map(|()| topic.into())?,
+            };
+            context.find_partition(topic, partition).map(|()| last.insert(name).clone())
+        });
+        match names {
+            Ok(names) => {
+                let partitions = it.partitions(&names);
+                let (add, count) = (it.request(&partitions), context.transaction_partitions);
+                calls.push(TransactionCall::add_partitions(&add, it.verify_only(), count));
+                indexes.push(index);
+            }
+            Err(errors) => response.answer_each(index, errors.into_iter().map(Err)),
+        }
+    }
+    Exchange::of(calls, move |replies, _| {
+        for (index, reply) in indexes.into_iter().zip(replies) {
+            match reply.0 {
+                Outcome::Verified(results) => response.answer_each(index, results),
+                other => response.answer(index, added(other)),
+            }
+        }
+        response.finish()
+    })
+}
+
+pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_>) -> Exchange {
+    let version = context.version();
+    let allowed = context
+        .authorize_transaction(Operation::Write, &request.transactional_id)
+        .and_then(|_| context.authorize(Operation::Read, Resource::Group(&request.group_id)));
+    if allowed.is_err() {
+        return Exchange::done(add_offsets_response(allowed, version));
+    }
+    if context.group_partitions == 0 {
+        // The group's partition is not known yet, and the client retries.
+        return Exchange::done(add_offsets_response(
+            Err(ErrorCode::CoordinatorNotAvailable),
+            version,
+        ));
+    }
+    let topic = TopicName::from(GroupShard::TOPIC);
+    let call = with_add_offsets(request, &topic, context.group_partitions, |add| {
+        TransactionCall::add_partitions(add, false, context.transaction_partitions)
+    });
+    Exchange::one(call, move |reply| add_offsets_response(added(reply.0), version))
+}
+
+pub(super) fn end(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
+    let version = context.version();
+    let respond = move |result| end_transaction_response(result, version);
+    let partition = match context.authorize_transaction(Operation::Write, &request.transactional_id)
+    {
+        Ok(partition) => partition,
+        Err(code) => return Exchange::done(respond(Err(code))),
+    };
+    let call = TransactionCall::deferred(partition, move |shard, id, env| {
+        shard.coordinator().end_transaction(id, &end_transaction(&request, version), env);
+    });
+    Exchange::one(call, move |reply| {
+        respond(match reply.0 {
+            Outcome::Transaction(TransactionResponse::EndTransaction(result)) => {
+                result.map_err(|error| error.code())
+            }
+            other => Err(other.refusal()),
+        })
+    })
+}
+
+/// Deviation: Kafka writes a marker as often as the request names its partition. A small request
+/// could fill a log.
+pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<'_>) -> Exchange {
+    let allowed = context
+        .authorize(Operation::Alter, Resource::Cluster)
+        .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
+    let (mut calls, mut partitions) = (Vec::new(), Vec::new());
+    let (mut named, mut name) = (BTreeSet::new(), TopicName::from(""));
+    for (marker, topic, index) in markers(request) {
+        let ProducerKey { id, epoch } = marker.producer;
+        if !named.insert((id, epoch, marker.commit, marker.coordinator_epoch, index, topic)) {
+            continue;
+        }
+        if name.as_str() != topic {
+            name = topic.into();
+        }
+        let partition = TopicPartition::new(name.clone(), index);
+        let checked = allowed.and_then(|()| context.find_partition(topic, index));
+        if checked.is_ok() {
+            calls.push(Call::write_marker(marker, partition.clone()));
+        }
+        partitions.push((id, partition, checked));
+    }
+    Exchange::of(calls, move |replies, _| {
+        let mut codes = replies.iter().map(Reply::marker_code);
+        markers_response(partitions.iter().map(|(id, it, checked)| {
+            let result = checked.and_then(|()| match codes.next() {
+                Some(ErrorCode::None) => Ok(()),
+                code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
+            });
+            (*id, it.topic.as_str(), it.partition, result)
+        }))
+    })
+}

@@ -1,0 +1,117 @@
+//! Streams groups. `kafka-protocol` has no types for these messages.
+
+use crate::wire::guard::schema::Kind::{self, Array, Option, String, Struct};
+use crate::wire::guard::schema::{
+    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UINT16, untyped,
+};
+use crate::wire::streams::StreamsApi;
+
+/// Their requests, by API key.
+pub(in crate::wire::guard) const REQUESTS: &[Message] = &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
+
+const STRINGS: Kind = Array(&String);
+
+const KEY_VALUES: Kind = Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
+
+const TOPICS: Kind = Array(&Struct(&[
+    Field::new("name", String),
+    Field::new("partitions", INT32),
+    Field::new("replication_factor", INT16),
+    Field::new("topic_configs", KEY_VALUES),
+]));
+
+const SUBTOPOLOGY: Kind = Struct(&[
+    Field::new("subtopology_id", String),
+    Field::new("source_topics", STRINGS),
+    Field::new("source_topic_regex", STRINGS),
+    Field::new("state_changelog_topics", TOPICS),
+    Field::new("repartition_sink_topics", STRINGS),
+    Field::new("repartition_source_topics", TOPICS),
+    Field::new(
+        "copartition_groups",
+        Array(&Struct(&[
+            Field::new("source_topics", Array(&INT16)),
+            Field::new("source_topic_regex", Array(&INT16)),
+            Field::new("repartition_source_topics", Array(&INT16)),
+        ])),
+    ),
+]);
+
+const TASKS: Kind = Array(&Struct(&[
+    Field::new("subtopology_id", String),
+    Field::new("partitions", Array(&INT32)),
+]));
+
+const TASK_OFFSETS: Kind = Array(&Struct(&[
+    Field::new("subtopology_id", String),
+    Field::new("partition", INT32),
+    Field::new("offset", INT64),
+]));
+
+const HEARTBEAT: Message = Message {
+    fields: &[
+        Field::new("group_id", String),
+        Field::new("member_id", String),
+        Field::new("member_epoch", INT32),
+        Field::new("endpoint_information_epoch", INT32),
+        Field::new("instance_id", String).nullable(),
+        Field::new("rack_id", String).nullable(),
+        Field::new("rebalance_timeout_ms", INT32),
+        Field::new(
+            "topology",
+            Option(&[Field::new("epoch", INT32), Field::new("subtopologies", Array(&SUBTOPOLOGY))]),
+        ),
+        Field::new("active_tasks", TASKS).nullable(),
+        Field::new("standby_tasks", TASKS).nullable(),
+        Field::new("warmup_tasks", TASKS).nullable(),
+        Field::new("process_id", String).nullable(),
+        Field::new(
+            "user_endpoint",
+            Option(&[Field::new("host", String), Field::new("port", UINT16)]),
+        ),
+        Field::new("client_tags", KEY_VALUES).nullable(),
+        Field::new("task_offsets", TASK_OFFSETS).nullable(),
+        Field::new("task_end_offsets", TASK_OFFSETS).nullable(),
+        Field::new("shutdown_application", BOOLEAN),
+    ],
+    ..untyped(StreamsApi::Heartbeat)
+};
+
+const DESCRIBE: Message = Message {
+    fields: &[
+        Field::new("group_ids", STRINGS),
+        Field::new("include_authorized_operations", BOOLEAN),
+        Field::new("include_topology_description", BOOLEAN).since(1),
+    ],
+    ..untyped(StreamsApi::Describe)
+};
+
+const NODE: Kind = Struct(&[
+    Field::new("name", String),
+    Field::new("node_type", INT8),
+    Field::new("source_topics", STRINGS),
+    Field::new("sink_topic", String).nullable(),
+    Field::new("stores", STRINGS),
+    Field::new("successors", STRINGS),
+]);
+
+const DESCRIPTION: Kind = Struct(&[
+    Field::new(
+        "subtopologies",
+        Array(&Struct(&[Field::new("subtopology_id", String), Field::new("nodes", Array(&NODE))])),
+    ),
+    Field::new(
+        "global_stores",
+        Array(&Struct(&[Field::new("source", NODE), Field::new("processor", NODE)])),
+    ),
+]);
+
+const DESCRIPTION_UPDATE: Message = Message {
+    fields: &[
+        Field::new("group_id", String),
+        Field::new("member_id", String),
+        Field::new("topology_epoch", INT32),
+        Field::new("topology_description", DESCRIPTION),
+    ],
+    ..untyped(StreamsApi::TopologyDescriptionUpdate)
+};

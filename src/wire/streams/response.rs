@@ -1,0 +1,293 @@
+//! The responses of streams groups, encoded from what the coordinator returns.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use bytes::BytesMut;
+
+use super::StreamsApi;
+use crate::codec::{
+    Flexible, SHORT_STRING_MAX, put_compact_count, put_compact_string, put_uvarint,
+};
+use crate::error_code::ErrorCode;
+use crate::group::streams::{
+    EndpointPartitions, StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse,
+    StreamsMemberDescription, Task, TaskRole,
+};
+use crate::group_record::StreamsTopology;
+use crate::wire::{Preamble, WireError};
+
+/// The body of a response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamsResponse {
+    /// To `StreamsGroupHeartbeat`.
+    Heartbeat {
+        /// The member id of the request.
+        member_id: String,
+        /// The coordinator's response.
+        result: Result<StreamsHeartbeatResponse, StreamsGroupError>,
+    },
+    /// To `StreamsGroupDescribe`.
+    Describe(Vec<DescribedGroup>),
+    /// To `StreamsGroupTopologyDescriptionUpdate`.
+    TopologyDescriptionUpdate {
+        /// The error code.
+        code: ErrorCode,
+        /// The error message.
+        message: Option<String>,
+    },
+}
+
+impl StreamsResponse {
+    /// The response to a heartbeat that has succeeded, for
+    /// [`InternalTopics::to_create`](crate::broker::InternalTopics::to_create).
+    pub const fn heartbeat_mut(&mut self) -> Option<&mut StreamsHeartbeatResponse> {
+        match self {
+            Self::Heartbeat { result: Ok(response), .. } => Some(response),
+            _ => None,
+        }
+    }
+}
+
+/// One group of a `StreamsGroupDescribe` response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DescribedGroup {
+    /// The group's id.
+    pub group_id: String,
+    /// The group, or why it is not described.
+    pub result: Result<Box<StreamsGroupDescription>, StreamsGroupError>,
+    /// The operations that the client may do on the group (KIP-430), if it has requested them.
+    pub authorized_operations: Option<i32>,
+}
+
+impl DescribedGroup {
+    /// A group without authorized operations.
+    pub const fn new(
+        group_id: String,
+        result: Result<Box<StreamsGroupDescription>, StreamsGroupError>,
+    ) -> Self {
+        Self { group_id, result, authorized_operations: None }
+    }
+
+    pub(in crate::wire) const fn refused(group_id: String, code: ErrorCode) -> Self {
+        Self::new(group_id, Err(StreamsGroupError::Unavailable { code }))
+    }
+}
+
+/// Appends a response to `out`, header and body, without the frame's length prefix: that to the
+/// request which starts with `request`, at its version. Its throttle time is 0. O(bytes).
+///
+/// # Errors
+/// [`WireError::UnsupportedApi`] or [`WireError::UnsupportedVersion`] if `request` does not fit the
+/// body. Nothing is appended then.
+pub fn encode_response(
+    request: Preamble,
+    body: &StreamsResponse,
+    out: &mut BytesMut,
+) -> Result<(), WireError> {
+    const THROTTLE_TIME_MS: i32 = 0;
+    let Preamble { api_key, api_version: version, correlation_id } = request;
+    let mut writer = Writer { version, out: Vec::new() };
+    writer.put(&correlation_id).end().put(&THROTTLE_TIME_MS);
+    let api = match body {
+        StreamsResponse::Heartbeat { member_id, result } => {
+            writer.heartbeat(member_id, result.as_ref());
+            StreamsApi::Heartbeat
+        }
+        StreamsResponse::Describe(groups) => {
+            writer.structs(groups, Writer::group);
+            StreamsApi::Describe
+        }
+        StreamsResponse::TopologyDescriptionUpdate { code, message } => {
+            writer.error(*code, message.as_deref());
+            StreamsApi::TopologyDescriptionUpdate
+        }
+    };
+    api.check(api_key, version)?;
+    out.extend_from_slice(&writer.end().out);
+    Ok(())
+}
+
+/// The error message. Errors of the broker itself have their code alone, as in Kafka.
+fn message(error: &StreamsGroupError) -> Option<String> {
+    match error.code() {
+        ErrorCode::UnknownServerError | ErrorCode::UnsupportedVersion => None,
+        _ if matches!(error, StreamsGroupError::Unavailable { .. }) => None,
+        _ => Some(error.to_string()),
+    }
+}
+
+struct Writer {
+    version: i16,
+    out: Vec<u8>,
+}
+
+impl Writer {
+    fn put(&mut self, field: &impl Flexible) -> &mut Self {
+        field.put(&mut self.out);
+        self
+    }
+
+    /// Ends a structure, without tagged fields.
+    fn end(&mut self) -> &mut Self {
+        put_uvarint(0, &mut self.out);
+        self
+    }
+
+    /// A null string or array.
+    fn null(&mut self) -> &mut Self {
+        put_compact_count(None, &mut self.out);
+        self
+    }
+
+    /// Deviation: a message that quotes a request is cut at `SHORT_STRING_MAX`, the most that
+    /// clients read. Kafka fails to encode its response.
+    fn string(&mut self, string: &str) -> &mut Self {
+        let cut = (0..=string.len().min(SHORT_STRING_MAX)).rev().find_map(|end| string.get(..end));
+        put_compact_string(cut, &mut self.out);
+        self
+    }
+
+    fn error(&mut self, code: ErrorCode, message: Option<&str>) -> &mut Self {
+        self.put(&code.code());
+        match message {
+            Some(message) => self.string(message),
+            None => self.null(),
+        }
+    }
+
+    /// An array of structures, whose fields `fields` writes.
+    fn structs<T>(&mut self, list: &[T], fields: impl Fn(&mut Self, &T)) -> &mut Self {
+        put_compact_count(Some(list.len()), &mut self.out);
+        for element in list {
+            fields(self, element);
+            self.end();
+        }
+        self
+    }
+
+    fn tasks(&mut self, tasks: &[Task]) {
+        let subtopologies: Vec<_> = Task::by_subtopology(tasks).collect();
+        self.structs(&subtopologies, |writer, (id, tasks)| {
+            let partitions: Vec<i32> = tasks.iter().map(|task| task.partition).collect();
+            writer.string(id).put(&partitions);
+        });
+    }
+
+    fn heartbeat(
+        &mut self,
+        member_id: &str,
+        result: Result<&StreamsHeartbeatResponse, &StreamsGroupError>,
+    ) {
+        let blank = StreamsHeartbeatResponse { acceptable_recovery_lag: -1, ..<_>::default() };
+        match result {
+            Ok(_) => self.error(ErrorCode::None, None).string(member_id),
+            Err(error) => self.error(error.code(), message(error).as_deref()).string(""),
+        };
+        let response = result.unwrap_or(&blank);
+        self.put(&response.member_epoch).put(&response.heartbeat_interval_ms);
+        if self.version == 0 {
+            // The recovery lag of 32 bits, which Kafka leaves at 0.
+            self.put(&0_i32).put(&response.task_offset_interval_ms);
+        } else {
+            self.put(&response.task_offset_interval_ms).put(&response.acceptable_recovery_lag);
+        }
+        self.structs(&response.status, |writer, status| {
+            writer.put(&status.code.number()).string(&status.detail);
+        });
+        for role in TaskRole::ALL {
+            match &response.tasks {
+                Some(tasks) => self.tasks(tasks.of(role)),
+                None => _ = self.null(),
+            }
+        }
+        if self.version >= 1 {
+            self.put(&response.is_description_required);
+        }
+        self.put(&response.endpoint_epoch);
+        match &response.endpoints {
+            Some(endpoints) => self.structs(endpoints, Self::endpoint),
+            None => self.null(),
+        };
+    }
+
+    fn endpoint(&mut self, endpoint: &EndpointPartitions) {
+        self.put(&endpoint.endpoint);
+        for topics in [&endpoint.active, &endpoint.standby] {
+            self.structs(topics, |writer, (topic, partitions)| {
+                writer.string(topic.as_str()).put(partitions);
+            });
+        }
+    }
+
+    fn group(&mut self, described: &DescribedGroup) {
+        const HIDDEN: &str =
+            "The described group uses topics that the client is not authorized to describe.";
+        let DescribedGroup { group_id, result, authorized_operations } = described;
+        match result {
+            Ok(group) => {
+                self.error(ErrorCode::None, None).string(group_id).string(group.state.name());
+                self.put(&group.epoch).put(&group.assignment_epoch).topology(&group.topology);
+                self.structs(&group.members, Self::member);
+            }
+            Err(error) => {
+                let message = match error.code() {
+                    ErrorCode::GroupIdNotFound => Some(format!("Group {group_id} not found.")),
+                    ErrorCode::TopicAuthorizationFailed => Some(HIDDEN.into()),
+                    _ => message(error),
+                };
+                self.error(error.code(), message.as_deref()).string(group_id).string("");
+                self.put(&0_i32).put(&0_i32).put(&NULL_STRUCT);
+                self.structs(&[], Self::member);
+            }
+        }
+        self.put(&authorized_operations.unwrap_or(i32::MIN));
+        if self.version >= 1 {
+            match result {
+                Ok(group) => {
+                    self.put(&group.topology_description).put(&group.topology_description_status);
+                    self.string(&group.assignor)
+                }
+                Err(_) => self.put(&NULL_STRUCT).put(&0_i8).null(),
+            };
+        }
+    }
+
+    fn topology(&mut self, topology: &StreamsTopology) {
+        self.put(&PRESENT_STRUCT).put(&topology.epoch);
+        self.structs(&topology.subtopologies, |writer, subtopology| {
+            writer.put(&subtopology.id).put(&subtopology.source_topics);
+            writer.put(&subtopology.repartition_sink_topics);
+            writer.put(&subtopology.state_changelog_topics);
+            writer.put(&subtopology.repartition_source_topics);
+        });
+        self.end();
+    }
+
+    fn member(&mut self, member: &StreamsMemberDescription) {
+        const IS_CLASSIC: bool = false;
+        self.string(&member.member_id).put(&member.epoch);
+        self.put(&member.instance_id).put(&member.rack_id);
+        self.string(&member.client_id).string(&member.client_host).put(&member.topology_epoch);
+        self.put(&member.process_id).put(&member.user_endpoint).put(&member.client_tags);
+        for offsets in [&member.task_offsets, &member.task_end_offsets] {
+            self.structs(offsets, |writer, (task, offset)| {
+                writer.string(&task.subtopology).put(&task.partition).put(offset);
+            });
+        }
+        for tasks in [&member.assignment, &member.target] {
+            for role in TaskRole::ALL {
+                self.tasks(tasks.of(role));
+            }
+            self.end();
+        }
+        self.put(&IS_CLASSIC);
+    }
+}
+
+/// The byte in front of a structure that may be null.
+const NULL_STRUCT: i8 = -1;
+const PRESENT_STRUCT: i8 = 1;

@@ -1,0 +1,127 @@
+//! `AddPartitionsToTxn`, from the leader of a partition to a coordinator on another broker.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::slice;
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+
+use super::{add_partitions_request, add_partitions_results};
+use crate::broker::Admission;
+use crate::error_code::ErrorCode;
+use crate::topic::TopicPartition;
+use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
+use crate::transaction_version::TransactionVersion;
+
+/// The admissions for the coordinators on one broker, which one `AddPartitionsToTxn` request
+/// carries: Kafka's `AddPartitionsToTxnManager`. `W` is what waits for the result of each.
+///
+/// ```
+/// use kafka_coordination::ErrorCode;
+/// use kafka_coordination::broker::Admission;
+/// use kafka_coordination::wire::transaction::AdmissionBatch;
+/// use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+///
+/// /// The codes for `PartitionLog::admit`, in the order of the admissions.
+/// fn admit(
+///     admissions: &[(&str, Admission)],
+///     send: impl Fn(AddPartitionsToTxnRequest) -> Option<AddPartitionsToTxnResponse>,
+/// ) -> Vec<ErrorCode> {
+///     let mut batch = AdmissionBatch::default();
+///     for (transactional_id, admission) in admissions {
+///         batch.push(transactional_id, admission, ());
+///     }
+///     let response = send(batch.request());
+///     batch.results(response.as_ref()).map(|((), code)| code).collect()
+/// }
+/// ```
+#[derive(Clone, Debug)]
+pub struct AdmissionBatch<W> {
+    admissions: Vec<(Batched, W)>,
+}
+
+#[derive(Clone, Debug)]
+struct Batched {
+    transactional_id: Box<str>,
+    producer: ProducerKey,
+    partition: TopicPartition,
+    verify_only: bool,
+}
+
+impl<W> Default for AdmissionBatch<W> {
+    fn default() -> Self {
+        Self { admissions: Vec::new() }
+    }
+}
+
+impl<W> AdmissionBatch<W> {
+    /// Whether the batch has no admissions, and need not be sent.
+    pub const fn is_empty(&self) -> bool {
+        self.admissions.is_empty()
+    }
+
+    /// Adds an admission. O(1).
+    pub fn push(&mut self, transactional_id: &str, admission: &Admission, waiter: W) {
+        let batched = admission.with_request(transactional_id, |add, verify_only| Batched {
+            transactional_id: transactional_id.into(),
+            producer: add.producer,
+            partition: admission.partition().clone(),
+            verify_only,
+        });
+        self.admissions.push((batched, waiter));
+    }
+
+    /// The request, for version 4 or 5. O(n log n).
+    pub fn request(&self) -> AddPartitionsToTxnRequest {
+        let topics = self.admissions.iter().map(|(it, _)| TopicPartitions {
+            topic: &it.partition.topic,
+            partitions: slice::from_ref(&it.partition.partition),
+        });
+        let topics: Vec<_> = topics.collect();
+        add_partitions_request(self.admissions.iter().zip(&topics).map(|((it, _), topic)| {
+            let add = AddPartitions {
+                transactional_id: &it.transactional_id,
+                producer: it.producer,
+                partitions: slice::from_ref(topic),
+                client_version: TransactionVersion::V2,
+            };
+            (add, it.verify_only)
+        }))
+    }
+
+    /// Each waiter with the code for [`admit`](crate::broker::PartitionLog::admit), in the order of
+    /// the admissions. O(n log n), with n partitions in the batch and the response.
+    ///
+    /// The request has one producer for each transactional id, and its result counts for that one
+    /// alone. An earlier epoch gets `INVALID_PRODUCER_EPOCH`. `NETWORK_EXCEPTION`, which leads to a
+    /// retry, is for any other admission that the coordinator has not decided.
+    pub fn results(
+        self,
+        response: Option<&AddPartitionsToTxnResponse>,
+    ) -> impl Iterator<Item = (W, ErrorCode)> {
+        let request = self.request();
+        let sent = request.transactions.iter().map(|it| {
+            let producer = ProducerKey::new(*it.producer_id, it.producer_epoch);
+            (it.transactional_id.as_str(), (producer, it.verify_only))
+        });
+        let sent: BTreeMap<_, _> = sent.collect();
+        let results = response.ok_or(ErrorCode::NetworkException).and_then(add_partitions_results);
+        let results: Result<BTreeMap<_, _>, _> = results
+            .map(|all| all.map(|(id, topic, index, code)| ((id, topic, index), code)).collect());
+        let code = |it: &Batched| {
+            let &(producer, verify_only) = sent.get(&*it.transactional_id)?;
+            if producer.id == it.producer.id && producer.epoch > it.producer.epoch {
+                return Some(ErrorCode::InvalidProducerEpoch);
+            }
+            let key = (&*it.transactional_id, it.partition.topic.as_str(), it.partition.partition);
+            let code = results.as_ref().map_or_else(Some, |all| all.get(&key))?;
+            let is_decided = (producer, verify_only) == (it.producer, it.verify_only)
+                && *code != ErrorCode::OperationNotAttempted;
+            is_decided.then_some(*code)
+        };
+        let codes =
+            self.admissions.iter().map(|(it, _)| code(it).unwrap_or(ErrorCode::NetworkException));
+        let codes: Vec<_> = codes.collect();
+        self.admissions.into_iter().map(|(_, waiter)| waiter).zip(codes)
+    }
+}

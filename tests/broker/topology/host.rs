@@ -1,0 +1,321 @@
+//! A shard with a plugin, whose log, plugin calls and leadership advance one step at a time.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use bytes::Bytes;
+use kafka_coordination::broker::{GroupShard, PluginCall, Shard};
+use kafka_coordination::group::streams::{
+    StreamsConfig, StreamsHeartbeat, StreamsHeartbeatResponse, TopologyDescription, TopologyNode,
+};
+use kafka_coordination::group::{
+    GroupConfig, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, JoinGroup,
+};
+use kafka_coordination::group_record::{
+    GroupRecordKey, GroupRecordType, StreamsGroupMetadataValue, StreamsTopology, Subtopology,
+};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::topology::{
+    Ending, Fencing, InMemoryPlugin, Plugin, TopologyConfig, TopologyEpoch,
+};
+use kafka_coordination::{Monotonic, RequestId, SeededRandom};
+
+use crate::replica::{NOW, Replica};
+
+pub(super) const GROUP: &str = "words";
+/// The epoch of the group's topology.
+pub(super) const EPOCH: i32 = 3;
+pub(super) const NONE: i32 = -1;
+pub(super) const UNCERTAIN: i32 = -2;
+
+pub(super) fn description() -> TopologyDescription {
+    let source = TopologyNode { name: "in".into(), node_type: 1, ..TopologyNode::default() };
+    TopologyDescription { subtopologies: vec![("0".into(), vec![source])], ..<_>::default() }
+}
+
+pub(super) struct Host {
+    pub(super) replica: Replica,
+    pub(super) shard: GroupShard,
+    pub(super) plugin: InMemoryPlugin<TopologyDescription>,
+    /// Calls of this shard that have not taken effect yet.
+    pub(super) calls: VecDeque<PluginCall>,
+    /// Those that have, and are not reported yet.
+    applied: VecDeque<(PluginCall, Ending)>,
+    /// Calls that no shard waits for any more. They may still take effect.
+    pub(super) zombies: Vec<PluginCall>,
+    /// Requests without a response.
+    pub(super) pending: BTreeSet<RequestId>,
+    responses: BTreeMap<RequestId, GroupResponse>,
+    next_request: u64,
+    leader_epoch: i32,
+    now: Monotonic,
+    random: SeededRandom,
+}
+
+fn shard(leader_epoch: i32) -> GroupShard {
+    let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
+    let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
+    let config = config.with_streams_groups(streams);
+    let topology = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
+    GroupShard::with_topology(config, topology, leader_epoch)
+}
+
+impl Host {
+    pub(super) fn new() -> Self {
+        let mut host = Self {
+            replica: Replica::new(GroupShard::TOPIC),
+            shard: shard(0),
+            plugin: InMemoryPlugin::new(0),
+            calls: VecDeque::new(),
+            applied: VecDeque::new(),
+            zombies: Vec::new(),
+            pending: BTreeSet::new(),
+            responses: BTreeMap::new(),
+            next_request: 0,
+            leader_epoch: 0,
+            now: Monotonic::from_millis(0),
+            random: SeededRandom::new(0),
+        };
+        host.with_shard(|_, _| {});
+        host
+    }
+
+    /// Calls the shard, polls it, and checks the invariants.
+    pub(super) fn with_shard(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>)) {
+        let (image, Replica { log, disk }) = (&ClusterImage::new(), &mut self.replica);
+        let env = &mut GroupEnv { now: self.now, time: NOW, image, random: &mut self.random };
+        call(&mut self.shard, env);
+        while let Some(output) = self.shard.poll(log, env, |batch| disk.store(batch)) {
+            let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
+            assert!(self.pending.remove(&request), "a second response: {response:?}");
+            self.responses.insert(request, response);
+        }
+        while let Some(call) = self.shard.poll_plugin_call() {
+            if !matches!(call, PluginCall::Get(_)) {
+                assert_eq!(self.stored()[0], Some(UNCERTAIN), "{call:?} without its barrier");
+            }
+            self.calls.push_back(call);
+        }
+        self.check();
+    }
+
+    /// The stored epoch that a new leader may find: in the committed log, and after each later
+    /// batch. `None` if the log has no such streams group.
+    pub(super) fn stored(&self) -> Vec<Option<i32>> {
+        let (mut stored, mut epochs) = (None, vec![None]);
+        for batch in self.replica.disk.read() {
+            for record in batch.records().unwrap().map(Result::unwrap) {
+                let key = GroupRecordKey::decode(record.key.unwrap()).ok();
+                if key.is_some_and(|key| key.record_type == GroupRecordType::StreamsGroupMetadata) {
+                    let value =
+                        record.value.map(|it| StreamsGroupMetadataValue::decode(it).unwrap());
+                    stored = value.map(|value| value.stored_description_topology_epoch);
+                }
+            }
+            if batch.header().last_offset() < self.replica.log.high_watermark() {
+                epochs.clear();
+            }
+            epochs.push(stored);
+        }
+        epochs
+    }
+
+    /// No description is lost, and none is leaked, whichever log survives.
+    pub(super) fn check(&self) {
+        let held = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
+        for stored in self.stored() {
+            match stored {
+                Some(UNCERTAIN) => {}
+                None | Some(NONE) => assert_eq!(held, None, "a description is leaked"),
+                Some(_) => assert_eq!(held, stored, "a description is lost"),
+            }
+        }
+    }
+
+    /// Commits one batch, if there is one.
+    pub(super) fn commit(&mut self) -> bool {
+        let Replica { log, disk } = &mut self.replica;
+        let mut ends = disk.read().map(|batch| batch.header().last_offset() + 1);
+        let Some(end) = ends.find(|&end| end > log.high_watermark()) else { return false };
+        drop(ends);
+        log.advance_high_watermark(end);
+        self.with_shard(|_, _| {});
+        true
+    }
+
+    fn execute(&mut self, call: &PluginCall) -> Ending {
+        let is_done = match call {
+            PluginCall::Set(call, description) => self.plugin.set(call, description.clone()),
+            PluginCall::Delete(call) => self.plugin.delete(call),
+            PluginCall::Get(_) => true,
+        };
+        self.check();
+        if is_done { Ending::Done } else { Ending::Failed(None) }
+    }
+
+    /// Lets the next call take effect, if there is one.
+    pub(super) fn apply(&mut self) -> bool {
+        let Some(call) = self.calls.pop_front() else { return false };
+        let ending = self.execute(&call);
+        self.applied.push_back((call, ending));
+        true
+    }
+
+    /// Reports the next call that has taken effect, if there is one.
+    pub(super) fn report(&mut self) -> bool {
+        let Some((call, ending)) = self.applied.pop_front() else { return false };
+        self.end(call, ending);
+        true
+    }
+
+    /// Reports the next call as failed. It may take effect nevertheless.
+    pub(super) fn fail(&mut self, ending: Ending) {
+        if let Some(call) = self.calls.pop_front() {
+            self.zombies.extend(match &call {
+                PluginCall::Set(call, it) => Some(PluginCall::Set(call.clone(), it.clone())),
+                PluginCall::Delete(call) => Some(PluginCall::Delete(call.clone())),
+                PluginCall::Get(_) => None,
+            });
+            self.end(call, ending);
+        }
+    }
+
+    fn end(&mut self, call: PluginCall, ending: Ending) {
+        match call {
+            PluginCall::Set(call, _) => self.with_shard(|it, env| it.set_ended(&call, ending, env)),
+            PluginCall::Delete(call) => {
+                self.with_shard(|it, env| it.delete_ended(&call, ending, env));
+            }
+            PluginCall::Get(call) => {
+                let found = self.plugin.get(call.group_id(), call.epoch()).cloned();
+                let result = if ending.is_done() { Ok(found) } else { Err("failed".into()) };
+                self.with_shard(|shard, env| shard.get_ended(call, result, env));
+            }
+        }
+    }
+
+    /// Lets the abandoned calls take effect.
+    pub(super) fn apply_zombies(&mut self) {
+        for call in core::mem::take(&mut self.zombies) {
+            self.execute(&call);
+        }
+    }
+
+    /// The next step of whatever is in progress; `false` if nothing is.
+    pub(super) fn step(&mut self) -> bool {
+        self.commit() || self.report() || self.apply()
+    }
+
+    pub(super) fn settle(&mut self) {
+        while self.step() {}
+    }
+
+    /// Lets time pass.
+    pub(super) fn wait(&mut self, ms: i64) {
+        self.now = self.now.saturating_add(ms);
+        while self.shard.next_deadline().is_some_and(|deadline| deadline <= self.now) {
+            self.with_shard(Shard::handle_timeout);
+        }
+    }
+
+    /// The shard loses its leadership, and responds to all requests.
+    pub(super) fn resign(&mut self) {
+        self.replica.log.set_leader_epoch(None);
+        self.with_shard(|_, _| {});
+        assert_eq!(self.pending, BTreeSet::new());
+    }
+
+    /// The broker dies. The next leader has the committed batches, or all of them.
+    pub(super) fn crash(&mut self, keeps_uncommitted: bool) {
+        let log = &self.replica.log;
+        let end = if keeps_uncommitted { log.end_offset() } else { log.high_watermark() };
+        self.leader_epoch += 1;
+        self.replica.fail_over(end, self.leader_epoch);
+        self.zombies.extend(self.calls.drain(..));
+        self.applied.clear();
+        self.pending.clear();
+        self.shard = shard(self.leader_epoch);
+        for batch in self.replica.disk.read() {
+            self.shard.replay(&batch, &mut |_, _| None).unwrap();
+        }
+        self.with_shard(|_, _| {});
+    }
+
+    pub(super) fn request(
+        &mut self,
+        call: impl FnOnce(&mut GroupShard, RequestId, &mut GroupEnv<'_>),
+    ) -> RequestId {
+        let request = RequestId(self.next_request);
+        self.next_request += 1;
+        self.pending.insert(request);
+        self.with_shard(|shard, env| call(shard, request, env));
+        request
+    }
+
+    /// Runs until nothing is in progress, and returns the response.
+    pub(super) fn response(&mut self, request: RequestId) -> GroupResponse {
+        self.settle();
+        self.responses.remove(&request).unwrap()
+    }
+
+    /// The member joins with epoch 0, and leaves with -1.
+    pub(super) fn heartbeat(&mut self, member_epoch: i32, version: i16) -> RequestId {
+        let source_topics = vec!["lines".into()];
+        let subtopology = Subtopology { id: "0".into(), source_topics, ..Subtopology::default() };
+        let topology = StreamsTopology { epoch: EPOCH, subtopologies: vec![subtopology] };
+        let heartbeat = StreamsHeartbeat {
+            group_id: GROUP,
+            member_id: "member",
+            member_epoch,
+            rebalance_timeout_ms: 60_000,
+            topology: (member_epoch == 0).then_some(&topology),
+            active_tasks: Some(&[]),
+            standby_tasks: Some(&[]),
+            warmup_tasks: Some(&[]),
+            version,
+            ..StreamsHeartbeat::default()
+        };
+        self.request(|shard, id, env| shard.streams_heartbeat(id, &heartbeat, env))
+    }
+
+    pub(super) fn heartbeat_response(
+        &mut self,
+        epoch: i32,
+        version: i16,
+    ) -> StreamsHeartbeatResponse {
+        let request = self.heartbeat(epoch, version);
+        match self.response(request) {
+            GroupResponse::StreamsGroupHeartbeat(Ok(response)) => response,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(super) fn push(&mut self, description: TopologyDescription) -> RequestId {
+        self.request(|shard, id, env| {
+            shard.push_topology_description(id, GROUP, "member", EPOCH, description, env);
+        })
+    }
+
+    pub(super) fn describe(&mut self) -> RequestId {
+        self.request(|shard, id, _| shard.describe_streams_group(id, GROUP, true))
+    }
+
+    pub(super) fn delete(&mut self, group_ids: &[&str]) -> RequestId {
+        self.request(|shard, id, env| shard.coordinator().delete_groups(id, group_ids, env))
+    }
+
+    /// A classic member joins, in a version that needs no second request.
+    pub(super) fn classic_join(&mut self, member_id: &str) -> RequestId {
+        let join = JoinGroup {
+            version: 3,
+            group_id: GROUP,
+            member_id,
+            instance_id: None,
+            client_id: "classic",
+            client_host: "/10.0.0.1",
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 10_000,
+            protocol_type: "connect",
+            protocols: &[GroupProtocol { name: "default", metadata: &Bytes::from_static(b"m") }],
+        };
+        self.request(|shard, id, env| shard.join(id, &join, env))
+    }
+}

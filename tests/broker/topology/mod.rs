@@ -1,0 +1,321 @@
+//! The barrier of topology descriptions on the real coordinator and log.
+//!
+//! After every step the [`Host`] checks that no description is lost or leaked, in the committed log
+//! and in each longer one, and that the plugin is called only behind a committed barrier.
+
+mod host;
+
+use core::num::NonZeroU32;
+use kafka_coordination::broker::PluginCall;
+use kafka_coordination::group::streams::{TopologyDescription, TopologyNode};
+use kafka_coordination::group::{DeleteGroupError, GroupResponse};
+use kafka_coordination::topology::{DescriptionStatus, Ending};
+use kafka_coordination::{ErrorCode, Random, RequestId, SeededRandom};
+
+use crate::seed::seeds;
+use host::{EPOCH, GROUP, Host, NONE, UNCERTAIN, description};
+
+/// Longer than the interval of cleanups, and than the timeout of plugin calls.
+const CLEANUP_MS: i64 = 600_001;
+
+/// A group with one member, which was asked for the description.
+fn joined() -> Host {
+    let mut host = Host::new();
+    assert!(host.heartbeat_response(0, 1).is_description_required);
+    host
+}
+
+/// A group whose description is stored, and whose member has left.
+fn abandoned() -> Host {
+    let mut host = joined();
+    let push = host.push(description());
+    assert_eq!(code(&mut host, push), ErrorCode::None);
+    host.heartbeat_response(-1, 1);
+    host
+}
+
+/// The error code of the response to a push, a classic join, or the deletion of one group.
+fn code(host: &mut Host, request: RequestId) -> ErrorCode {
+    match host.response(request) {
+        GroupResponse::StreamsGroupTopologyDescriptionUpdate { code, .. } => code,
+        GroupResponse::JoinGroup(join) => {
+            join.result.map_or_else(|it| it.code(), |()| ErrorCode::None)
+        }
+        GroupResponse::DeleteGroups(groups) => {
+            groups[0].1.map_or_else(|error| error.code(), |()| ErrorCode::None)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn described(host: &mut Host) -> (i8, Option<TopologyDescription>) {
+    let request = host.describe();
+    match host.response(request) {
+        GroupResponse::StreamsGroupDescribe(Ok(group)) => {
+            (group.topology_description_status, group.topology_description)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn available() -> (i8, Option<TopologyDescription>) {
+    (DescriptionStatus::Available.code(), Some(description()))
+}
+
+/// Crashes after each step of what `start` begins, with each fate of the uncommitted batches and
+/// of the calls in flight, and then lets `recover` finish it. Returns the number of steps.
+fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) -> usize {
+    let mut host = start();
+    let steps = core::iter::from_fn(|| host.step().then_some(())).count();
+    for done in 0..=steps {
+        for (keeps_uncommitted, zombies_come_first) in
+            [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let mut host = start();
+            (0..done).for_each(|_| assert!(host.step()));
+            host.crash(keeps_uncommitted);
+            if zombies_come_first {
+                host.apply_zombies();
+            }
+            host.settle();
+            recover(&mut host);
+            host.apply_zombies();
+        }
+    }
+    steps
+}
+
+fn begun(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> Host {
+    begin(&mut host);
+    host
+}
+
+#[test]
+fn a_push_survives_a_crash_at_every_step() {
+    let start = || begun(joined(), |host| host.push(description()));
+    let steps = crash_at_every_step(start, |host| {
+        let is_stored = host.stored() == [Some(EPOCH)];
+        assert_eq!(host.heartbeat_response(0, 1).is_description_required, !is_stored);
+        if !is_stored {
+            assert_eq!(described(host), (DescriptionStatus::NotStored.code(), None));
+            let push = host.push(description());
+            assert_eq!(code(host, push), ErrorCode::None);
+        }
+        assert_eq!(described(host), available());
+    });
+    assert_eq!(steps, 4, "barrier, call, report, final write");
+}
+
+#[test]
+fn an_interrupted_push_is_cleaned_up_if_its_member_never_returns() {
+    crash_at_every_step(
+        || begun(joined(), |host| host.push(description())),
+        |host| {
+            for _ in 0..3 {
+                host.wait(CLEANUP_MS);
+                host.settle();
+            }
+            assert_eq!(host.stored(), [None]);
+        },
+    );
+}
+
+#[test]
+fn a_deletion_survives_a_crash_at_every_step() {
+    let start = || begun(abandoned(), |host| host.delete(&[GROUP]));
+    let steps = crash_at_every_step(start, |host| {
+        let exists = host.stored() != [None];
+        let deletion = host.delete(&[GROUP]);
+        let expected = if exists { ErrorCode::None } else { ErrorCode::GroupIdNotFound };
+        assert_eq!((code(host, deletion), host.stored()), (expected, vec![None]));
+    });
+    assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
+}
+
+#[test]
+fn a_conversion_survives_a_crash_at_every_step() {
+    let start = || begun(abandoned(), |host| host.classic_join(""));
+    let steps = crash_at_every_step(start, |host| {
+        let join = host.classic_join("");
+        host.settle();
+        host.wait(1);
+        assert_eq!((code(host, join), host.stored()), (ErrorCode::None, vec![None]));
+    });
+    assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
+}
+
+#[test]
+fn a_member_that_returns_during_an_interrupted_deletion_pushes_again() {
+    crash_at_every_step(
+        || begun(abandoned(), |host| host.delete(&[GROUP])),
+        |host| {
+            if host.heartbeat_response(0, 1).is_description_required {
+                host.push(description());
+                host.settle();
+            }
+            assert_eq!(described(host), available());
+        },
+    );
+}
+
+#[test]
+#[should_panic(expected = "a description is leaked")]
+fn the_invariants_find_a_plugin_that_ignores_tokens() {
+    let mut host = begun(joined(), |host| host.push(description()));
+    host.commit();
+    host.crash(true);
+    host.heartbeat_response(-1, 1);
+    let deletion = host.delete(&[GROUP]);
+    assert_eq!(code(&mut host, deletion), ErrorCode::None);
+    host.plugin.forget(GROUP);
+    host.apply_zombies();
+}
+
+#[test]
+fn one_heartbeat_of_version_1_is_asked_in_each_backoff_period() {
+    let mut host = Host::new();
+    let mut is_asked = |version, ms| {
+        host.wait(ms);
+        host.heartbeat_response(0, version).is_description_required
+    };
+    let asked = [is_asked(0, 0), is_asked(1, 0), is_asked(1, 23_000), is_asked(1, 14_000)];
+    assert_eq!(asked, [false, true, false, true]);
+}
+
+#[test]
+fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
+    let mut host = joined();
+    let mut pushed = description();
+    let node = &mut pushed.subtopologies[0].1[0];
+    (node.stores, node.sink_topic) = (vec!["store".into()], Some("sink".into()));
+    node.successors = ["b", "a", "b"].map(Into::into).into();
+    let mut unknown = pushed.clone();
+    unknown.subtopologies[0].1.push(TopologyNode { node_type: 4, ..TopologyNode::default() });
+    let push = host.push(unknown);
+    assert_eq!(
+        (code(&mut host, push), host.stored()),
+        (ErrorCode::InvalidRequest, vec![Some(NONE)])
+    );
+
+    host.push(pushed);
+    host.settle();
+    let mut expected = description();
+    expected.subtopologies[0].1[0].successors = vec!["b".into(), "a".into()];
+    assert_eq!(described(&mut host).1, Some(expected));
+}
+
+#[test]
+fn a_description_that_the_plugin_has_lost_is_requested_again() {
+    let mut host = begun(joined(), |host| host.push(description()));
+    host.settle();
+    let request = host.describe();
+    host.fail(Ending::Failed(None));
+    let GroupResponse::StreamsGroupDescribe(Ok(group)) = host.response(request) else { panic!() };
+    assert_eq!(group.topology_description_status, DescriptionStatus::Error.code());
+    assert!(!host.heartbeat_response(0, 1).is_description_required);
+
+    host.describe();
+    let Some(PluginCall::Get(call)) = host.calls.pop_front() else { panic!() };
+    host.with_shard(|shard, env| shard.get_ended(call, Ok(None), env));
+    assert!(host.heartbeat_response(0, 1).is_description_required);
+}
+
+#[test]
+fn a_group_stays_if_the_plugin_fails_to_delete_its_description() {
+    let mut host = abandoned();
+    let deletion = host.delete(&["gone", GROUP, "gone"]);
+    host.commit();
+    host.fail(Ending::Failed(Some("disk".into())));
+    let expected = [
+        ("gone".into(), Err(DeleteGroupError::NoSuchGroup)),
+        (GROUP.into(), Err(DeleteGroupError::DescriptionStored)),
+    ];
+    assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
+
+    let join = host.classic_join("");
+    host.fail(Ending::Failed(None));
+    assert_eq!(code(&mut host, join), ErrorCode::RebalanceInProgress);
+    let again = host.classic_join("");
+    assert!(host.calls.is_empty(), "classic clients retry without a backoff");
+    assert_eq!(code(&mut host, again), ErrorCode::RebalanceInProgress);
+    assert_eq!(host.stored(), [Some(UNCERTAIN)]);
+}
+
+#[test]
+fn a_barrier_that_is_not_written_fails_only_its_own_group() {
+    let mut host = abandoned();
+    host.replica.disk.is_refusing = true;
+    let deletion = host.delete(&[GROUP, "gone"]);
+    // As in Kafka, clients get this for the log's KAFKA_STORAGE_ERROR.
+    let code = ErrorCode::NotCoordinator;
+    let expected = [
+        (GROUP.into(), Err(DeleteGroupError::Coordinator { code })),
+        ("gone".into(), Err(DeleteGroupError::NoSuchGroup)),
+    ];
+    assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
+    assert_eq!(described(&mut host), available());
+}
+
+#[test]
+fn a_request_that_is_refused_anyway_keeps_the_description() {
+    let mut host = abandoned();
+    let join = host.classic_join("unknown");
+    assert_eq!(code(&mut host, join), ErrorCode::UnknownMemberId);
+    host.heartbeat_response(0, 1);
+    let deletion = host.delete(&[GROUP]);
+    assert_eq!(code(&mut host, deletion), ErrorCode::NonEmptyGroup);
+    assert_eq!(described(&mut host), available());
+}
+
+#[test]
+fn a_push_is_retriable_while_the_log_is_loaded() {
+    let mut host = begun(joined(), |host| host.push(description()));
+    host.crash(true);
+    let push = host.push(description());
+    assert_eq!(code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
+}
+
+#[test]
+fn the_invariants_hold_whatever_overlaps_and_fails() {
+    for seed in seeds(150) {
+        println!("seed {seed}");
+        let (mut host, mut random) = (joined(), SeededRandom::new(seed));
+        for _ in 0..80 {
+            match random.below(NonZeroU32::new(27).unwrap()) {
+                0 | 1 => _ = host.heartbeat(0, 1),
+                2 | 3 => _ = host.heartbeat(-1, 1),
+                4..=6 => _ = host.push(description()),
+                7 => _ = host.delete(&[GROUP]),
+                8 => _ = host.classic_join(""),
+                9 => _ = host.describe(),
+                10..=13 => while host.commit() {},
+                14 | 15 => _ = host.apply(),
+                16 | 17 => _ = host.report(),
+                18 => host.fail(Ending::Failed(None)),
+                19 => host.fail(Ending::Refused(None)),
+                20 => host.apply_zombies(),
+                21 => host.wait(CLEANUP_MS),
+                22 => host.replica.disk.is_refusing = true,
+                23 | 24 => {
+                    host.replica.disk.is_refusing = false;
+                    host.commit();
+                }
+                step => {
+                    if step == 25 {
+                        host.resign();
+                    }
+                    host.crash(random.below(NonZeroU32::new(2).unwrap()) == 0);
+                }
+            }
+        }
+        // Left alone, the group expires, and with it the description.
+        host.replica.disk.is_refusing = false;
+        for _ in 0..4 {
+            host.settle();
+            host.wait(CLEANUP_MS);
+        }
+        host.settle();
+        host.apply_zombies();
+        assert_eq!((host.stored(), host.pending.len()), (vec![None], 0));
+    }
+}

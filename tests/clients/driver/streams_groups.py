@@ -1,0 +1,141 @@
+"""Kafka Streams with `group.protocol=streams` (KIP-1071), its tool, and the topology description barrier (KIP-1331)."""
+
+import re
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import streams
+import transcript
+from broker import Broker
+from kinds import JAVA
+from report import Report
+from stage import Stage
+from streams import EXACTLY_ONCE, PARTITIONS, SECONDS, Instance
+from tools import Tools
+
+GROUP = f"words-{EXACTLY_ONCE}"
+DESCRIBE = f"kafka-streams-groups --describe --group {GROUP}"
+DELETE = f"kafka-streams-groups --delete --group {GROUP}"
+LIST = "kafka-streams-groups --list"
+DELETED = f"Deletion of requested streams groups ('{GROUP}') was successful."
+# The broker assigns tasks at once, and soon removes an instance that was killed.
+PROMPT = [
+    f"--config=group.streams.{config}"
+    for config in ("heartbeat.interval.ms=500", "initial.rebalance.delay.ms=0", "session.timeout.ms=6000")
+]
+# What the example broker logs when `--stall-plugin` takes effect.
+STALLED = "plugin call stalled"
+
+
+class Checks:
+    """Checks what the tools print. The group changes in the background, so each command is repeated until it holds."""
+
+    def __init__(self, report: Report, stage: Stage) -> None:
+        self._report = report
+        self.tools = Tools(stage)
+
+    def eventually(self, what: str, command: str, holds: Callable[[list[str]], bool]) -> None:
+        deadline = time.monotonic() + SECONDS
+        while not holds(printed := self.tools.run(command)) and time.monotonic() < deadline:
+            time.sleep(0.2)
+        self._report.check(what, holds(printed), "\n     ".join(["", *printed]))
+
+    def state(self, state: str, members: int) -> None:
+        row = f"{GROUP} BROKER (1) sticky {state} {members}"
+        self.eventually(f"the group is {state}, members: {members}", f"{DESCRIBE} --state", lambda lines: row in lines)
+
+    def topology(self, what: str, instance: Instance) -> None:
+        expected = nodes(transcript.normal(instance.topology, "BROKER"))
+        self.eventually(what, f"{DESCRIBE} --topology", lambda lines: bool(expected) and nodes(lines) == expected)
+
+
+def group(report: Report, broker: Broker, stage: Stage) -> None:
+    client, checks = stage(JAVA), Checks(report, stage)
+    run = checks.tools.run
+    run(f"kafka-configs --alter --group {GROUP} --add-config streams.num.standby.replicas=1")
+    victim, survivor = streams.start(stage, client, 2, "streams", [EXACTLY_ONCE])
+    survivor.await_running()
+    checks.eventually("each task is active once, and has a standby if it is stateful", f"{DESCRIBE} --members", shared)
+    checks.state("Stable", 2)
+    checks.eventually("the group is listed", LIST, lambda lines: lines == [GROUP])
+    checks.topology("the tool prints the application's topology", survivor)
+    changelog = f"{GROUP}-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"
+    printed = run(f"kafka-topics --describe --topic {changelog}")
+    is_created = re.search(f"PartitionCount: {PARTITIONS} .*cleanup.policy=compact", printed[0])
+    report.check("the broker has created the changelog topic, with its configs", bool(is_created), printed)
+    printed = run(DELETE)
+    report.check("a group with members is not deleted", DELETED not in printed and run(LIST) == [GROUP], printed)
+
+    streams.count_across_kills(report, broker, client, victim, [EXACTLY_ONCE])
+    checks.state("Stable", 1)
+    rows = {f"{GROUP} lines {partition} 0" for partition in range(PARTITIONS)}
+    checks.eventually("the input has no lag", f"{DESCRIBE} --offsets", rows.issubset)
+    survivor.close()
+    checks.state("Empty", 0)
+    printed = run(DELETE)
+    report.check("the empty group is deleted", DELETED in printed and not run(LIST), printed)
+    client.quit()
+
+
+def barrier(report: Report, broker: Broker, stage: Stage, data: Path) -> None:
+    """Kills the broker on both sides of the plugin call of a push, and then of a deletion."""
+    client, checks = stage(JAVA), Checks(report, stage)
+    stalls = 0
+
+    def restart(*switches: str) -> None:
+        broker.crash()
+        broker.start(*switches)
+
+    def stalled(what: str, descriptions: int) -> None:
+        nonlocal stalls
+        stalls += 1
+        broker.await_log(STALLED, stalls, SECONDS)
+        stored(what, descriptions)
+
+    def stored(what: str, descriptions: int) -> None:
+        files = list((data / "topology-descriptions").glob("*"))
+        report.check(what, len(files) == descriptions, files)
+
+    restart("--stall-plugin=before")
+    [instance] = streams.start(stage, client, 1, "streams", [EXACTLY_ONCE])
+    stalled("a push is stopped between the barrier and the plugin call", 0)
+    restart("--stall-plugin=after")
+    stalled("the description is requested again, and stopped between the call and the final write", 1)
+    printed = checks.tools.run(f"{DESCRIBE} --topology")
+    report.check("a description without its final write is not served", not nodes(printed), printed)
+    restart()
+    instance.await_running()
+    checks.topology("the description is requested a third time, and served", instance)
+    instance.close()
+    checks.state("Empty", 0)
+
+    restart("--stall-plugin=before")
+    checks.topology("it is served after a restart, without any member", instance)
+    # The tool retries across the restarts.
+    checks.tools.begin(f"{DELETE} --timeout {SECONDS * 1000}")
+    stalled("a deletion is stopped between the barrier and the plugin call", 1)
+    restart("--stall-plugin=after")
+    stalled("the plugin is called again, and the deletion is stopped before the final write", 0)
+    restart()
+    printed = checks.tools.finish()
+    report.check("the group is deleted", DELETED in printed and not checks.tools.run(LIST), printed)
+    stored("the plugin holds nothing", 0)
+    client.quit()
+
+
+def nodes(lines: list[str]) -> set[str]:
+    """The nodes of a printed topology, each with its edges. Their order is not defined."""
+    # The application prints its internal topics without its id in front.
+    text = "\n".join(lines).replace(f"{GROUP}-", "")
+    return set(re.findall(r"^(?:Source|Processor|Sink): .*(?:\n(?:-->|<--) .*)*", text, re.MULTILINE))
+
+
+def shared(lines: list[str]) -> bool:
+    """Whether two members share the tasks of the stateless subtopology 0 and the stateful subtopology 1."""
+    roles: dict[str, list[str]] = {"ACTIVE": [], "STANDBY": []}
+    for role, tasks in re.findall(r"(ACTIVE|STANDBY): ((?:\d:\[[\d,]+\]; ?)+)", "\n".join(lines)):
+        for subtopology, partitions in re.findall(r"(\d):\[([\d,]+)\]", tasks):
+            roles[role] += (f"{subtopology}_{partition}" for partition in partitions.split(","))
+    tasks = [f"{subtopology}_{partition}" for subtopology in (0, 1) for partition in range(PARTITIONS)]
+    return sorted(roles["ACTIVE"]) == tasks and sorted(roles["STANDBY"]) == tasks[PARTITIONS:]

@@ -1,0 +1,110 @@
+"""Runs example brokers in a cluster with Apache Kafka, and reports what held."""
+
+import argparse
+import os
+import random
+import shutil
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import java
+from cluster import Cluster, new_uuid, small_internal_topics
+from faults import FAULTS, checker, faults, memory
+from joining import metadata, refusals
+from migration import migration
+from moves import coordinators, leaders, racks, recreation, streams
+from network import Network
+from nodes import Configs, Site
+from process import Died, kill_all
+from programs import Missing, build, limit
+from report import Report
+
+Scenario = Callable[[Report, Cluster], None]
+
+# Snapshots are frequent, so that brokers start from one.
+CONTROLLER: Configs = {
+    "metadata.log.max.record.bytes.between.snapshots": 20_000,
+    "auto.leader.rebalance.enable": "false",
+}
+# Only so that ACLs can be created.
+AUTHORIZER: Configs = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+BROKER: Configs = {
+    "replica.lag.time.max.ms": 10_000,
+    "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+    "group.initial.rebalance.delay.ms": 0,
+    "log.cleaner.backoff.ms": 1000,
+    "log.segment.bytes": 1 << 20,
+}
+REPLICATED: Configs = {"default.replication.factor": 3, "min.insync.replicas": 2}
+
+
+def main() -> int:
+    options = arguments()
+    limit(1800 + 60 * options.faults)
+    report = Report()
+    try:
+        java.install()
+    except Missing as error:
+        (report.fail if os.environ.get("CI") == "true" else report.skip)("everything", error)
+        report.close()
+        return 1 if report.failed else 0
+    program = options.program or build("broker")
+
+    def mixed(directory: Path) -> Cluster:
+        site = Site(new_uuid(), directory, BROKER | REPLICATED | small_internal_topics(3), Network())
+        cluster = Cluster(site, program, options.controllers, CONTROLLER | AUTHORIZER | REPLICATED)
+        cluster.add(kafka=(11,), ours=(21, 22))
+        return cluster
+
+    def without_brokers(directory: Path) -> Cluster:
+        return Cluster(Site(new_uuid(), directory, BROKER | small_internal_topics(1)), program, 1, CONTROLLER)
+
+    def run(start: Callable[[Path], Cluster], scenarios: dict[str, Scenario]) -> None:
+        """The scenarios share a cluster, until one of them fails."""
+        cluster = None
+        for name, scenario in scenarios.items():
+            if options.scenarios and name not in options.scenarios:
+                continue
+            print(f"\n== {name}", flush=True)
+            failed, began = report.failed, time.monotonic()
+            try:
+                if cluster is None:
+                    directory = java.WORK / name
+                    shutil.rmtree(directory, ignore_errors=True)
+                    directory.mkdir()
+                    cluster = start(directory)
+                scenario(report, cluster)
+            except (Died, Missing, java.Failed, OSError) as error:
+                report.fail(name, error)
+            print(f"     {time.monotonic() - began:.0f} s", flush=True)
+            if report.failed > failed:
+                print(f"     the logs are in {directory}", flush=True)
+                kill_all()
+                cluster = None
+        kill_all()
+
+    shared = [metadata, leaders, coordinators, streams, racks, recreation, memory, checker]
+    scenarios: dict[str, Scenario] = {scenario.__name__: scenario for scenario in shared}
+    run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
+    run(without_brokers, {"migration": migration})
+    report.close()
+    return 1 if report.failed or not report.passed else 0
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/cluster/run", description=__doc__)
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="those of README.md (default: all)")
+    parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
+    parser.add_argument("--faults", type=int, default=len(FAULTS), metavar="N", help="default: one of each kind")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of the faults")
+    parser.add_argument("--controllers", type=int, default=1, choices=(1, 3), help="with 3, failovers are faults too")
+    return parser.parse_args()
+
+
+sys.exit(main())

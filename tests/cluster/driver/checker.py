@@ -1,0 +1,106 @@
+"""What must hold after any scenario: each acknowledged record is there once, and replicas are equal."""
+
+import gzip
+import io
+import struct
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from cluster import Cluster
+from nodes import wait
+from process import Died
+from report import Report
+
+Records = list[tuple[int, str, int]]
+CONTROL, GZIP = 0x20, 1
+
+
+def violations(acknowledged: int, records: Records) -> list[str]:
+    """Compares a topic with the numbers 0, 1, ... that a producer has sent, and had acknowledged."""
+    counts, last, reordered = Counter(value for _, _, value in records), {}, []
+    for _, key, value in records:
+        if value < last.get(key, -1):
+            reordered.append(value)
+        last[key] = value
+    found = {
+        "lost": [value for value in range(acknowledged) if value not in counts],
+        "duplicated": [value for value, count in counts.items() if count > 1],
+        "never sent": [value for value in counts if not 0 <= value < acknowledged],
+        "out of order": reordered,
+    }
+    return [f"{len(values)} {kind}, first {values[0]}" for kind, values in found.items() if values]
+
+
+def batches(directory: Path) -> list[bytes]:
+    """The whole batches in the segments of a replica. Both kinds of broker write Kafka's format."""
+    found = []
+    for segment in sorted(directory.glob("*.log")):
+        content, start = segment.read_bytes(), 0
+        while (end := start + 12 + int.from_bytes(content[start + 8 : start + 12], "big")) <= len(content):
+            found.append(content[start:end])
+            start = end
+    return found
+
+
+def keys_and_values(batch: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The records of a batch that is uncompressed, or compressed with gzip."""
+    (attributes,), (count,) = struct.unpack_from(">h", batch, 21), struct.unpack_from(">i", batch, 57)
+    stream = io.BytesIO(gzip.decompress(batch[61:]) if count and attributes & 7 == GZIP else batch[61:])
+
+    def varint() -> int:
+        number = shift = 0
+        while (byte := stream.read(1)[0]) & 0x80:
+            number, shift = number | (byte & 0x7F) << shift, shift + 7
+        number |= byte << shift
+        return (number >> 1) ^ -(number & 1)
+
+    for _ in range(0 if attributes & CONTROL else count):
+        end = varint() + stream.tell()
+        _attributes, _timestamp_delta, _offset_delta = stream.read(1), varint(), varint()
+        yield stream.read(max(varint(), 0)), stream.read(max(varint(), 0))
+        stream.seek(end)
+
+
+def differing_replicas(cluster: Cluster, ids: dict[str, str], compacted: tuple[str, ...] = ()) -> list[str]:
+    """The partitions whose replicas differ in their batches, or in a compacted topic in a key's last value."""
+    brokers, differing = {broker.id: broker for broker in cluster.brokers}, []
+    for (topic, index), partition in cluster.metadata().of(*ids).items():
+        logs = [batches(brokers[it].log_directory(topic, ids[topic], index)) for it in partition.replicas]
+        if topic in compacted:
+            logs = [dict(pair for batch in log for pair in keys_and_values(batch)) for log in logs]
+        if any(log != logs[0] for log in logs):
+            differing.append(f"{topic}-{index} on {partition.replicas} has {[len(log) for log in logs]}")
+    return differing
+
+
+def check_replicas(report: Report, cluster: Cluster, *topics: str, compacted: tuple[str, ...] = ()) -> None:
+    """Followers may be a fetch behind, so they get some time."""
+    ids = {topic: topic_id for topic, topic_id in cluster.topic_ids().items() if topic in topics + compacted}
+    what = f"all replicas of {', '.join(topics + compacted)} are equal"
+    try:
+        wait(what, lambda: not differing_replicas(cluster, ids, compacted), 60)
+        report.check(what, len(ids) == len(topics + compacted), f"only {list(ids)} exist")
+    except Died:
+        report.fail(what, differing_replicas(cluster, ids, compacted))
+
+
+def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> int:
+    """Stops a producer and checks its topic. Returns how many records it has written."""
+    status = cluster.load("stop", name)
+    acknowledged = int(status.get("done", 0))
+    report.check(
+        f"{name}: all {acknowledged} records are acknowledged", acknowledged == int(status["sent"]), str(status)
+    )
+    check_records(report, cluster, topic, acknowledged)
+    return acknowledged
+
+
+def check_records(report: Report, cluster: Cluster, topic: str, count: int) -> None:
+    """Waits for as many committed records as there should be, and checks them."""
+    what = f"{topic} has each of {count} records once and in order"
+    try:
+        wait(what, lambda: len({value for _, _, value in cluster.load.read(topic)}) >= count)
+    finally:
+        found = violations(count, cluster.load.read(topic))
+        report.check(what, count > 0 and not found, found)

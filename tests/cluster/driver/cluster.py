@@ -1,0 +1,132 @@
+"""A running cluster, and what an operator does to it with Kafka's tools."""
+
+import base64
+import json
+import re
+import uuid
+from functools import cached_property
+from pathlib import Path
+
+import java
+import wire
+from nodes import Broker, Configs, Controller, ExampleBroker, KafkaBroker, Site, wait
+
+INTERNAL = ("__consumer_offsets", "__transaction_state")
+
+
+def new_uuid() -> str:
+    """As Kafka prints one. A leading dash would look like an option."""
+    return "A" + base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")[1:]
+
+
+def small_internal_topics(replicas: int) -> Configs:
+    """The broker configs for internal topics of three partitions."""
+    configs: Configs = {"transaction.state.log.min.isr": min(replicas, 2)}
+    for prefix in ("offsets.topic", "transaction.state.log"):
+        configs |= {f"{prefix}.num.partitions": 3, f"{prefix}.replication.factor": replicas}
+    return configs
+
+
+class Cluster:
+    def __init__(self, site: Site, program: Path, controllers: int = 1, configs: Configs | None = None) -> None:
+        """Formats and starts the controllers, with these configs."""
+        self.site, self.program = site, program
+        self.controllers = [Controller(site, node_id, configs or {}) for node_id in range(1, controllers + 1)]
+        self.brokers: list[Broker] = []
+        site.controllers = ",".join(node.address for node in self.controllers)
+        voters = ",".join(f"{node.id}@{node.address}:{new_uuid()}" for node in self.controllers)
+        for node in self.controllers:
+            node.format(voters)
+        for node in self.controllers:
+            node.start()
+        for node in self.controllers:
+            node.wait_started()
+
+    def add(self, kafka: tuple[int, ...] = (), ours: tuple[int, ...] = ()) -> list[Broker]:
+        """Starts brokers with these ids."""
+        added: list[Broker] = [KafkaBroker(self.site, node_id) for node_id in kafka]
+        added += [ExampleBroker(self.site, node_id, self.program) for node_id in ours]
+        for broker in added:
+            broker.start()
+        for broker in added:
+            broker.wait_started()
+        self.brokers += added
+        self.settle()
+        return added
+
+    @property
+    def servers(self) -> str:
+        return ",".join(broker.address for broker in self.brokers)
+
+    @cached_property
+    def tools(self) -> java.Tools:
+        return java.Tools(self.site.directory)
+
+    @cached_property
+    def load(self) -> java.Load:
+        return java.Load(self.site.directory, self.servers)
+
+    def tool(self, name: str, *arguments: object, via: Broker | None = None) -> str:
+        """Runs one of Kafka's tools, by default against the broker that was added last."""
+        server = "--bootstrap-server", (via or self.brokers[-1]).address
+        # Only this tool takes the server after its subcommand.
+        return self.tools(name, *((*arguments, *server) if name == "cluster" else (*server, *arguments)))
+
+    def json_file(self, content: object) -> Path:
+        file = self.site.directory / "request.json"
+        file.write_text(json.dumps(content))
+        return file
+
+    def metadata(self) -> wire.Metadata:
+        """The metadata, once all brokers report the same."""
+
+        def agreed() -> wire.Metadata | None:
+            first, *others = (wire.metadata(broker.port) for broker in self.brokers)
+            return first if all(other == first for other in others) else None
+
+        return wait("all brokers have the same metadata", agreed)
+
+    def settle(self) -> wire.Metadata:
+        """Waits until all brokers are unfenced, and all ISRs are full."""
+
+        def settled() -> wire.Metadata | None:
+            metadata = self.metadata()
+            is_whole = set(metadata.brokers) == {broker.id for broker in self.brokers}
+            return metadata if is_whole and all(it.is_in_sync for it in metadata.partitions.values()) else None
+
+        return wait("all replicas are in sync", settled)
+
+    def create(self, topic: str, *configs: str, replicas: list[list[int]] | None = None) -> None:
+        """Creates a topic. By default it is on all brokers, and each leads one partition."""
+        ids = [broker.id for broker in self.brokers]
+        replicas = replicas or [ids[first:] + ids[:first] for first in range(len(ids))]
+        assignment = ",".join(":".join(map(str, it)) for it in replicas)
+        options = (word for config in configs for word in ("--config", config))
+        self.tool("topics", "--create", "--topic", topic, "--replica-assignment", assignment, *options)
+        wait(f"{topic} exists", lambda: self.settle().of(topic))
+
+    def topic_ids(self) -> dict[str, str]:
+        return dict(re.findall(r"Topic: (\S+)\s+TopicId: (\S+)", self.tool("topics", "--describe")))
+
+    def reassign(self, replicas: list[int], *topics: str) -> None:
+        """Moves all partitions of these topics to these brokers, and makes the first one their leader."""
+        partitions = [{"topic": topic, "partition": index} for topic, index in self.metadata().of(*topics)]
+        plan = self.json_file({"version": 1, "partitions": [it | {"replicas": replicas} for it in partitions]})
+        self.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan)
+
+        def states() -> list[wire.Partition]:
+            return list(self.settle().of(*topics).values())
+
+        wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
+        if any(it.leader != replicas[0] for it in states()):
+            file = self.json_file({"partitions": partitions})
+            self.tool("leader-election", "--election-type", "preferred", "--path-to-json-file", file)
+        wait(f"{replicas[0]} leads {topics}", lambda: all(it.leader == replicas[0] for it in states()))
+
+    def lead(self, leader: Broker, *topics: str) -> None:
+        self.reassign([leader.id, *(broker.id for broker in self.brokers if broker is not leader)], *topics)
+
+    def progress(self, *clients: str) -> None:
+        """Waits until each of these clients has got further than it is now."""
+        for name, before in [(name, self.load.done(name)) for name in clients]:
+            wait(f"{name} makes progress", lambda name=name, before=before: self.load.done(name) > before + 20)

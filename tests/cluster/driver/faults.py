@@ -1,0 +1,165 @@
+"""An idempotent producer and an exactly-once loop run through seeded faults."""
+
+import os
+import random
+import re
+import signal
+import time
+from collections.abc import Callable
+
+import wire
+from checker import batches, check_records, check_replicas, differing_replicas, stop_producer, violations
+from cluster import INTERNAL, Cluster
+from nodes import Broker, ExampleBroker, Node, wait
+from report import Report
+
+Fault = Callable[[Cluster, Broker, random.Random], None]
+
+
+def restart(node: Node) -> None:
+    node.start()
+    node.wait_started()
+
+
+def kill(_: Cluster, broker: Broker, rng: random.Random) -> None:
+    broker.process.kill()
+    restart(broker)
+
+
+def terminate(_: Cluster, broker: Broker, rng: random.Random) -> None:
+    broker.stop()
+    restart(broker)
+
+
+def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
+    """It wakes up as a leader that has been replaced."""
+    other = next(it for it in cluster.brokers if it is not broker)
+    broker.process.signal(signal.SIGSTOP)
+    wait(f"{broker.id} is fenced", lambda: broker.id not in wire.metadata(other.port).brokers)
+    time.sleep(rng.uniform(0, 2))
+    broker.process.signal(signal.SIGCONT)
+
+
+def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
+    """As after a power failure: each log ends earlier, usually within a batch."""
+    broker.process.kill()
+    for segment in broker.last_segments():
+        os.truncate(segment, int(segment.stat().st_size * rng.uniform(0.3, 1)))
+    restart(broker)
+
+
+def wipe(_: Cluster, broker: Broker, rng: random.Random) -> None:
+    broker.process.kill()
+    broker.wipe()
+    restart(broker)
+
+
+def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
+    """Both still reach the controller and the clients, so only the leader can shrink its ISR."""
+    other = rng.choice([it for it in cluster.brokers if it is not broker])
+    cluster.lead(broker, "numbers")
+    cluster.site.network.cut = {(broker.id, other.id), (other.id, broker.id)}
+    wait("an ISR shrinks", lambda: any(other.id not in it.isr for it in cluster.metadata().of("numbers").values()))
+    cluster.progress("producer")
+    cluster.site.network.cut = set()
+
+
+def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
+    """The active controller is killed or hangs, and a broker must forward to the next one."""
+    active = int(re.search(r"LeaderId:\s+(\d+)", cluster.tool("metadata-quorum", "describe", "--status"))[1])
+    controller, is_killed = cluster.controllers[active - 1], rng.random() < 0.5
+    controller.process.signal(signal.SIGKILL if is_killed else signal.SIGSTOP)
+    cluster.tool(
+        "configs", "--alter", "--topic", "numbers", "--add-config", f"retention.ms={rng.randrange(10**9, 10**10)}"
+    )
+    cluster.progress("producer", "copier")
+    if is_killed:
+        restart(controller)
+    else:
+        controller.process.signal(signal.SIGCONT)
+
+
+FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link]
+
+
+def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
+    """One fault at a time, each after all ISRs are full again. Each kind occurs before any repeats."""
+    rng, load = random.Random(seed), cluster.load
+    print(f"     --seed {seed}", flush=True)
+    for topic in ("numbers", "numbers-copied"):
+        cluster.create(topic)
+    load("produce", "producer", "numbers")
+    load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
+    kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
+    for number in range(1, count + 1):
+        cluster.progress("producer", "copier")
+        remaining = remaining or rng.sample(kinds, len(kinds))
+        # Kafka's broker is slow to start, so it has fewer faults.
+        fault, broker = remaining.pop(), rng.choices(cluster.brokers, [1, 3, 3])[0]
+        if rng.random() < 0.5:
+            cluster.lead(broker, "numbers", "numbers-copied", *INTERNAL)
+        print(f"     {number}: {fault.__name__}{'' if fault is fail_over else f' {broker.id}'}", flush=True)
+        fault(cluster, broker, rng)
+        cluster.settle()
+    cluster.progress("producer", "copier")
+    check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
+    load("stop", "copier")
+    check_replicas(report, cluster, "numbers", "numbers-copied", *INTERNAL)
+
+
+def memory(report: Report, cluster: Cluster) -> None:
+    """A follower without room pauses."""
+    kafka, first, _ = cluster.brokers
+    small = ExampleBroker(cluster.site, 23, cluster.program)
+    small.options.append("--memory-bytes=1M")
+    restart(small)
+    cluster.brokers.insert(0, small)
+    cluster.create("large", replicas=[[kafka.id, first.id, small.id]])
+    records = "--num-records", 3000, "--record-size", 1000, "--throughput", -1
+    cluster.tool("producer-perf-test", "--topic", "large", *records, "--command-property", "acks=all")
+    isr = cluster.metadata().partitions["large", 0].isr
+    report.check("a replica that does not fit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
+    report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_words())
+    offsets = {"version": 1, "partitions": [{"topic": "large", "partition": 0, "offset": 2700}]}
+    cluster.tool("delete-records", "--offset-json-file", cluster.json_file(offsets))
+    cluster.settle()
+    topic_id = cluster.topic_ids()["large"]
+    own, leaders = (batches(broker.log_directory("large", topic_id, 0)) for broker in (small, kafka))
+    report.check("it catches up once there is room", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
+    cluster.tool("topics", "--delete", "--topic", "large")
+    small.stop()
+    cluster.brokers.remove(small)
+    cluster.tool("cluster", "unregister", "--id", small.id)
+    wait("the topic is deleted", lambda: not cluster.metadata().of("large"))
+
+
+def checker(report: Report, cluster: Cluster) -> None:
+    """The checks fail when records are really lost or duplicated, and when a replica differs."""
+    _, first, second = cluster.brokers
+    load = cluster.load
+    cluster.create("unreplicated", "min.insync.replicas=1", replicas=[[first.id]])
+    cluster.create("twice", replicas=[[second.id, first.id]])
+    counts = []
+    for topic in ("unreplicated", "twice", "twice"):
+        load("produce", "producer", topic)
+        cluster.progress("producer")
+        counts.append(int(load("stop", "producer")["done"]))
+    found = violations(max(counts[1:]), load.read("twice"))
+    report.check("the checker finds records that were written twice", any("duplicated" in it for it in found), found)
+
+    ids = cluster.topic_ids()
+    segment = max(first.log_directory("twice", ids["twice"], 0).glob("*.log"))
+    content = segment.read_bytes()
+    segment.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+    report.check("it finds a replica that differs in one bit", differing_replicas(cluster, {"twice": ids["twice"]}))
+    segment.write_bytes(content)
+
+    first.process.kill()
+    segment = max(first.log_directory("unreplicated", ids["unreplicated"], 0).glob("*.log"))
+    os.truncate(segment, segment.stat().st_size // 2)
+    restart(first)
+    cluster.settle()
+    found = violations(counts[0], load.read("unreplicated"))
+    report.check("it finds the records that a sole replica has lost", any("lost" in it for it in found), found)
+    cluster.tool("topics", "--delete", "--topic", "unreplicated|twice")
+    wait("both topics are deleted", lambda: not cluster.metadata().of("unreplicated", "twice"))

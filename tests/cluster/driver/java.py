@@ -1,0 +1,104 @@
+"""Apache Kafka's programs, and the two of ours that hold its tools and its clients in one JVM each."""
+
+import time
+from pathlib import Path
+
+from process import Died, Process
+from programs import ROOT, run
+
+WORK = ROOT / "target" / "cluster"
+CLASSPATH, CLASSES = WORK / "classpath", WORK / "classes"
+CLIENTS = ROOT / "tests" / "clients" / "java"
+
+# No program of a test lives long enough to gain from the second compiler.
+SHORT_LIVED = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
+COMMAND_SECONDS = 240
+
+# The classes behind Kafka's scripts `kafka-NAME.sh`.
+TOOLS = {
+    "acls": "org.apache.kafka.tools.AclCommand",
+    "cluster": "org.apache.kafka.tools.ClusterTool",
+    "configs": "org.apache.kafka.tools.ConfigCommand",
+    "console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
+    "console-producer": "org.apache.kafka.tools.ConsoleProducer",
+    "consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    "delete-records": "org.apache.kafka.tools.DeleteRecordsCommand",
+    "features": "org.apache.kafka.tools.FeatureCommand",
+    "get-offsets": "org.apache.kafka.tools.GetOffsetShell",
+    "leader-election": "org.apache.kafka.tools.LeaderElectionCommand",
+    "metadata-quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
+    "producer-perf-test": "org.apache.kafka.tools.ProducerPerformance",
+    "reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
+    "streams-groups": "org.apache.kafka.tools.streams.StreamsGroupCommand",
+    "topics": "org.apache.kafka.tools.TopicCommand",
+    "transactions": "org.apache.kafka.tools.TransactionsCommand",
+}
+
+
+class Failed(Exception):
+    """A tool or a client has failed."""
+
+
+def install() -> None:
+    """Fetches Kafka's jars, and compiles the Java programs."""
+    WORK.mkdir(parents=True, exist_ok=True)
+    pom = CLIENTS / "pom.xml"
+    is_current = CLASSPATH.exists() and CLASSPATH.stat().st_mtime >= pom.stat().st_mtime
+    if not (is_current and all(Path(jar).exists() for jar in CLASSPATH.read_text().split(":"))):
+        run("mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={CLASSPATH}")
+    sources = [CLIENTS / "Tools.java", Path(__file__).parents[1] / "java" / "Load.java"]
+    compiled = [CLASSES / f"{source.stem}.class" for source in sources]
+    if any(not it.exists() or it.stat().st_mtime < max(s.stat().st_mtime for s in sources) for it in compiled):
+        options = "-Xlint:all,-processing", "-Werror", "-cp", CLASSPATH.read_text(), "-d", str(CLASSES)
+        run("javac", *options, *map(str, sources))
+
+
+def command(program: str, *arguments: object, options: tuple[str, ...] = SHORT_LIVED, level: str = "info") -> list[str]:
+    """The command that runs a Java class."""
+    logging = "showDateTime=true", "dateTimeFormat=HH:mm:ss.SSS", f"defaultLogLevel={level}"
+    properties = (f"-Dorg.slf4j.simpleLogger.{it}" for it in logging)
+    return ["java", *options, *properties, "-cp", f"{CLASSPATH.read_text()}:{CLASSES}", program, *map(str, arguments)]
+
+
+class Tools:
+    """Called with the name of a script and its arguments, it returns what that prints."""
+
+    def __init__(self, directory: Path) -> None:
+        self._process = Process("Kafka's tools", command("Tools", level="warn"), directory / "tools.log")
+
+    def __call__(self, tool: str, *arguments: object) -> str:
+        self._process.say("\t".join([TOOLS[tool], *map(str, arguments)]) + "\n")
+        deadline, lines = time.monotonic() + COMMAND_SECONDS, []
+        while (line := self._process.until(deadline)).startswith("|"):
+            lines.append(line[2:])
+        if line != "exit 0":
+            raise Failed(f"kafka-{tool} {' '.join(map(str, arguments))}: {' | '.join(lines[:4])}")
+        return "\n".join(lines)
+
+
+class Load:
+    """The clients of `Load.java`, which describes the commands."""
+
+    def __init__(self, directory: Path, servers: str) -> None:
+        self._file = directory / "records.txt"
+        self._process = Process("the clients", command("Load", servers), directory / "clients.log")
+
+    def __call__(self, *words: object) -> dict[str, str]:
+        self._process.say("\t".join(map(str, words)))
+        outcome, _, rest = self._process.until(time.monotonic() + COMMAND_SECONDS).partition(" ")
+        if outcome != "ok":
+            raise Failed(f"{' '.join(map(str, words))}: {rest}")
+        status = dict(pair.split("=", 1) for pair in rest.split())
+        if "died" in status:
+            raise Died(f"the client {words[1]} died of {status['died']}")
+        return status
+
+    def done(self, name: str) -> int:
+        """How many records a client has written, copied or consumed."""
+        return int(self("status", name).get("done", 0))
+
+    def read(self, topic: str) -> list[tuple[int, str, int]]:
+        """The partition, key and value of each committed record."""
+        self("read", topic, self._file)
+        lines = map(str.split, self._file.read_text().splitlines())
+        return [(int(partition), key, int(value)) for partition, key, value in lines]

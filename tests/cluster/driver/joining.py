@@ -1,0 +1,130 @@
+"""Joining: what the broker refuses, and that it then looks like any other broker."""
+
+import re
+import urllib.request
+
+import wire
+from cluster import Cluster, new_uuid
+from java import Failed
+from nodes import WAIT_SECONDS, Broker, ExampleBroker, wait
+from ports import free_ports
+from report import Report
+
+IMPATIENT = "--config=initial.broker.registration.timeout.ms=8000"
+
+
+def refusals(report: Report, cluster: Cluster) -> None:
+    kafka, ours, _ = cluster.brokers
+    guest = ExampleBroker(cluster.site, 30, cluster.program)
+    usual = guest.options
+
+    def check_exit(what: str, *named: str) -> None:
+        code = guest.process.ended(WAIT_SECONDS)
+        message = guest.logged().rpartition("error: ")[2].strip()
+        holds = code == 1 and all(part in message for part in named)
+        report.check(f"{what}: it exits and names {' and '.join(named)}", holds, f"{code}, {message}")
+
+    def refused(what: str, options: list[str], *named: str) -> None:
+        guest.options = options
+        guest.start()
+        check_exit(what, *named)
+
+    refused("share groups", [], "--ignore-feature share.version", "kafka-features.sh")
+    refused("a wrong cluster id", [*usual, f"--cluster-id={new_uuid()}"], "--cluster-id", "kafka-cluster.sh")
+    refused("a controller's id", [*usual, "--id=1"], "is a controller", "--id")
+    refused("another listener", [*usual, "--listener=inner"], "PLAINTEXT", "--listener")
+    refused("a duplicate id", [*usual, f"--id={ours.id}", IMPATIENT], "another process", "--id")
+    nowhere = f"127.0.0.1:{free_ports(1)[0]}"
+    refused("no controller", [*usual, "--controllers", nowhere, IMPATIENT], nowhere, "--controllers")
+    refused("a broker's port", [*usual, "--controllers", kafka.address, IMPATIENT], "not the listener of a controller")
+    refused("Kafka's directory", [*usual, f"--data-dir={kafka.data}"], "Apache Kafka", "--data-dir")
+    registered = cluster.tool("cluster", "list-endpoints", "--include-fenced-brokers")
+    report.check("none of these has registered", guest.address.split(":")[1] not in registered.split(), registered)
+
+    # The other example brokers would leave too.
+    for broker in cluster.brokers[1:]:
+        broker.stop()
+        broker.options.append("--ignore-acls")
+        broker.start()
+    guest.options = usual
+    guest.start()
+    for broker in [guest, *cluster.brokers[1:]]:
+        broker.wait_started()
+    acl = "--allow-principal", "User:reader", "--operation", "Read", "--topic", "secret"
+    controllers = "--bootstrap-controller", cluster.site.controllers
+    cluster.tools("acls", *controllers, "--add", *acl)
+    check_exit("an ACL is added", "--ignore-acls", "kafka-acls.sh")
+    report.check("that shutdown is clean", (guest.data / ".kafka_cleanshutdown").exists())
+    refused("a cluster with ACLs", usual, "--ignore-acls")
+    report.check("with --ignore-acls a broker stays", len(cluster.settle().brokers) == len(cluster.brokers))
+    cluster.tools("acls", *controllers, "--remove", "--force", *acl)
+
+    cluster.tools("features", *controllers, "disable", "--feature", "share.version")
+    guest.options = []
+    guest.start()
+    guest.wait_started()
+    report.check("without share groups it joins", wait("it is listed", lambda: guest.id in cluster.metadata().brokers))
+    cluster.tool("cluster", "unregister", "--id", guest.id)
+    check_exit("it is unregistered", "was unregistered")
+    cluster.settle()
+
+
+def metrics(broker: Broker) -> dict[str, int]:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(f"http://127.0.0.1:{broker.metrics_port}/metrics", timeout=30) as response:
+        return {name: int(value) for name, value in re.findall(r"^kafka_(\w+) (\d+)$", response.read().decode(), re.M)}
+
+
+def metadata(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    cluster.create("described", "retention.ms=3600000")
+    cluster.tool("topics", "--alter", "--topic", "described", "--partitions", 5, via=first)
+    cluster.tool("configs", "--alter", "--topic", "described", "--add-config", "max.message.bytes=70000", via=second)
+    defaults = "--entity-type", "brokers", "--entity-default"
+    cluster.tool("configs", "--alter", *defaults, "--add-config", "log.cleaner.min.cleanable.ratio=0.4", via=first)
+    cluster.site.network.administered = first.id
+    try:
+        refusal = cluster.tool("configs", "--alter", *defaults, "--add-config", "log.retention.ms=soon", via=first)
+    except Failed as error:
+        refusal = str(error)
+    cluster.site.network.administered = None
+    report.check("an invalid broker config is not forwarded", "Invalid value soon" in refusal, refusal)
+    wire.metadata(second.port, create="automatic")
+    created = wait("a topic is created automatically", lambda: cluster.settle().of("automatic"))
+    report.check("Metadata creates a topic with three replicas", len(created["automatic", 0].replicas) == 3)
+    report.check("each broker has the same Metadata", len(cluster.settle().of("described")) == 5)
+
+    def only_via(broker: Broker, tool: str, *arguments: object) -> str:
+        cluster.site.network.administered = broker.id
+        output = cluster.tool(tool, *arguments, via=broker)
+        cluster.site.network.administered = None
+        return output
+
+    def finalized(output: str) -> list[str]:
+        return sorted(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S*[1-9]\S*)", output))
+
+    def lines(output: str) -> list[list[str]]:
+        return sorted(sorted(re.split(r"[\s,]+", line)) for line in output.splitlines())
+
+    for normalized, tool, *arguments in [
+        (lines, "topics", "--describe"),
+        (lines, "configs", "--describe", "--topic", "described"),
+        (lines, "configs", "--describe", *defaults),
+        (lines, "get-offsets", "--topic", "described"),
+        (finalized, "features", "describe"),
+        (lambda output: re.findall(r"CurrentVoters.*|LeaderId.*", output), "metadata-quorum", "describe", "--status"),
+    ]:
+        outputs = [only_via(broker, tool, *arguments) for broker in cluster.brokers]
+        same = all(normalized(output) == normalized(outputs[0]) for output in outputs) and normalized(outputs[0])
+        report.check(f"kafka-{tool} {' '.join(arguments)} prints the same for each broker", same, outputs)
+    for arguments in (["cluster-id"], ["list-endpoints"]):
+        outputs = [lines(only_via(broker, "cluster", *arguments)) for broker in (kafka, first)]
+        report.check(f"so does kafka-cluster {arguments[0]}", outputs[0] == outputs[1], outputs)
+
+    partitions, measured = cluster.settle().partitions.values(), metrics(first)
+    expected = {
+        "partitions": sum(first.id in it.replicas for it in partitions),
+        "leader_partitions": sum(first.id == it.leader for it in partitions),
+        "under_replicated_partitions": 0,
+    }
+    report.check("the metrics count its partitions", expected.items() <= measured.items(), str(measured))

@@ -1,0 +1,164 @@
+"""Leaders and coordinators move between the two kinds of broker, while clients go on."""
+
+from checker import check_records, check_replicas, stop_producer
+from cluster import INTERNAL, Cluster
+from joining import metrics
+from nodes import Broker, wait
+from report import Report
+
+OPEN_RECORDS = 40
+
+
+def leaders(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    cluster.create("led")
+    cluster.load("produce", "producer", "led", "compression.type=lz4")
+    for leader in (first, kafka, second, kafka):
+        cluster.lead(leader, "led")
+        cluster.progress("producer")
+
+    cluster.lead(first, "led")
+    first.stop()
+    others = [broker for broker in cluster.brokers if broker is not first]
+    report.check("SIGTERM: the shutdown is controlled", "PendingControlledShutdown" in first.logged())
+    report.check("and it is recorded as clean", (first.data / ".kafka_cleanshutdown").exists())
+    cluster.brokers = others
+    led = cluster.metadata().of("led").values()
+    report.check("other brokers lead", all(it.leader in (kafka.id, second.id) and len(it.isr) == 2 for it in led), led)
+    cluster.progress("producer")
+    first.start()
+    first.wait_started()
+    cluster.brokers = [kafka, first, second]
+    cluster.settle()
+    report.check("after the restart the file is gone", not (first.data / ".kafka_cleanshutdown").exists())
+    stop_producer(report, cluster, "producer", "led")
+    check_replicas(report, cluster, "led")
+
+
+def coordinators(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load, members = cluster.load, ("classic", "consumer")
+    for topic in ("input", "copied", "pending"):
+        cluster.create(topic)
+    load("produce", "producer", "input")
+    for protocol in members:
+        load("consume", protocol, "input", f"group.protocol={protocol}")
+    load("copy", "copier", "input", "copied", "group.protocol=consumer")
+    clients = (*members, "copier")
+    cluster.progress(*clients)
+    cluster.lead(kafka, *INTERNAL)
+
+    def identities() -> list[tuple[str, str]]:
+        return [(status["member"], status["epoch"]) for status in (load("status", name) for name in members)]
+
+    written = 0
+    for leader in (first, second, kafka):
+        name = f"open-{leader.id}"
+        load("begin", name, "pending", OPEN_RECORDS)
+        wait("the transaction is open", lambda name=name: load.done(name))
+        before = identities()
+        cluster.lead(leader, *INTERNAL)
+        cluster.progress(*clients)
+        kind = "Kafka's broker" if leader is kafka else "an example broker"
+        report.check(f"moved to {kind}, members keep their ids and epochs", identities() == before, identities())
+        if leader is not kafka:
+            measured = metrics(leader)
+            holds = measured["groups"] >= len(clients) and measured["open_transactions"] >= 1
+            report.check("it has the groups and the open transaction", holds, str(measured))
+        report.check("the open transaction is not visible", len(load.read("pending")) == written)
+        load("stop", name)
+        written += OPEN_RECORDS
+        report.check(
+            "it commits there", wait("it is visible", lambda count=written: len(load.read("pending")) == count)
+        )
+
+    count = stop_producer(report, cluster, "producer", "input")
+    check_records(report, cluster, "copied", count)
+    for name in members:
+        wait(f"{name} has read everything", lambda name=name: load.done(name) >= count)
+        report.check(f"the {name} group has read each record once", int(load("stop", name)["done"]) == count)
+    load("stop", "copier")
+    check_replicas(report, cluster, "input", "copied", "pending", *INTERNAL)
+
+
+def streams(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load = cluster.load
+    for topic in ("source", "sink"):
+        cluster.create(topic)
+    load("produce", "producer", "source")
+    load("streams", "application", "source", "sink", cluster.site.directory / "streams")
+
+    def members_after_move(leader: Broker) -> set[str]:
+        cluster.lead(leader, *INTERNAL)
+        cluster.progress("application")
+        described = cluster.tool("streams-groups", "--describe", "--group", "application", "--members")
+        return {line.split()[1] for line in described.splitlines() if line.startswith("application ")}
+
+    cluster.progress("application")
+    members = [members_after_move(leader) for leader in (kafka, first, second, kafka)]
+    holds = members[0] and all(it == members[0] for it in members)
+    report.check("a streams group moves to example brokers and back, and keeps its member", holds, members)
+    check_records(report, cluster, "sink", stop_producer(report, cluster, "producer", "source"))
+    load("stop", "application")
+    check_replicas(report, cluster, "source", "sink", *INTERNAL)
+
+
+def racks(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load = cluster.load
+    for leader, follower in ((kafka, first), (first, kafka), (first, second)):
+        topic = f"near-{leader.id}-{follower.id}"
+        cluster.create(topic, replicas=[[leader.id, *(it.id for it in cluster.brokers if it is not leader)]])
+        load("produce", "producer", topic)
+        load("consume", topic, topic, f"client.rack={follower.rack}", "group.protocol=consumer")
+        wait("the consumer is sent on", lambda it=topic, to=follower: load("status", it).get("replica") == str(to.id))
+        cluster.progress(topic)
+        holds = load("status", topic)["replica"] == str(follower.id)
+        report.check(f"leader {leader.id} lets a consumer read from follower {follower.id} in its rack", holds)
+        load("stop", "producer")
+        if follower is not second:
+            load("stop", topic)
+
+    cluster.lead(first, "__consumer_offsets")
+    before = int(load("status", topic)["epoch"])
+    second.stop()
+    second.rack = "another-rack"
+    second.start()
+    second.wait_started()
+    rebalanced = wait("the group rebalances", lambda: int(load("status", topic)["epoch"]) > before)
+    report.check("a broker returns with another rack, and a group on its topic rebalances", rebalanced)
+    load("stop", topic)
+    cluster.settle()
+
+
+def recreation(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load, network = cluster.load, cluster.site.network
+    for topic in ("steady", "recreated"):
+        cluster.create(topic)
+        load("produce", topic, topic)
+    load("consume", "reader", "recreated")
+    cluster.progress("steady", "reader")
+    load("stop", "recreated")
+    old = first.log_directory("recreated", cluster.topic_ids()["recreated"], 0)
+    report.check("the lagging broker has a log of the old topic", old.exists())
+
+    # The others ask it for partitions of a topic id that it does not know yet.
+    network.cut = {(first.id, controller.id) for controller in cluster.controllers}
+    cluster.tool("topics", "--delete", "--topic", "recreated", via=kafka)
+    assignment = f"{first.id}:{kafka.id}:{second.id},{kafka.id}:{first.id}:{second.id}"
+    before = kafka.logged().count("UNKNOWN_TOPIC_ID")
+    cluster.tool("topics", "--create", "--topic", "recreated", "--replica-assignment", assignment, via=kafka)
+    unresolved = wait("Kafka's follower fetches", lambda: kafka.logged().count("UNKNOWN_TOPIC_ID") > before)
+    report.check("while its metadata lags, it responds UNKNOWN_TOPIC_ID to Kafka's follower", unresolved)
+    network.cut = set()
+
+    wait("the new topic is in sync", lambda: len(cluster.settle().of("recreated")) == 2)
+    load("produce", "recreated", "recreated")
+    cluster.progress("steady", "recreated", "reader")
+    report.check("the old log is deleted", not old.exists())
+    for topic in ("steady", "recreated"):
+        stop_producer(report, cluster, topic, topic)
+    load("stop", "reader")
+    check_replicas(report, cluster, "steady", "recreated")

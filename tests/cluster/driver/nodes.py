@@ -1,0 +1,180 @@
+"""The processes of a cluster: Kafka's controllers, Kafka's brokers and example brokers."""
+
+import shutil
+import signal
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import java
+from network import Network
+from ports import free_ports
+from process import Died, Process
+from programs import run
+
+WAIT_SECONDS = 180
+T = TypeVar("T")
+Configs = dict[str, object]
+
+
+def wait(what: str, condition: Callable[[], T | None], seconds: float = WAIT_SECONDS) -> T:
+    """The first true result of `condition`. A node that cannot be reached counts as false."""
+    deadline, pause = time.monotonic() + seconds, 0.01
+    while time.monotonic() < deadline:
+        try:
+            if result := condition():
+                return result
+        except OSError:
+            pass
+        time.sleep(pause)
+        pause = min(pause * 1.2, 0.25)
+    raise Died(f"not within {seconds} s: {what}")
+
+
+@dataclass
+class Site:
+    """What all nodes of a cluster share."""
+
+    cluster_id: str
+    directory: Path
+    # Of brokers of both kinds.
+    configs: Configs
+    network: Network | None = None
+    controllers: str = ""
+    jvm: tuple[str, ...] = java.SHORT_LIVED
+
+
+class Node:
+    # The line that a node logs when it serves, and its exit code after SIGTERM.
+    STARTED = "Kafka Server started"
+    EXIT_CODE = 143
+
+    def __init__(self, site: Site, node_id: int) -> None:
+        self.site, self.id = site, node_id
+        self.port, advertised, self.metrics_port = free_ports(3)
+        self.address = f"127.0.0.1:{advertised if site.network else self.port}"
+        if site.network:
+            site.network.expose(node_id, advertised, self.port)
+        self.data = site.directory / f"node-{node_id}"
+        self.log = self.data.with_suffix(".log")
+        self.log.touch()
+        self.process: Process | None = None
+        self._starts = 0
+
+    def command(self) -> list[str]:
+        raise NotImplementedError
+
+    def logged(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    def start(self) -> None:
+        self._starts = self.logged().count(self.STARTED)
+        self.process = Process(f"node {self.id}", self.command(), self.log, logged=True)
+
+    def wait_started(self) -> None:
+        def has_started() -> bool:
+            if not self.process.running():
+                raise Died(f"node {self.id} did not start; {self.process.last_words()}")
+            return self.logged().count(self.STARTED) > self._starts
+
+        wait(f"node {self.id} starts", has_started)
+
+    def stop(self) -> None:
+        self.process.signal(signal.SIGTERM)
+        if (code := self.process.ended(WAIT_SECONDS)) != self.EXIT_CODE:
+            raise Died(f"node {self.id} exited with {code} after SIGTERM; {self.process.last_words()}")
+
+    def wipe(self) -> None:
+        shutil.rmtree(self.data)
+
+    def _kafka(self, role: str, listener: str, configs: Configs) -> Path:
+        """Writes the properties of one of Kafka's nodes."""
+        properties = {
+            "process.roles": role,
+            "node.id": self.id,
+            "listeners": f"{listener}://127.0.0.1:{self.port}",
+            "advertised.listeners": f"{listener}://{self.address}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.bootstrap.servers": self.site.controllers,
+            "log.dirs": self.data,
+            "log.cleaner.dedupe.buffer.size": 2 << 20,
+        }
+        file = self.data.with_suffix(".properties")
+        file.write_text("".join(f"{name}={value}\n" for name, value in (properties | configs).items()))
+        return file
+
+
+class Controller(Node):
+    def __init__(self, site: Site, node_id: int, configs: Configs) -> None:
+        super().__init__(site, node_id)
+        self._configs = configs
+
+    def format(self, voters: str) -> None:
+        arguments = "-t", self.site.cluster_id, "-c", self._properties(), "--initial-controllers", voters
+        run(*java.command("kafka.tools.StorageTool", "format", *arguments))
+
+    def command(self) -> list[str]:
+        return java.command("kafka.Kafka", self._properties(), options=self.site.jvm)
+
+    def _properties(self) -> Path:
+        return self._kafka("controller", "CONTROLLER", self._configs)
+
+
+class Broker(Node):
+    def __init__(self, site: Site, node_id: int) -> None:
+        super().__init__(site, node_id)
+        self.rack = f"rack-{node_id}"
+
+    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
+        raise NotImplementedError
+
+    def last_segments(self) -> list[Path]:
+        """The active segment of each replica."""
+        directories = {file.parent for file in self.data.rglob("*.log") if "__cluster_metadata" not in str(file)}
+        return sorted(max(directory.glob("*.log")) for directory in directories)
+
+
+class KafkaBroker(Broker):
+    def command(self) -> list[str]:
+        if not self.data.exists():
+            self.data.mkdir()
+            identity = f"version=1\ncluster.id={self.site.cluster_id}\nnode.id={self.id}\n"
+            (self.data / "meta.properties").write_text(identity)
+        properties = self._kafka("broker", "PLAINTEXT", {"broker.rack": self.rack, **self.site.configs})
+        return java.command("kafka.Kafka", properties, options=self.site.jvm)
+
+    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
+        return self.data / f"{topic}-{partition}"
+
+
+class ExampleBroker(Broker):
+    STARTED = "listening on"
+    EXIT_CODE = 0
+
+    def __init__(self, site: Site, node_id: int, program: Path) -> None:
+        super().__init__(site, node_id)
+        self._program = program
+        # They override the options before them.
+        self.options = ["--ignore-feature", "share.version"]
+
+    def command(self) -> list[str]:
+        site = self.site
+        options = {
+            "controllers": site.controllers,
+            "cluster-id": site.cluster_id,
+            "id": self.id,
+            "listen": self.port,
+            "advertised": self.address,
+            "data-dir": self.data,
+            "rack": self.rack,
+            "metrics": self.metrics_port,
+        }
+        if "--controllers" in self.options:
+            del options["controllers"]
+        configs = (f"--config={name}={value}" for name, value in site.configs.items())
+        return [str(self._program), *(f"--{name}={value}" for name, value in options.items()), *configs, *self.options]
+
+    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
+        return self.data / "topics" / topic_id / str(partition)

@@ -1,0 +1,65 @@
+"""Metadata as one particular broker reports it. Kafka's clients choose the broker themselves."""
+
+import io
+import socket
+import struct
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Partition:
+    error: int
+    leader: int
+    leader_epoch: int
+    replicas: list[int]
+    isr: list[int]
+    offline: list[int]
+
+    @property
+    def is_in_sync(self) -> bool:
+        return self.leader >= 0 and sorted(self.isr) == sorted(self.replicas)
+
+
+@dataclass(frozen=True)
+class Metadata:
+    """A response without its order and its controller id."""
+
+    cluster_id: str
+    # The host, port and rack, by id.
+    brokers: dict[int, tuple[str, int, str]]
+    partitions: dict[tuple[str, int], Partition]
+
+    def of(self, *topics: str) -> dict[tuple[str, int], Partition]:
+        return {key: partition for key, partition in self.partitions.items() if key[0] in topics}
+
+
+def metadata(port: int, create: str | None = None) -> Metadata:
+    """Version 7 of Metadata, for all topics or for one that is to be created."""
+    topics = struct.pack(">i", -1) if create is None else struct.pack(">ih", 1, len(create)) + create.encode()
+    request = struct.pack(">hhih", 3, 7, 0, -1) + topics + bytes([create is not None])
+    with socket.create_connection(("127.0.0.1", port), timeout=10) as connection, connection.makefile("rb") as stream:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        length = int.from_bytes(stream.read(4), "big")
+        content = stream.read(length)
+    if length == 0 or len(content) < length:
+        raise ConnectionResetError("the response is incomplete")
+    response = io.BytesIO(content)
+
+    def number(size: int = 4) -> int:
+        return int.from_bytes(response.read(size), "big", signed=True)
+
+    def string() -> str:
+        return response.read(max(number(2), 0)).decode()
+
+    def numbers() -> list[int]:
+        return [number() for _ in range(number())]
+
+    _correlation_id, _throttle_time = number(), number()
+    brokers = {number(): (string(), number(), string()) for _ in range(number())}
+    cluster_id, _controller, partitions = string(), number(), {}
+    for _ in range(number()):
+        _error, name, _is_internal = number(2), string(), number(1)
+        for _ in range(number()):
+            error, index = number(2), number()
+            partitions[name, index] = Partition(error, number(), number(), numbers(), numbers(), numbers())
+    return Metadata(cluster_id, brokers, partitions)

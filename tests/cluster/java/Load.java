@@ -1,0 +1,270 @@
+// Unmodified Kafka clients, any number of them in one process. Each line of standard input is a command, and gets one
+// line in response: `ok` with KEY=VALUE pairs, or `error` with a reason.
+//
+//   produce NAME TOPIC [KEY=VALUE...]        an idempotent producer of the numbers 0, 1, ...
+//   copy NAME FROM TO [KEY=VALUE...]         an exactly-once loop, which aborts and repeats every tenth transaction
+//   consume NAME TOPIC [KEY=VALUE...]        a member of the group NAME, which commits what it has read
+//   streams NAME FROM TO DIRECTORY           Kafka Streams in a streams group, exactly once
+//   begin NAME TOPIC COUNT                   a transaction with the numbers below COUNT, which `stop` commits
+//   status NAME | stop NAME
+//   servers HOST:PORT,...                    the bootstrap servers of later clients
+//   read TOPIC FILE                          writes PARTITION KEY VALUE of each committed record
+
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.io.PrintWriter;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Properties;
+import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.stream.Collectors;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
+
+public final class Load {
+    private static final Duration POLL = Duration.ofMillis(200);
+    private static final int KEYS = 16;
+    private static volatile String servers;
+
+    private interface Work {
+        void run(Task task) throws Exception;
+    }
+
+    /** A client on a thread of its own. */
+    private static final class Task {
+        private final Map<String, Object> status = new ConcurrentSkipListMap<>();
+        private final Thread thread;
+        private volatile boolean running = true;
+
+        Task(Work work) {
+            thread = new Thread(() -> {
+                try {
+                    work.run(this);
+                } catch (Exception error) {
+                    error.printStackTrace();
+                    status.put("died", error.getClass().getSimpleName());
+                }
+            });
+            thread.setDaemon(true);
+        }
+
+        void add(String counter, long amount) {
+            status.merge(counter, amount, (old, more) -> (Long) old + (Long) more);
+        }
+
+        void idle() throws InterruptedException {
+            while (running) {
+                Thread.sleep(50);
+            }
+        }
+
+        String status() {
+            return status.entrySet().stream().map(Object::toString).collect(Collectors.joining(" "));
+        }
+    }
+
+    private static Properties config(List<String> given, String... defaults) {
+        Properties config = new Properties();
+        config.put("bootstrap.servers", servers);
+        for (List<String> pairs : List.of(List.of(defaults), given)) {
+            pairs.stream().map(pair -> pair.split("=", 2)).forEach(pair -> config.put(pair[0], pair[1]));
+        }
+        return config;
+    }
+
+    private static KafkaProducer<String, String> producer(List<String> given) {
+        Properties config = config(given, "delivery.timeout.ms=600000", "request.timeout.ms=10000", "linger.ms=20");
+        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+    }
+
+    private static KafkaConsumer<String, String> consumer(String group, List<String> given) {
+        Properties config = config(given, "enable.auto.commit=false", "auto.offset.reset=earliest",
+            "isolation.level=read_committed", "allow.auto.create.topics=false", "request.timeout.ms=10000");
+        if (group != null) {
+            config.put("group.id", group);
+        }
+        return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
+    }
+
+    private static ProducerRecord<String, String> numbered(String topic, long number) {
+        return new ProducerRecord<>(topic, "key-" + number % KEYS, Long.toString(number));
+    }
+
+    private static void produce(Task task, String topic, List<String> given) throws InterruptedException {
+        try (KafkaProducer<String, String> producer = producer(given)) {
+            for (long number = 0; task.running; number++) {
+                producer.send(numbered(topic, number), (written, error) -> {
+                    task.add(error == null ? "done" : "errors", 1);
+                });
+                task.add("sent", 1);
+                Thread.sleep(10);
+            }
+        }
+    }
+
+    private static void copy(Task task, String name, String from, String to, List<String> given) {
+        while (task.running) {
+            try (KafkaConsumer<String, String> consumer = consumer(name, given);
+                KafkaProducer<String, String> producer = producer(List.of("transactional.id=" + name))) {
+                producer.initTransactions();
+                consumer.subscribe(List.of(from));
+                for (long number = 1; task.running; number++) {
+                    ConsumerRecords<String, String> records = consumer.poll(POLL);
+                    if (records.isEmpty()) {
+                        continue;
+                    }
+                    producer.beginTransaction();
+                    records.forEach(it -> producer.send(new ProducerRecord<>(to, it.key(), it.value())));
+                    producer.sendOffsetsToTransaction(records.nextOffsets(), consumer.groupMetadata());
+                    if (number % 10 == 0) {
+                        producer.flush();
+                        producer.abortTransaction();
+                        records.partitions().forEach(it -> consumer.seek(it, records.records(it).get(0).offset()));
+                    } else {
+                        producer.commitTransaction();
+                        task.add("done", records.count());
+                    }
+                }
+            } catch (KafkaException | IllegalStateException error) {
+                // The next producer ends the open transaction, and the next consumer starts at the committed offsets.
+                error.printStackTrace();
+                task.add("restarts", 1);
+            }
+        }
+    }
+
+    private static void consume(Task task, String name, String topic, List<String> given) {
+        try (KafkaConsumer<String, String> consumer = consumer(name, given)) {
+            consumer.subscribe(List.of(topic));
+            while (task.running) {
+                try {
+                    ConsumerRecords<String, String> records = consumer.poll(POLL);
+                    if (!records.isEmpty()) {
+                        consumer.commitSync();
+                        task.add("done", records.count());
+                    }
+                } catch (KafkaException error) {
+                    error.printStackTrace();
+                    task.add("errors", 1);
+                }
+                task.status.put("member", consumer.groupMetadata().memberId());
+                task.status.put("epoch", consumer.groupMetadata().generationId());
+                consumer.metrics().forEach((metric, value) -> {
+                    if (metric.name().equals("preferred-read-replica")) {
+                        task.status.put("replica", value.metricValue());
+                    }
+                });
+            }
+        }
+    }
+
+    private static void streams(Task task, String name, List<String> words) throws InterruptedException {
+        StreamsBuilder builder = new StreamsBuilder();
+        builder.stream(words.get(0)).peek((key, value) -> task.add("done", 1)).to(words.get(1));
+        String serde = Serdes.String().getClass().getName();
+        Properties config = config(List.of(), "application.id=" + name, "group.protocol=streams",
+            "processing.guarantee=exactly_once_v2", "commit.interval.ms=500", "state.dir=" + words.get(2),
+            "transaction.timeout.ms=60000", "default.key.serde=" + serde, "default.value.serde=" + serde);
+        try (KafkaStreams streams = new KafkaStreams(builder.build(), config)) {
+            streams.setUncaughtExceptionHandler(error -> {
+                error.printStackTrace();
+                task.status.put("died", error.getClass().getSimpleName());
+                return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+            });
+            streams.start();
+            task.idle();
+        }
+    }
+
+    private static void transaction(Task task, String name, String topic, long count) throws Exception {
+        List<String> config = List.of("transactional.id=" + name, "transaction.timeout.ms=900000");
+        try (KafkaProducer<String, String> producer = producer(config)) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            for (long number = 0; number < count; number++) {
+                producer.send(numbered(topic, number));
+            }
+            producer.flush();
+            task.add("done", count);
+            task.idle();
+            producer.commitTransaction();
+        }
+    }
+
+    private static void read(String topic, String file) throws Exception {
+        try (KafkaConsumer<String, String> consumer = consumer(null, List.of());
+            PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
+            List<TopicPartition> partitions =
+                consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList();
+            consumer.assign(partitions);
+            Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
+            while (partitions.stream().anyMatch(it -> consumer.position(it) < ends.get(it))) {
+                consumer.poll(POLL).forEach(it -> out.println(it.partition() + " " + it.key() + " " + it.value()));
+            }
+        }
+    }
+
+    private static String execute(Map<String, Task> tasks, String command, String name, List<String> words)
+        throws Exception {
+        List<String> rest = words.stream().filter(word -> word.contains("=")).toList();
+        Work work;
+        switch (command) {
+            case "produce" -> work = task -> produce(task, words.get(0), rest);
+            case "copy" -> work = task -> copy(task, name, words.get(0), words.get(1), rest);
+            case "consume" -> work = task -> consume(task, name, words.get(0), rest);
+            case "streams" -> work = task -> streams(task, name, words);
+            case "begin" -> work = task -> transaction(task, name, words.get(0), Long.parseLong(words.get(1)));
+            case "status" -> {
+                return tasks.get(name).status();
+            }
+            case "stop" -> {
+                Task task = tasks.remove(name);
+                task.running = false;
+                task.thread.join();
+                return task.status();
+            }
+            case "servers" -> {
+                servers = name;
+                return "";
+            }
+            case "read" -> {
+                read(name, words.get(0));
+                return "";
+            }
+            default -> throw new IllegalArgumentException(command);
+        }
+        Task task = new Task(work);
+        tasks.put(name, task);
+        task.thread.start();
+        return "";
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        servers = arguments[0];
+        Map<String, Task> tasks = new HashMap<>();
+        BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        for (String line = commands.readLine(); line != null; line = commands.readLine()) {
+            List<String> words = Arrays.asList(line.split("\t"));
+            try {
+                System.out.println("ok " + execute(tasks, words.get(0), words.get(1), words.subList(2, words.size())));
+            } catch (Exception error) {
+                error.printStackTrace();
+                System.out.println("error " + error.toString().replace('\n', ' '));
+            }
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! Planted faults, which prove that the checks can fail.
+//!
+//! The crate has no switches for them. A broker with a bug changes what it passes to the layer, or
+//! what it takes from it, so that it behaves as if the crate had that bug.
+
+use super::{Broker, Sent};
+use crate::checker::Invariant::{self, *};
+use crate::coverage::Rare;
+use crate::network::{Context, FETCH_VERSION};
+use crate::plan::Workload::{self, ExactlyOnce, Producers};
+use crate::storage::Storage;
+use kafka_coordination::broker::{FetchOrigin, FetchResult, ReplicaChange};
+use kafka_coordination::fetch::FetchParams;
+use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, RemovalReason};
+use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::{ErrorCode, OffsetAndEpoch, TopicIdPartition};
+use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    /// Before KIP-101.
+    FollowerTruncatesToHighWatermark,
+    /// Before KIP-497, like the next.
+    ProposedMemberIsNotWaitedFor,
+    ShrinkCountsBeforeItIsConfirmed,
+    /// KAFKA-7128.
+    FollowerJoinsBelowEpochStart,
+    /// Before KIP-903.
+    BrokerEpochsAreIgnored,
+    AnyErrorWithdrawsProposal,
+    /// Before KIP-966.
+    HighWatermarkRisesUnderMinIsr,
+    /// In requests and in late responses. Before KIP-320.
+    LeaderEpochsAreNotChecked,
+    PositionsOutliveTimeAsFollower,
+    /// KAFKA-15608.
+    EpochIsAssignedWithFirstRecord,
+    /// KAFKA-6361.
+    DivergenceIsJudgedByOffsets,
+    DivergingFetchIsRecorded,
+    /// KAFKA-14704.
+    FollowerTakesDivergingHighWatermark,
+    /// KAFKA-10706.
+    TruncationKeepsEmptyEpoch,
+    OlderRegistrationIsApplied,
+    WriteIsAcknowledgedOneOffsetEarly,
+    /// Kafka 4.4.0, like the next two.
+    EqualRegistrationDropsProposal,
+    PositionsOutliveSkippedEpoch,
+    FollowerFailsInsideBatch,
+    LoadedGroupsCountAsCommitted,
+    LoadedTransactionsCountAsCommitted,
+    ImageOfEarlierIncarnationIsApplied,
+    CoordinatorDoesNotResign,
+    CleanShutdownWithoutFlush,
+    /// `OffsetFetch` ignores `require_stable`.
+    UnstableOffsetIsUsed,
+    /// The consumer ignores the list of aborted transactions.
+    AbortedTransactionsAreIgnored,
+    /// A producer retries a batch under a new producer id.
+    RetryHasNewProducerId,
+    /// A consumer goes on using a partition that it has reported as revoked.
+    RevokedPartitionIsUsed,
+}
+
+/// Each bug, a workload that shows it, and the invariants of which it breaks one first.
+pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
+    (Bug::FollowerTruncatesToHighWatermark, Producers, &[Pr14]),
+    (Bug::ProposedMemberIsNotWaitedFor, Producers, &[Pr16]),
+    (Bug::ShrinkCountsBeforeItIsConfirmed, Producers, &[Pr16]),
+    (Bug::FollowerJoinsBelowEpochStart, Producers, &[Pr14]),
+    (Bug::BrokerEpochsAreIgnored, Producers, &[Pr14]),
+    (Bug::AnyErrorWithdrawsProposal, Producers, &[Pr16]),
+    (Bug::HighWatermarkRisesUnderMinIsr, Producers, &[Pr14, Pr16]),
+    (Bug::LeaderEpochsAreNotChecked, Producers, &[Pr14, Pr15, Pr17]),
+    (Bug::PositionsOutliveTimeAsFollower, Producers, &[Pr17]),
+    (Bug::EpochIsAssignedWithFirstRecord, Producers, &[Pr18]),
+    (Bug::DivergenceIsJudgedByOffsets, Producers, &[Pr14, Pr15, Pr17]),
+    (Bug::DivergingFetchIsRecorded, Producers, &[Pr14, Pr17]),
+    (Bug::FollowerTakesDivergingHighWatermark, Producers, &[Pr15]),
+    (Bug::TruncationKeepsEmptyEpoch, Producers, &[Pr18]),
+    (Bug::OlderRegistrationIsApplied, Producers, &[Pr16]),
+    (Bug::WriteIsAcknowledgedOneOffsetEarly, Producers, &[Pr13]),
+    (Bug::EqualRegistrationDropsProposal, Producers, &[Pr14, Pr16]),
+    (Bug::PositionsOutliveSkippedEpoch, Producers, &[Pr17]),
+    (Bug::FollowerFailsInsideBatch, Producers, &[Pr18]),
+    (Bug::LoadedGroupsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
+    (Bug::LoadedTransactionsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
+    (Bug::ImageOfEarlierIncarnationIsApplied, Producers, &[Cm12]),
+    (Bug::CoordinatorDoesNotResign, ExactlyOnce, &[Cm13]),
+    (Bug::CleanShutdownWithoutFlush, Producers, &[Cm14]),
+    (Bug::UnstableOffsetIsUsed, ExactlyOnce, &[NoLoss, NoDuplicate]),
+    (Bug::AbortedTransactionsAreIgnored, ExactlyOnce, &[NoAbortedRecord]),
+    (Bug::RetryHasNewProducerId, Producers, &[NoDuplicate]),
+    (Bug::RevokedPartitionIsUsed, ExactlyOnce, &[OneConsumer]),
+];
+
+type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;
+
+/// What the bugs of a broker remember.
+#[derive(Default)]
+pub(super) struct State {
+    /// The last recorded fetch of each follower: its broker epoch and its parameters.
+    fetches: BTreeMap<(TopicIdPartition, i32), (i64, FetchParams)>,
+    /// The leader epoch and the fetch offset of each partition in the last request to a leader.
+    positions: BTreeMap<(i32, TopicIdPartition), (i32, i64)>,
+    changes: BTreeMap<TopicIdPartition, ReplicaChange>,
+}
+
+pub(super) fn fetch_request<'a>(request: &'a FetchRequest, cx: &Context) -> Cow<'a, FetchRequest> {
+    let mut request = Cow::Borrowed(request);
+    if cx.has(Bug::BrokerEpochsAreIgnored) {
+        request.to_mut().replica_state.replica_epoch = -1;
+    }
+    request
+}
+
+pub(super) fn alter_partition_results(
+    request: &AlterPartitionRequest,
+    results: Result<IsrResults, ErrorCode>,
+    cx: &Context,
+) -> Result<IsrResults, ErrorCode> {
+    if !cx.has(Bug::AnyErrorWithdrawsProposal) {
+        return results;
+    }
+    let withdrawn = ErrorCode::IneligibleReplica;
+    Ok(match results {
+        Ok(results) => results.into_iter().map(|it| (it.0, it.1.or(Err(withdrawn)))).collect(),
+        Err(_) => request.partitions.iter().map(|it| (it.partition, Err(withdrawn))).collect(),
+    })
+}
+
+impl Broker {
+    pub(super) fn plant_stale_epoch(&mut self, cx: &Context) {
+        if let Some(epoch) = self.lifecycle.registration().previous_epoch
+            && cx.has(Bug::ImageOfEarlierIncarnationIsApplied)
+        {
+            self.replication.set_broker_epoch(epoch);
+        }
+    }
+
+    /// Executes `MetadataStep::Update`.
+    pub(super) fn update_with_bugs(&mut self, change: ReplicaChange, cx: &mut Context) {
+        let id = change.id;
+        let new = self.loader.image().partition(id.topic_id, id.partition).unwrap().clone();
+        let old = self.replica(id).unwrap();
+        let (leads, led) = (new.leader() == Some(self.id), old.is_leader());
+        let skipped_epochs = new.leader_epoch() - old.leader_epoch() - 1;
+        let is_older = new.partition_epoch() < old.partition_epoch();
+        let is_equal =
+            new.partition_epoch() == old.partition_epoch() && old.has_pending_isr_change();
+        let high_watermark = old.log().high_watermark();
+        cx.coverage.reach_if(leads && led && skipped_epochs > 0, Rare::LeaderSkippedAnEpoch);
+        cx.coverage.reach_if(is_older, Rare::RegistrationBehindResponse);
+        cx.coverage.reach_if(is_equal, Rare::RegistrationDuringNextProposal);
+
+        self.bugs.changes.insert(id, change.clone());
+        self.replication.update(change, self.logs.get_mut(&id).unwrap(), cx.now).unwrap();
+        match cx.bug {
+            Some(Bug::FollowerTruncatesToHighWatermark) if !leads && skipped_epochs >= 0 => {
+                self.reopen(id, |storage| storage.remove_from(high_watermark), cx);
+            }
+            Some(Bug::OlderRegistrationIsApplied) if is_older => self.reopen(id, |_| {}, cx),
+            Some(Bug::EqualRegistrationDropsProposal) if is_equal => {
+                for sent in self.sent.values() {
+                    if let Sent::AlterPartition(request) = sent {
+                        let results = Ok([(id, Err(ErrorCode::IneligibleReplica))]);
+                        self.replication
+                            .handle_alter_partition_response(request.id, results, cx.now);
+                    }
+                }
+            }
+            Some(Bug::PositionsOutliveTimeAsFollower) if leads && !led => {
+                self.repeat_fetches(id, cx);
+            }
+            Some(Bug::PositionsOutliveSkippedEpoch) if leads && led && skipped_epochs > 0 => {
+                self.repeat_fetches(id, cx);
+            }
+            Some(Bug::PositionsOutliveSkippedEpoch) if !leads => {
+                self.bugs.fetches.retain(|key, _| key.0 != id);
+            }
+            _ => {}
+        }
+    }
+
+    /// Changes a stored log, and opens it again with its last registration.
+    fn reopen(
+        &mut self,
+        id: TopicIdPartition,
+        change: impl FnOnce(&mut Storage),
+        cx: &mut Context,
+    ) {
+        self.observe(cx);
+        self.write_high_watermarks();
+        self.replication.remove(self.logs.get_mut(&id).unwrap(), RemovalReason::NotReplica);
+        change(self.disk.logs.get_mut(&id).unwrap());
+        self.open(self.bugs.changes[&id].clone(), cx);
+    }
+
+    fn repeat_fetches(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        for ((_, follower), (epoch, params)) in
+            self.bugs.fetches.clone().into_iter().filter(|it| it.0.0 == id)
+        {
+            self.record(id, (follower, epoch), params, cx);
+        }
+    }
+
+    /// Has the leader record a follower's position without comparing any epoch.
+    fn record(
+        &mut self,
+        id: TopicIdPartition,
+        (follower, broker_epoch): (i32, i64),
+        params: FetchParams,
+        cx: &mut Context,
+    ) {
+        let origin = FetchOrigin::follower(FETCH_VERSION, follower, broker_epoch);
+        let params = FetchParams { leader_epoch: None, last_fetched_epoch: None, ..params };
+        let _ = self.read_partition(id, &origin, &params, cx);
+    }
+
+    /// The first read of one partition of a follower's fetch.
+    pub(super) fn read_with_bugs(
+        &mut self,
+        id: TopicIdPartition,
+        origin: &FetchOrigin,
+        follower: (i32, i64),
+        mut params: FetchParams,
+        cx: &mut Context,
+    ) -> FetchResult<Vec<u8>> {
+        let Some((bug, replica)) = cx.bug.zip(self.replica(id).filter(|it| it.is_leader())) else {
+            return self.read_partition(id, origin, &params, cx);
+        };
+        let log = replica.log().clone();
+        let (current, earlier) = log.epochs().entries().split_last().unwrap();
+        match bug {
+            Bug::LeaderEpochsAreNotChecked => params.leader_epoch = None,
+            Bug::DivergenceIsJudgedByOffsets => {
+                let end = |epoch| log.epochs().end_offset_for(epoch, log.end_offset());
+                params.last_fetched_epoch =
+                    params.last_fetched_epoch.map(|epoch| end(epoch).map_or(epoch, |it| it.epoch));
+            }
+            Bug::EpochIsAssignedWithFirstRecord
+                if current.start_offset == log.end_offset()
+                    && params.last_fetched_epoch > earlier.last().map(|it| it.epoch) =>
+            {
+                return FetchResult::failed(ErrorCode::OffsetOutOfRange);
+            }
+            Bug::FollowerJoinsBelowEpochStart
+                if (log.high_watermark()..current.start_offset).contains(&params.fetch_offset)
+                    && params.leader_epoch == Some(current.epoch)
+                    && log.validate_fetch(params.fetch_offset, params.last_fetched_epoch)
+                        == Ok(None)
+                    && replica.isr().all(|member| member != follower.0) =>
+            {
+                // The leader proposes it at the epoch's start, and then records its real offset.
+                self.record(
+                    id,
+                    follower,
+                    FetchParams { fetch_offset: current.start_offset, ..params },
+                    cx,
+                );
+            }
+            _ => {}
+        }
+        let result = self.read_partition(id, origin, &params, cx);
+        if result.diverging_epoch.is_some() && bug == Bug::DivergingFetchIsRecorded {
+            let fetch_offset = params.fetch_offset.min(log.end_offset());
+            self.record(id, follower, FetchParams { fetch_offset, ..params }, cx);
+        } else if !result.completes_fetch() {
+            self.bugs.fetches.insert((id, follower.0), (follower.1, params));
+        }
+        result
+    }
+
+    pub(super) fn remember_positions(&mut self, leader_id: i32, cx: &Context) {
+        if cx.has(Bug::LeaderEpochsAreNotChecked) {
+            for it in self.replication.manager().partitions() {
+                let position = (it.leader_epoch(), it.log().end_offset());
+                self.bugs.positions.insert((leader_id, it.id()), position);
+            }
+        }
+    }
+
+    pub(super) fn alter_fetch_response(
+        &mut self,
+        leader_id: i32,
+        response: &mut FetchResponse,
+        cx: &mut Context,
+    ) {
+        for topic in response.responses.iter_mut().filter(|_| cx.bug.is_some()).collect::<Vec<_>>()
+        {
+            for data in topic.partitions.iter_mut().filter(|data| data.error_code == 0) {
+                let id = TopicIdPartition::new(topic.topic_id.into(), data.partition_index);
+                self.alter_fetched(leader_id, id, data, cx);
+            }
+        }
+    }
+
+    fn alter_fetched(
+        &mut self,
+        leader_id: i32,
+        id: TopicIdPartition,
+        data: &mut PartitionData,
+        cx: &mut Context,
+    ) {
+        let Some(replica) = self.replica(id).filter(|it| !it.is_leader()) else { return };
+        let log = replica.log();
+        let EpochEndOffset { epoch, end_offset, .. } = data.diverging_epoch;
+        let truncation =
+            (epoch != -1).then(|| log.truncation_offset(OffsetAndEpoch::new(end_offset, epoch)));
+        let first = RecordBatch::read_first(data.records.as_deref().unwrap_or(&[]));
+        let overlaps = first.is_ok_and(|it| it.0.header().base_offset < log.end_offset());
+        match (cx.bug.unwrap(), truncation) {
+            // The truncation follows with the next response.
+            (Bug::FollowerTakesDivergingHighWatermark, Some(_))
+                if log.high_watermark() < data.high_watermark.min(log.end_offset()) =>
+            {
+                (data.diverging_epoch, data.log_start_offset) = (EpochEndOffset::default(), 0);
+            }
+            (Bug::TruncationKeepsEmptyEpoch, Some(offset)) if offset == log.end_offset() => {
+                data.error_code = ErrorCode::UnknownServerError.code();
+            }
+            (Bug::FollowerFailsInsideBatch, Some(_)) => data.log_start_offset = 0,
+            (Bug::FollowerFailsInsideBatch, None)
+                if overlaps && log.start_offset() < log.end_offset() =>
+            {
+                data.error_code = ErrorCode::FencedLeaderEpoch.code();
+            }
+            (Bug::LeaderEpochsAreNotChecked, Some(offset))
+                if self.bugs.positions.get(&(leader_id, id)).is_some_and(|&(epoch, end)| {
+                    epoch < replica.leader_epoch() && end == log.end_offset()
+                }) && offset >= log.start_offset() =>
+            {
+                self.reopen(id, |storage| storage.remove_from(offset), cx);
+            }
+            _ => {}
+        }
+    }
+
+    /// Before the controller has seen the proposals.
+    pub(super) fn resolve_proposals_early(
+        &mut self,
+        request: &AlterPartitionRequest,
+        cx: &Context,
+    ) {
+        let results = request.partitions.iter().filter_map(|proposal| {
+            let replica = self.replica(proposal.partition).filter(|it| it.is_leader())?;
+            let isr: Vec<_> = proposal.isr.iter().map(|member| member.broker_id).collect();
+            let result = match (cx.bug?, isr.len() > replica.isr().count()) {
+                (Bug::ProposedMemberIsNotWaitedFor, true) => Err(ErrorCode::IneligibleReplica),
+                (Bug::ShrinkCountsBeforeItIsConfirmed, false) => {
+                    let (leader_epoch, partition_epoch) =
+                        (proposal.leader_epoch, proposal.partition_epoch);
+                    Ok(AcceptedIsr { leader_epoch, partition_epoch, isr })
+                }
+                _ => return None,
+            };
+            Some((proposal.partition, result))
+        });
+        let results: Vec<_> = results.collect();
+        if !results.is_empty() {
+            self.replication.handle_alter_partition_response(request.id, Ok(results), cx.now);
+        }
+    }
+
+    pub(super) fn acknowledge_early(&mut self, cx: &mut Context) {
+        if cx.has(Bug::WriteIsAcknowledgedOneOffsetEarly) {
+            let reached = self.delayed_writes.iter().find(|(_, write)| {
+                self.replica(write.id)
+                    .is_some_and(|it| it.log().high_watermark() >= write.last_offset)
+            });
+            if let Some((&request, _)) = reached {
+                self.complete_write(request, ErrorCode::None, cx);
+            }
+        }
+    }
+}

@@ -1,0 +1,630 @@
+//! The coordinator shards of a broker, and the admissions and markers that pass between brokers.
+
+use super::{Broker, Bug, Sent};
+use crate::checker::Invariant;
+use crate::coverage::Rare;
+use crate::network::{
+    Call, Context, GroupRequest, Member, Node, OffsetCommit, Reply, Request, Response,
+    TransactionRequest,
+};
+use crate::plan::{INPUT, OFFSETS, TRANSACTION_PARTITIONS, TRANSACTIONS};
+use crate::storage::{BatchId, Storage};
+use kafka_coordination::broker::{
+    Admission, Admitted, GroupShard, LogValidator, PartitionLog, TransactionShard,
+};
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
+    OffsetToFetch, OffsetsAnswer,
+};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, GroupEnv, GroupOutput, GroupResponse,
+};
+use kafka_coordination::metadata::{
+    CoordinatorType, ImageChanges, MetadataImage as _, PartitionRegistration,
+};
+use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::transaction::{
+    AddPartitions, EndTransaction, InitProducerId, MarkId, MarkOutcome, TopicPartitions,
+    TransactionConfig, TransactionEnv, TransactionMarker, TransactionOutput, TransactionResponse,
+};
+use kafka_coordination::{
+    ErrorCode, Monotonic, RequestId, TopicIdPartition, TopicPartition, partition_of,
+};
+use std::collections::BTreeMap;
+use std::slice;
+
+const GROUP: &str = "processors";
+
+/// A write that may need the consent of a transaction coordinator.
+pub(super) enum Write {
+    Produce { id: TopicIdPartition, acks: i16, records: Vec<u8> },
+    Offset(OffsetCommit),
+}
+
+enum Shard {
+    Group(Box<GroupShard>),
+    Transaction(Box<TransactionShard>),
+}
+
+struct Hosted {
+    shard: Shard,
+    leader_epoch: i32,
+    /// When the log is replayed, which takes a while.
+    load_at: Option<Monotonic>,
+    last_loaded: Option<BatchId>,
+    /// The coordinator's, as of the last call.
+    deadline: Option<Monotonic>,
+}
+
+#[derive(Default)]
+pub(super) struct Coordinators {
+    shards: BTreeMap<TopicIdPartition, Hosted>,
+    /// The requests in the shards; a heartbeat with its member id.
+    requests: BTreeMap<RequestId, (Call, String)>,
+}
+
+impl Coordinators {
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = Monotonic> {
+        self.shards.values().flat_map(|it| [it.load_at, it.deadline]).flatten()
+    }
+
+    fn track(&mut self, call: Call, member_id: &str, cx: &mut Context) -> RequestId {
+        let request = RequestId(cx.unique());
+        self.requests.insert(request, (call, member_id.into()));
+        request
+    }
+}
+
+pub(super) const fn produce_version(cx: &Context) -> i16 {
+    if cx.plan.transaction_version.raises_epoch() { 12 } else { 10 }
+}
+
+const fn offset_commit_version(cx: &Context) -> i16 {
+    if cx.plan.transaction_version.raises_epoch() { 5 } else { 3 }
+}
+
+fn transaction_partition(transactional_id: &str) -> TopicIdPartition {
+    partition_id(
+        CoordinatorType::Transaction,
+        partition_of(transactional_id, TRANSACTION_PARTITIONS),
+    )
+}
+
+fn partition_id(kind: CoordinatorType, partition: u32) -> TopicIdPartition {
+    let topic_id = if kind == CoordinatorType::Group { OFFSETS.topic_id } else { TRANSACTIONS };
+    TopicIdPartition::new(topic_id, partition as i32)
+}
+
+impl Broker {
+    pub(super) fn elect(
+        &mut self,
+        kind: CoordinatorType,
+        partition: u32,
+        leader_epoch: i32,
+        cx: &mut Context,
+    ) {
+        let id = partition_id(kind, partition);
+        self.poll_shard(id, cx);
+        let shard = if kind == CoordinatorType::Group {
+            let config = GroupConfig::default()
+                .with_commit_timeout_ms(500)
+                .with_consumer_session_timeout_ms(1_500, (1_500, 1_500))
+                .with_consumer_heartbeat_interval_ms(250, (250, 250))
+                .with_consumer_assignment_interval_ms(0, (0, 0));
+            Shard::Group(GroupShard::new(config, leader_epoch).into())
+        } else {
+            let config = TransactionConfig::default().with_write_timeout_ms(500);
+            Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
+        };
+        let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.after(0, cx.plan.latency_ms));
+        let hosted = Hosted { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
+        self.coordinators.shards.insert(id, hosted);
+        self.poll_shard(id, cx);
+    }
+
+    pub(super) fn resign(&mut self, kind: CoordinatorType, partition: u32, cx: &mut Context) {
+        let id = partition_id(kind, partition);
+        self.poll_shard(id, cx);
+        if !cx.has(Bug::CoordinatorDoesNotResign) {
+            self.coordinators.shards.remove(&id);
+        }
+    }
+
+    pub(super) fn topics_changed(&mut self, changes: &ImageChanges, cx: &mut Context) {
+        let _ = self.with_groups(cx, |shard, _, _, env| {
+            shard.coordinator().image_changed(changes, env);
+        });
+        self.poll_shard(OFFSETS, cx);
+    }
+
+    pub(super) fn check_coordinators(&self, cx: &mut Context) {
+        let transactions = (0..TRANSACTION_PARTITIONS as i32).map(|index| (TRANSACTIONS, index));
+        for (topic_id, index) in transactions.chain([(OFFSETS.topic_id, 0)]) {
+            let id = TopicIdPartition::new(topic_id, index);
+            let led = self.loader.image().partition(topic_id, index);
+            let led = led.filter(|it| it.leader() == Some(self.id) && self.logs.contains_key(&id));
+            let hosted = self.coordinators.shards.get(&id).map(|it| it.leader_epoch);
+            if hosted != led.map(PartitionRegistration::leader_epoch) {
+                let detail = format!("broker {} has epoch {hosted:?} of {led:?}", self.id);
+                cx.checker.fail(Invariant::Cm13, detail);
+            }
+        }
+    }
+
+    pub(super) fn handle_coordinator_timeouts(&mut self, cx: &mut Context) {
+        for id in self.coordinators.shards.keys().copied().collect::<Vec<_>>() {
+            let hosted = self.coordinators.shards.get_mut(&id).unwrap();
+            if hosted.load_at.take_if(|at| *at <= cx.now).is_some() {
+                self.load(id, cx);
+            } else if hosted.deadline.is_none_or(|at| cx.now < at) {
+                continue;
+            } else if id == OFFSETS {
+                let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().handle_timeout(env));
+            } else {
+                let _ = self.with_transactions(id, cx, |it, _, _, env| {
+                    it.coordinator().handle_timeout(env);
+                });
+            }
+            self.poll_shard(id, cx);
+        }
+    }
+
+    fn load(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        let (log, storage) = (&self.logs[&id], &self.disk.logs[&id]);
+        let hosted = self.coordinators.shards.get_mut(&id).unwrap();
+        for (batch_id, bytes) in &storage.batches {
+            let batch = RecordBatch::read(bytes).unwrap();
+            hosted.last_loaded = Some(*batch_id);
+            match &mut hosted.shard {
+                Shard::Group(shard) => shard.replay(&batch, &mut |_, _| None).unwrap(),
+                Shard::Transaction(shard) => shard.replay(&batch, &mut |_, _| None).unwrap(),
+            }
+        }
+        match &mut hosted.shard {
+            Shard::Group(shard) => shard.end_replay(log.end_offset()),
+            Shard::Transaction(shard) => shard.end_replay(log.end_offset()),
+        }
+        let is_uncommitted = cx.checker.committed_offset(id) < log.end_offset();
+        if id == OFFSETS {
+            cx.coverage.reach_if(is_uncommitted, Rare::GroupLoadAboveHighWatermark);
+            if cx.has(Bug::LoadedGroupsCountAsCommitted) {
+                let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().loaded(env));
+            }
+        } else {
+            cx.coverage.reach_if(is_uncommitted, Rare::TransactionLoadAboveHighWatermark);
+            if cx.has(Bug::LoadedTransactionsCountAsCommitted) {
+                let _ =
+                    self.with_transactions(id, cx, |it, _, _, env| it.coordinator().loaded(env));
+            }
+        }
+    }
+
+    fn with_groups<T>(
+        &mut self,
+        cx: &mut Context,
+        call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut Storage, &mut GroupEnv<'_>) -> T,
+    ) -> Result<T, ErrorCode> {
+        let hosted = self.coordinators.shards.get_mut(&OFFSETS);
+        let Some((Hosted { shard: Shard::Group(shard), deadline, .. }, log)) =
+            hosted.zip(self.logs.get_mut(&OFFSETS))
+        else {
+            return Err(ErrorCode::NotCoordinator);
+        };
+        let (now, time, image) = (cx.now, cx.time(), self.loader.image());
+        let env = &mut GroupEnv { now, time, image, random: &mut cx.dice.0 };
+        let result = call(shard, log, self.disk.logs.get_mut(&OFFSETS).unwrap(), env);
+        *deadline = shard.coordinator().next_deadline();
+        Ok(result)
+    }
+
+    fn with_transactions<T>(
+        &mut self,
+        id: TopicIdPartition,
+        cx: &mut Context,
+        call: impl FnOnce(
+            &mut TransactionShard,
+            &mut PartitionLog,
+            &mut Storage,
+            &mut TransactionEnv<'_>,
+        ) -> T,
+    ) -> Result<T, ErrorCode> {
+        let hosted = self.coordinators.shards.get_mut(&id);
+        let Some((Hosted { shard: Shard::Transaction(shard), deadline, .. }, log)) =
+            hosted.zip(self.logs.get_mut(&id))
+        else {
+            return Err(ErrorCode::NotCoordinator);
+        };
+        let env = &mut TransactionEnv {
+            now: cx.now,
+            time: cx.time(),
+            transaction_version: cx.plan.transaction_version,
+            producer_id: &mut Some(Ok(cx.unique() as i64)),
+        };
+        let result = call(shard, log, self.disk.logs.get_mut(&id).unwrap(), env);
+        *deadline = shard.coordinator().next_deadline();
+        Ok(result)
+    }
+
+    /// Polls the shard of this partition, if it has one, until it has nothing left to do.
+    pub(super) fn poll_shard(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        if !self.coordinators.shards.contains_key(&id) || !self.logs.contains_key(&id) {
+            return;
+        }
+        self.replication.sync(self.logs.get_mut(&id).unwrap(), cx.now);
+        loop {
+            if id == OFFSETS {
+                while let Ok(Some(output)) = self.with_groups(cx, |shard, log, storage, env| {
+                    shard.poll(log, env, |batch| storage.push(batch.parts().concat()))
+                }) {
+                    self.execute_group_output(output, cx);
+                }
+            }
+            while let Ok(Some(output)) =
+                self.with_transactions(id, cx, |shard, log, storage, env| {
+                    shard.poll(log, env, |batch| storage.push(batch.parts().concat()))
+                })
+            {
+                self.execute_transaction_output(id, output, cx);
+            }
+            if !self.replication.sync(self.logs.get_mut(&id).unwrap(), cx.now) {
+                return;
+            }
+        }
+    }
+
+    /// Before a shard's marker or successful response is sent.
+    fn check_load(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        self.observe(cx);
+        if let Some(last) = self.coordinators.shards[&id].last_loaded
+            && cx.checker.committed_at(id, last.base_offset) != Some(last)
+        {
+            let detail = format!("broker {} serves {id:?} with {last:?}", self.id);
+            cx.checker.fail(Invariant::LoadIsCommitted, detail);
+        }
+    }
+
+    fn execute_group_output(&mut self, output: GroupOutput, cx: &mut Context) {
+        let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
+        let (call, member_id) = self.coordinators.requests.remove(&request).unwrap();
+        let response = match response {
+            GroupResponse::ConsumerGroupHeartbeat(Ok(response)) => {
+                let member = Member { id: member_id, epoch: response.member_epoch };
+                let partitions: Option<Vec<_>> =
+                    response.assignment.map(|list| list.iter().map(|it| it.partition).collect());
+                let group = self.with_groups(cx, |shard, _, _, env| {
+                    shard.coordinator().describe_consumer_group(GROUP, env.image)
+                });
+                let members = group.unwrap().map(|group| group.members).unwrap_or_default();
+                let is_member = |id: &str| members.iter().any(|it| &*it.member_id == id);
+                cx.checker.check_assignment(
+                    &member,
+                    partitions.as_deref().unwrap_or(&[]),
+                    is_member,
+                );
+                Ok(Reply::Assignment { epoch: member.epoch, partitions })
+            }
+            GroupResponse::ConsumerGroupHeartbeat(Err(error)) => Err(error.code()),
+            GroupResponse::Offsets(response) => {
+                let response =
+                    offsets_response(response, self.coordinators.shards[&OFFSETS].leader_epoch);
+                let is_fenced = matches!(
+                    response,
+                    Err(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)
+                );
+                cx.coverage.reach_if(is_fenced, Rare::CommitOfFencedMemberRefused);
+                response
+            }
+            other => panic!("{other:?}"),
+        };
+        if response.is_ok() {
+            self.check_load(OFFSETS, cx);
+        }
+        self.respond(call, response, cx);
+    }
+
+    fn execute_transaction_output(
+        &mut self,
+        id: TopicIdPartition,
+        output: TransactionOutput,
+        cx: &mut Context,
+    ) {
+        match output {
+            TransactionOutput::Respond { request, response } => {
+                let result = match response {
+                    TransactionResponse::InitProducerId(result) => result.map(Some),
+                    TransactionResponse::AddPartitions(result) => result.map(|()| None),
+                    TransactionResponse::EndTransaction(result) => result,
+                    other => panic!("{other:?}"),
+                };
+                if result.is_ok() {
+                    self.check_load(id, cx);
+                }
+                let reply = result.map(|producer| producer.map_or(Reply::Done, Reply::Producer));
+                let (call, _) = self.coordinators.requests.remove(&request).unwrap();
+                self.respond(call, reply.map_err(|error| error.code()), cx);
+            }
+            TransactionOutput::WriteMarker { mark, marker, partition } => {
+                self.check_load(id, cx);
+                let topic = self.loader.image().topic_by_name(&partition.topic).unwrap();
+                let target = TopicIdPartition::new(topic.id(), partition.partition);
+                let epoch = self.coordinators.shards[&id].leader_epoch;
+                let sent = Sent::Marker { from: id, epoch, mark, partition };
+                self.send(
+                    self.leader_of(target),
+                    Request::WriteMarker { id: target, marker },
+                    sent,
+                    cx,
+                );
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A request for a partition without a leader times out.
+    fn leader_of(&self, id: TopicIdPartition) -> Node {
+        let partition = self.loader.image().partition(id.topic_id, id.partition);
+        partition.unwrap().leader().map_or(Node::Operator, Node::Broker)
+    }
+
+    pub(super) fn marked(
+        &mut self,
+        id: TopicIdPartition,
+        epoch: i32,
+        mark: MarkId,
+        partition: &TopicPartition,
+        response: &Response,
+        cx: &mut Context,
+    ) {
+        if self.coordinators.shards.get(&id).is_none_or(|it| it.leader_epoch != epoch) {
+            return;
+        }
+        cx.coverage.reach_if(response.is_err(), Rare::MarkerRetried);
+        let outcome = match response {
+            Ok(_) => MarkOutcome::Answered(ErrorCode::None),
+            Err(ErrorCode::NetworkException) => MarkOutcome::Lost,
+            Err(
+                ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable,
+            ) => MarkOutcome::Answered(ErrorCode::NotLeaderOrFollower),
+            Err(error) => MarkOutcome::Answered(*error),
+        };
+        let outcomes = [(partition.topic.as_str(), partition.partition, outcome)];
+        let _ = self.with_transactions(id, cx, |it, _, _, env| {
+            it.coordinator().marked(mark, outcomes, env);
+        });
+        self.poll_shard(id, cx);
+    }
+
+    pub(super) fn write_marker(
+        &mut self,
+        call: Call,
+        id: TopicIdPartition,
+        marker: &TransactionMarker,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        // Only transaction version 2 tells a late marker from that of the next transaction.
+        if call.deadline <= cx.now && !cx.plan.transaction_version.raises_epoch() {
+            return Err(ErrorCode::NetworkException);
+        }
+        if id != OFFSETS {
+            return self.append_marker(call, id, marker, cx);
+        }
+        let request = self.coordinators.track(call, "", cx);
+        self.with_groups(cx, |shard, _, _, env| shard.write_marker(request, marker, env))?;
+        self.poll_shard(OFFSETS, cx);
+        Ok(())
+    }
+
+    /// Executes a write, or first asks its transaction coordinator.
+    pub(super) fn admit(
+        &mut self,
+        call: Call,
+        transactional_id: &'static str,
+        write: Write,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let (log, time) = (self.log_of(&write)?, cx.time());
+        let admission = match &write {
+            Write::Produce { records, .. } => LogValidator::default()
+                .validate(records, produce_version(cx), time, &mut |_, _| None)
+                .and_then(|batch| log.admission(&batch, time)),
+            Write::Offset(commit) => {
+                log.offset_commit_admission(commit.producer, offset_commit_version(cx), time)
+            }
+        };
+        let Some(admission) = admission.map_err(|error| error.code())? else {
+            return self.write(call, &write, None, cx);
+        };
+        let request = admission.with_request(transactional_id, |add, verify_only| {
+            let TopicPartitions { topic, partitions } = add.partitions[0];
+            let partitions = vec![TopicPartition::new(topic.clone(), partitions[0])];
+            TransactionRequest::AddPartitions { producer: add.producer, partitions, verify_only }
+        });
+        let to = self.leader_of(transaction_partition(transactional_id));
+        let request = Request::Transaction { transactional_id, request };
+        self.send(to, request, Sent::Admission(call, write, admission), cx);
+        Ok(())
+    }
+
+    pub(super) fn admitted(
+        &mut self,
+        call: Call,
+        write: &Write,
+        admission: Admission,
+        code: ErrorCode,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let is_refused = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+        cx.coverage.reach_if(is_refused && code != ErrorCode::None, Rare::AdmissionRefused);
+        let admitted = self.log_of(write)?.admit(admission, code).map_err(|error| error.code())?;
+        self.write(call, write, Some(admitted), cx)
+    }
+
+    fn log_of(&mut self, write: &Write) -> Result<&mut PartitionLog, ErrorCode> {
+        match write {
+            Write::Produce { id, .. } => {
+                self.logs.get_mut(id).ok_or(ErrorCode::NotLeaderOrFollower)
+            }
+            Write::Offset(_) => self.logs.get_mut(&OFFSETS).ok_or(ErrorCode::NotCoordinator),
+        }
+    }
+
+    fn write(
+        &mut self,
+        call: Call,
+        write: &Write,
+        admitted: Option<Admitted>,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let OffsetCommit { producer, member, partition, offset, .. } = match write {
+            Write::Produce { id, acks, records } => {
+                return self.produce(call, (*id, *acks, records), admitted, cx);
+            }
+            Write::Offset(commit) => commit,
+        };
+        let version = offset_commit_version(cx);
+        let caller =
+            Caller { version, member_id: &member.id, instance_id: None, epoch: member.epoch };
+        let offsets = &[OffsetToCommit {
+            topic: "input",
+            topic_id: INPUT,
+            partition: *partition,
+            offset: *offset,
+            leader_epoch: None,
+            metadata: "",
+        }];
+        let commit = CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets };
+        let request = self.coordinators.track(call, "", cx);
+        self.with_groups(cx, |shard, _, _, env| {
+            shard.stage_offsets(request, *producer, &commit, admitted, env);
+        })?;
+        self.poll_shard(OFFSETS, cx);
+        Ok(())
+    }
+
+    pub(super) fn serve_group(
+        &mut self,
+        call: Call,
+        request: GroupRequest,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        match request {
+            GroupRequest::CommitOffset(commit) => {
+                return self.admit(call, commit.transactional_id, Write::Offset(commit), cx);
+            }
+            // The protocol assumes that a heartbeat does not arrive after the member's next one.
+            GroupRequest::Heartbeat { .. } if call.deadline <= cx.now => {}
+            GroupRequest::Heartbeat { member, owned } => {
+                let owned = owned.iter().map(|it| (it.topic_id, slice::from_ref(&it.partition)));
+                let owned: Vec<_> = owned.collect();
+                let heartbeat = ConsumerHeartbeat {
+                    group_id: GROUP,
+                    member_id: &member.id,
+                    member_epoch: member.epoch,
+                    instance_id: None,
+                    rack_id: None,
+                    rebalance_timeout_ms: 3_000,
+                    topics: Some(&["input"]),
+                    expression: None,
+                    assignor: None,
+                    owned: Some(&owned),
+                    client_id: "processor",
+                    client_host: "/10.0.0.1",
+                    version: 1,
+                };
+                let request = self.coordinators.track(call, &member.id, cx);
+                self.with_groups(cx, |shard, _, _, env| {
+                    shard.coordinator().consumer_heartbeat(request, &heartbeat, env);
+                })?;
+            }
+            GroupRequest::FetchOffset { partition } => {
+                let fetch = FetchOffsets {
+                    group_id: GROUP,
+                    member_id: None,
+                    epoch: -1,
+                    require_stable: !cx.has(Bug::UnstableOffsetIsUsed),
+                    partitions: Some(&[OffsetToFetch {
+                        topic: "input",
+                        topic_id: INPUT,
+                        partition,
+                    }]),
+                };
+                let request = self.coordinators.track(call, "", cx);
+                self.with_groups(cx, |shard, _, _, env| {
+                    shard.coordinator().fetch_offsets(request, &fetch, env);
+                })?;
+            }
+        }
+        self.poll_shard(OFFSETS, cx);
+        Ok(())
+    }
+
+    pub(super) fn serve_transaction(
+        &mut self,
+        call: Call,
+        transactional_id: &str,
+        request: &TransactionRequest,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let (id, client_version) =
+            (transaction_partition(transactional_id), cx.plan.transaction_version);
+        let key = self.coordinators.track(call, "", cx);
+        let verified = self.with_transactions(id, cx, |shard, _, _, env| {
+            let coordinator = shard.coordinator();
+            match *request {
+                TransactionRequest::Init => {
+                    let init = InitProducerId {
+                        transactional_id,
+                        timeout_ms: 3_000,
+                        enable_two_phase_commit: false,
+                        keep_prepared: false,
+                        expected: None,
+                    };
+                    coordinator.init_producer_id(key, &init, env);
+                }
+                TransactionRequest::AddPartitions { producer, ref partitions, verify_only } => {
+                    let partitions = partitions.iter().map(|it| TopicPartitions {
+                        topic: &it.topic,
+                        partitions: slice::from_ref(&it.partition),
+                    });
+                    let partitions = &partitions.collect::<Vec<_>>();
+                    let add =
+                        AddPartitions { transactional_id, producer, partitions, client_version };
+                    if verify_only {
+                        return Some(coordinator.verify_one(&add));
+                    }
+                    coordinator.add_partitions(key, &add, env);
+                }
+                TransactionRequest::End { producer, commit } => {
+                    let end = EndTransaction { transactional_id, producer, commit, client_version };
+                    coordinator.end_transaction(key, &end, env);
+                }
+            }
+            None
+        })?;
+        if let Some(verified) = verified {
+            let response = TransactionResponse::AddPartitions(verified);
+            let output = TransactionOutput::Respond { request: key, response };
+            self.execute_transaction_output(id, output, cx);
+        }
+        self.poll_shard(id, cx);
+        Ok(())
+    }
+}
+
+fn offsets_response(response: OffsetsAnswer, coordinator_epoch: i32) -> Response {
+    match response {
+        OffsetsAnswer::Commit(result) => result.map(|_| Reply::Done).map_err(|error| error.code()),
+        OffsetsAnswer::EndTransaction(result) => result.map(|()| Reply::Done),
+        OffsetsAnswer::Fetch(Err(error)) => Err(error.code()),
+        OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) => match offsets[0] {
+            FetchedOffset::None => Ok(Reply::Offset { offset: 0, coordinator_epoch }),
+            FetchedOffset::Unstable => Err(ErrorCode::UnstableOffsetCommit),
+            FetchedOffset::Committed { offset, .. } => {
+                Ok(Reply::Offset { offset, coordinator_epoch })
+            }
+        },
+        other => panic!("{other:?}"),
+    }
+}

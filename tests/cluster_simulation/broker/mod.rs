@@ -1,0 +1,572 @@
+//! A broker on the `broker` layer: its lifecycle, its metadata, its effects and its writes.
+
+mod bugs;
+mod coordinators;
+mod fetch;
+
+pub(crate) use bugs::{BUGS, Bug};
+
+use crate::checker::Invariant;
+use crate::coverage::Rare;
+use crate::network::{Call, Context, Event, Node, Reply, Request, Response};
+use crate::plan::{LAG_MS, REQUEST_TIMEOUT_MS};
+use crate::storage::{Storage, checksum};
+use coordinators::{Coordinators, Write};
+use fetch::DelayedFetch;
+use kafka_coordination::broker::{
+    Admission, Admitted, Appended, LogError, LogValidator, MetadataStep, PartitionChange,
+    PartitionLog, ReplicaChange, ReplicaFetch, ReplicaListOffsets, Replication, ReplicationEffect,
+};
+use kafka_coordination::fetch::{CacheConfig, ChangeTracking, FetchCache};
+use kafka_coordination::lifecycle::{
+    AdvertisedListener, BrokerLifecycle, BrokerState, CleanShutdown, LifecycleConfig,
+    LifecycleEffect, Registration,
+};
+use kafka_coordination::metadata::{
+    BrokerRegistration, ImageUpdate, MetadataLoader, SecurityProtocol,
+};
+use kafka_coordination::partition::{
+    Acks, AlterPartitionRequest, Partition, PartitionError, ReplicationConfig,
+};
+use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::transaction::{MarkId, TransactionMarker};
+use kafka_coordination::wire::partition::{list_offsets_request, list_offsets_result};
+use kafka_coordination::{
+    ErrorCode, LogDirectoryId, Monotonic, RequestId, TopicIdPartition, TopicPartition,
+};
+use std::collections::BTreeMap;
+use std::mem;
+
+/// How long a write waits for replication: less than its sender waits.
+const WRITE_TIMEOUT_MS: i32 = REQUEST_TIMEOUT_MS as i32 - 200;
+
+/// What outlasts a broker's process.
+#[derive(Default)]
+pub(crate) struct Disk {
+    pub(crate) logs: BTreeMap<TopicIdPartition, Storage>,
+    pub(crate) clean_shutdown: Option<CleanShutdown>,
+}
+
+/// A request that this broker has sent.
+enum Sent {
+    Register(RequestId),
+    Heartbeat(RequestId),
+    AlterPartition(AlterPartitionRequest),
+    Fetch(ReplicaFetch),
+    ListOffsets(ReplicaListOffsets),
+    Admission(Call, Write, Admission),
+    Marker { from: TopicIdPartition, epoch: i32, mark: MarkId, partition: TopicPartition },
+}
+
+/// An `acks=all` write that waits for replication.
+struct DelayedWrite {
+    call: Call,
+    id: TopicIdPartition,
+    last_offset: i64,
+    checksum: u32,
+}
+
+pub(crate) struct Broker {
+    id: i32,
+    pub(crate) disk: Disk,
+    /// `Some` while the process is not running.
+    pub(crate) restart_at: Option<Monotonic>,
+    pub(crate) paused_until: Monotonic,
+    pub(crate) metadata_stalled_until: Monotonic,
+    pub(crate) alter_partition_lost_until: Monotonic,
+    /// Whether the controller gets the requests meanwhile.
+    pub(crate) loses_only_responses: bool,
+    pub(crate) disk_full_until: Monotonic,
+    lifecycle: BrokerLifecycle,
+    loader: MetadataLoader,
+    loaded_batches: usize,
+    last_update: Option<ImageUpdate>,
+    replication: Replication,
+    logs: BTreeMap<TopicIdPartition, PartitionLog>,
+    cache: FetchCache,
+    coordinators: Coordinators,
+    sent: BTreeMap<u64, Sent>,
+    delayed_writes: BTreeMap<RequestId, DelayedWrite>,
+    delayed_fetches: Vec<DelayedFetch>,
+    /// The earliest timer that is scheduled.
+    timer: Option<Monotonic>,
+    bugs: bugs::State,
+}
+
+impl Broker {
+    pub(crate) fn start(id: i32, disk: Disk, cx: &mut Context) -> Self {
+        let mut registration = Registration::new(id, "cluster", &mut cx.dice.0);
+        let listener = AdvertisedListener::new("PLAINTEXT", "b", 1, SecurityProtocol::Plaintext);
+        registration.listeners.push(listener);
+        registration.directories.push(LogDirectoryId::random(&mut cx.dice.0));
+        registration.previous_epoch = CleanShutdown::previous_epoch([disk.clean_shutdown]);
+        let mut lifecycle = LifecycleConfig::new(registration);
+        lifecycle.heartbeat_interval_ms = 200;
+
+        let mut config = ReplicationConfig::default();
+        config.replica_lag_time_max_ms = LAG_MS;
+        config.replica_fetch_backoff_ms = 80;
+        config.replica_fetch_wait_max_ms = 250;
+        config.replica_fetch_max_bytes = cx.plan.fetch_max_bytes;
+        let cache = CacheConfig::default().with_change_tracking(ChangeTracking::On);
+        let cache = cache.with_slots(cx.plan.session_slots).unwrap().with_eviction_ms(2_000);
+
+        cx.schedule(cx.now, Node::Broker(id), Event::Metadata);
+        Self {
+            id,
+            disk,
+            restart_at: None,
+            paused_until: cx.now,
+            metadata_stalled_until: cx.now,
+            alter_partition_lost_until: cx.now,
+            loses_only_responses: false,
+            disk_full_until: cx.now,
+            lifecycle: BrokerLifecycle::start(lifecycle, cx.now).unwrap(),
+            loader: MetadataLoader::new(),
+            loaded_batches: 0,
+            last_update: None,
+            replication: Replication::new(config, id, 0, cx.now).unwrap(),
+            logs: BTreeMap::new(),
+            cache: FetchCache::new(cache.unwrap()),
+            coordinators: Coordinators::default(),
+            sent: BTreeMap::new(),
+            delayed_writes: BTreeMap::new(),
+            delayed_fetches: Vec::new(),
+            timer: None,
+            bugs: bugs::State::default(),
+        }
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.restart_at.is_none() && self.lifecycle.state() >= BrokerState::Running
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_serving() && self.replication.manager().stats().delayed_operations == 0
+    }
+
+    pub(crate) fn replica(&self, id: TopicIdPartition) -> Option<&Partition> {
+        self.replication.manager().find(id).filter(|_| self.restart_at.is_none())
+    }
+
+    pub(crate) fn begin_controlled_shutdown(&mut self, cx: &mut Context) {
+        self.replication.begin_controlled_shutdown();
+        self.lifecycle.shut_down(cx.now);
+        self.execute_effects(cx);
+    }
+
+    /// Flushes the logs and ends the process.
+    pub(crate) fn stop(&mut self, cx: &mut Context) {
+        self.write_high_watermarks();
+        self.disk.clean_shutdown =
+            self.lifecycle.epoch().map(|broker_epoch| CleanShutdown { broker_epoch });
+        self.exit(cx);
+    }
+
+    pub(crate) fn crash(&mut self, cx: &mut Context) {
+        cx.checker.lost_data = Some(self.id);
+        self.disk.clean_shutdown = None;
+        if cx.has(Bug::CleanShutdownWithoutFlush) {
+            self.stop(cx);
+        }
+        for (id, storage) in &mut self.disk.logs {
+            let last = cx.checker.committed_offset(*id) - 1;
+            let before = storage.batch_at(last);
+            storage.lose_tail(&mut cx.dice);
+            cx.coverage
+                .reach_if(storage.batch_at(last) != before, Rare::CommittedRecordsLostInCrash);
+        }
+        self.exit(cx);
+    }
+
+    fn exit(&mut self, cx: &mut Context) {
+        let at = cx.after(10, 1_500);
+        self.restart_at = Some(at);
+        cx.schedule(at, self.node(), Event::Timer);
+    }
+
+    pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) {
+        if let Some(at) = self.restart_at {
+            if at <= cx.now {
+                *self = Self::start(self.id, mem::take(&mut self.disk), cx);
+                self.plant_stale_epoch(cx);
+            }
+            return;
+        }
+        if cx.now < self.paused_until {
+            return cx.schedule(self.paused_until, self.node(), event);
+        }
+        for storage in self.disk.logs.values_mut() {
+            storage.is_full = cx.now < self.disk_full_until;
+        }
+        match event {
+            Event::Request(call, request) if self.is_serving() => self.serve(call, request, cx),
+            Event::Request(call, _) => self.respond(call, Err(ErrorCode::NetworkException), cx),
+            Event::Response(id, response) => {
+                let Some(sent) = self.sent.remove(&id) else { return };
+                self.receive(sent, response, cx);
+            }
+            Event::Timer => {
+                self.timer.take_if(|at| *at <= cx.now);
+                self.lifecycle.handle_timeout(cx.now);
+                self.replication.handle_timeout(cx.now);
+                self.handle_coordinator_timeouts(cx);
+                if cx.dice.percent(10) && self.replication.take_checkpoint_due() {
+                    self.write_high_watermarks();
+                }
+            }
+            Event::Metadata => self.read_metadata(cx),
+        }
+        self.execute_effects(cx);
+    }
+
+    const fn node(&self) -> Node {
+        Node::Broker(self.id)
+    }
+
+    fn respond(&self, call: Call, response: Response, cx: &mut Context) {
+        cx.respond(self.node(), call, response);
+    }
+
+    fn send(&mut self, to: Node, request: Request, sent: Sent, cx: &mut Context) {
+        self.sent.insert(cx.call(self.node(), to, request), sent);
+    }
+
+    fn write_high_watermarks(&mut self) {
+        for partition in self.replication.manager().partitions() {
+            let storage = self.disk.logs.get_mut(&partition.id()).unwrap();
+            storage.high_watermark = partition.log().high_watermark();
+        }
+    }
+
+    /// Reads any number of batches of the metadata log, and applies them as one update.
+    fn read_metadata(&mut self, cx: &mut Context) {
+        let unread = cx.metadata_log.len() - self.loaded_batches;
+        if unread == 0 {
+            return;
+        }
+        if cx.now < self.metadata_stalled_until {
+            return cx.schedule(self.metadata_stalled_until, self.node(), Event::Metadata);
+        }
+        let count = if cx.dice.percent(50) { unread } else { 1 + cx.dice.below(unread) };
+        let bytes = cx.metadata_log[self.loaded_batches..][..count].concat();
+        self.loaded_batches += count;
+        assert_eq!(self.loader.load_batches(&bytes).unwrap(), []);
+        let update = self.loader.publish().unwrap();
+        self.apply(&update, cx);
+        self.lifecycle.handle_update(&update, cx.now);
+        self.last_update = Some(update);
+        if count < unread {
+            let at = cx.after(1, 3 * cx.plan.latency_ms);
+            cx.schedule(at, self.node(), Event::Metadata);
+        }
+    }
+
+    fn apply(&mut self, update: &ImageUpdate, cx: &mut Context) {
+        let steps = self.replication.apply(update, cx.now);
+        // A change of a broker may move a high watermark, in an epoch that a step then ends.
+        self.observe(cx);
+        let incarnation = update.image().broker(self.id).map(BrokerRegistration::incarnation_id);
+        if !steps.is_empty() && incarnation != Some(self.lifecycle.registration().incarnation_id) {
+            cx.checker.fail(Invariant::Cm12, format!("broker {} executes {steps:?}", self.id));
+        }
+        for step in steps {
+            self.execute_step(step, update, cx);
+        }
+        self.check_coordinators(cx);
+    }
+
+    fn execute_step(&mut self, step: MetadataStep, update: &ImageUpdate, cx: &mut Context) {
+        match step {
+            MetadataStep::DeleteStrayLogs => {
+                self.disk.clean_shutdown = None;
+                let before = self.disk.logs.len();
+                self.disk.logs.retain(|id, _| !self.replication.is_stray(update.image(), *id));
+                cx.coverage.reach_if(self.disk.logs.len() < before, Rare::StrayLogDeleted);
+            }
+            MetadataStep::Remove { id, reason, .. } => {
+                self.replication.remove(self.logs.get_mut(&id).unwrap(), reason);
+                self.poll_shard(id, cx);
+                self.logs.remove(&id);
+                self.disk.logs.remove(&id);
+            }
+            MetadataStep::Open(change) => self.open(change, cx),
+            MetadataStep::Update(change) => self.update_with_bugs(change, cx),
+            MetadataStep::Resign { kind, partition, .. } => self.resign(kind, partition, cx),
+            MetadataStep::Elect { kind, partition, leader_epoch } => {
+                self.elect(kind, partition, leader_epoch, cx);
+            }
+            MetadataStep::TopicsChanged(changes) => self.topics_changed(&changes, cx),
+        }
+    }
+
+    fn open(&mut self, change: ReplicaChange, cx: &mut Context) {
+        let id = change.id;
+        let storage = self.disk.logs.entry(id).or_default();
+        let partition = TopicPartition::new(change.topic.clone(), id.partition);
+        let mut log = PartitionLog::new(partition, ProducerConfig::default());
+        let (start_offset, high_watermark) = (storage.start_offset, storage.high_watermark);
+        log.recover(storage, start_offset, high_watermark, cx.time()).unwrap();
+        self.replication.open(change, &mut log, storage.recovered_epochs(), cx.now).unwrap();
+        self.logs.insert(id, log);
+    }
+
+    fn serve(&mut self, call: Call, request: Request, cx: &mut Context) {
+        let served = match request {
+            Request::Fetch(request) => return self.serve_fetch(call, &request, cx),
+            Request::ListOffsets(request) => return self.serve_list_offsets(call, &request, cx),
+            Request::Produce { id, acks, transactional_id, records } => {
+                self.admit(call, transactional_id, Write::Produce { id, acks, records }, cx)
+            }
+            Request::DeleteRecords { id, offset } => self.delete_records(id, offset, cx),
+            Request::WriteMarker { id, marker } => self.write_marker(call, id, &marker, cx),
+            Request::Transaction { transactional_id, request } => {
+                self.serve_transaction(call, transactional_id, &request, cx)
+            }
+            Request::Group(request) => self.serve_group(call, request, cx),
+            other => panic!("{other:?}"),
+        };
+        if let Err(error) = served {
+            self.respond(call, Err(error), cx);
+        }
+    }
+
+    fn receive(&mut self, sent: Sent, response: Response, cx: &mut Context) {
+        macro_rules! expect {
+            ($variant:path) => {
+                response.map(|reply| match reply {
+                    $variant(content) => content,
+                    other => panic!("{other:?}"),
+                })
+            };
+        }
+        match sent {
+            Sent::Register(request) => {
+                let epoch = expect!(Reply::Registered);
+                self.lifecycle.handle_registration_response(request, epoch, cx.now);
+            }
+            Sent::Heartbeat(request) => {
+                self.lifecycle.handle_heartbeat_response(
+                    request,
+                    expect!(Reply::Heartbeat),
+                    cx.now,
+                );
+            }
+            Sent::AlterPartition(request) => {
+                let is_lost = cx.now < self.alter_partition_lost_until;
+                let results = if is_lost {
+                    Err(ErrorCode::NetworkException)
+                } else {
+                    expect!(Reply::AlterPartition)
+                };
+                let results = bugs::alter_partition_results(&request, results, cx);
+                self.replication.handle_alter_partition_response(request.id, results, cx.now);
+            }
+            Sent::Fetch(fetch) => self.receive_fetch(fetch, expect!(Reply::Fetch), cx),
+            Sent::ListOffsets(request) => {
+                let result = expect!(Reply::ListOffsets).and_then(|it| list_offsets_result(&it));
+                let update = self.replication.handle_list_offsets_response(request, result, cx.now);
+                self.update_log(update, cx);
+            }
+            Sent::Admission(call, write, admission) => {
+                let code = response.err().unwrap_or(ErrorCode::None);
+                if let Err(error) = self.admitted(call, &write, admission, code, cx) {
+                    self.respond(call, Err(error), cx);
+                }
+            }
+            Sent::Marker { from, epoch, mark, partition } => {
+                self.marked(from, epoch, mark, &partition, &response, cx);
+            }
+        }
+    }
+
+    fn produce(
+        &mut self,
+        call: Call,
+        (id, acks, records): (TopicIdPartition, i16, &[u8]),
+        admitted: Option<Admitted>,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let (version, time) = (coordinators::produce_version(cx), cx.time());
+        let batch = LogValidator::default().validate(records, version, time, &mut |_, _| None);
+        self.append(call, id, acks, Some(checksum(records)), cx, |log, storage| {
+            log.append(&batch?, admitted, time, |batch| storage.push(batch.parts().concat()))
+        })
+    }
+
+    fn append_marker(
+        &mut self,
+        call: Call,
+        id: TopicIdPartition,
+        marker: &TransactionMarker,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let time = cx.time();
+        self.append(call, id, -1, None, cx, |log, storage| {
+            log.append_marker(marker, time, |batch| storage.push(batch.parts().concat()))
+        })
+    }
+
+    /// A write to a data partition. `checksum` is that of the client's batch.
+    fn append(
+        &mut self,
+        call: Call,
+        id: TopicIdPartition,
+        acks: i16,
+        checksum: Option<u32>,
+        cx: &mut Context,
+        append: impl FnOnce(&mut PartitionLog, &mut Storage) -> Result<Appended, LogError>,
+    ) -> Result<(), ErrorCode> {
+        let log = self.logs.get_mut(&id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let storage = self.disk.logs.get_mut(&id).unwrap();
+        let request = RequestId(cx.unique());
+        let acks = Acks::of_request(request, acks, WRITE_TIMEOUT_MS).unwrap();
+        let pending = self.replication.begin_append(log, acks).map_err(|error| {
+            cx.coverage
+                .reach_if(error == PartitionError::NotEnoughReplicas, Rare::NotEnoughReplicas);
+            error.code()
+        })?;
+        let appended = append(log, storage).map_err(|error| error.code())?;
+        self.replication.appended(pending, log, &appended, cx.now).unwrap();
+
+        let last_offset = appended.offsets.end - 1;
+        if appended.is_duplicate {
+            let epochs = self.replication.partition(log).unwrap().log().epochs();
+            let is_earlier = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
+            cx.coverage.reach_if(is_earlier, Rare::DuplicateOnNewLeader);
+            cx.coverage.reach_if(last_offset >= log.high_watermark(), Rare::UncommittedDuplicate);
+        }
+        if acks == Acks::Leader {
+            self.respond(call, Ok(Reply::Done), cx);
+        } else {
+            let checksum =
+                checksum.unwrap_or_else(|| storage.batch_at(last_offset).unwrap().checksum);
+            self.delayed_writes.insert(request, DelayedWrite { call, id, last_offset, checksum });
+        }
+        Ok(())
+    }
+
+    fn complete_write(&mut self, request: RequestId, error: ErrorCode, cx: &mut Context) {
+        let Some(write) = self.delayed_writes.remove(&request) else { return };
+        let DelayedWrite { call, id, last_offset, checksum } = write;
+        match error {
+            ErrorCode::None => {
+                self.observe(cx);
+                let committed = cx.checker.committed_at(id, last_offset).map(|it| it.checksum);
+                if committed != Some(checksum) && last_offset >= cx.checker.deleted_offset(id) {
+                    cx.checker.fail(Invariant::Pr13, format!("offset {last_offset} of {id:?}"));
+                }
+                return self.respond(call, Ok(Reply::Done), cx);
+            }
+            ErrorCode::RequestTimedOut => cx.coverage.reach(Rare::WriteTimedOut),
+            ErrorCode::NotLeaderOrFollower => cx.coverage.reach(Rare::WriteFailedByNewLeader),
+            _ => cx.coverage.reach(Rare::TopicDeletedUnderWaitingWrite),
+        }
+        self.respond(call, Err(error), cx);
+    }
+
+    fn delete_records(
+        &mut self,
+        id: TopicIdPartition,
+        offset: i64,
+        cx: &Context,
+    ) -> Result<(), ErrorCode> {
+        let log = self.logs.get_mut(&id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        self.replication
+            .delete_records(RequestId(0), log, offset, WRITE_TIMEOUT_MS, cx.now)
+            .map_err(PartitionError::code)
+    }
+
+    fn execute_effects(&mut self, cx: &mut Context) {
+        while self.restart_at.is_none() {
+            if let Some(effect) = self.lifecycle.poll_effect() {
+                self.execute_lifecycle_effect(effect, cx);
+            } else if let Some(effect) = self.replication.poll_effect() {
+                self.execute_replication_effect(effect, cx);
+            } else if !self.resume_a_fetch(cx) {
+                break;
+            }
+        }
+        self.acknowledge_early(cx);
+        self.observe(cx);
+        let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
+        let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
+        let next = deadlines.chain(self.delayed_fetches.iter().map(|it| it.deadline)).min();
+        if let Some(at) = next.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
+            self.timer = next;
+            cx.schedule(at, self.node(), Event::Timer);
+        }
+    }
+
+    fn execute_lifecycle_effect(&mut self, effect: LifecycleEffect, cx: &mut Context) {
+        match effect {
+            LifecycleEffect::Register { request } => {
+                let message = Request::Register(Box::new(self.lifecycle.registration().clone()));
+                self.send(Node::Controller, message, Sent::Register(request), cx);
+            }
+            LifecycleEffect::Heartbeat { request, heartbeat } => {
+                let message = Request::Heartbeat(heartbeat);
+                self.send(Node::Controller, message, Sent::Heartbeat(request), cx);
+            }
+            LifecycleEffect::Entered(BrokerState::Recovery) => {
+                self.replication.set_broker_epoch(self.lifecycle.epoch().unwrap());
+                self.apply(&self.last_update.clone().unwrap(), cx);
+                self.lifecycle.ready(cx.now);
+            }
+            LifecycleEffect::Entered(BrokerState::ShuttingDown) => {
+                cx.coverage.reach(Rare::ControlledShutdownCompleted);
+                self.stop(cx);
+            }
+            _ => {}
+        }
+    }
+
+    fn execute_replication_effect(&mut self, effect: ReplicationEffect, cx: &mut Context) {
+        match effect {
+            ReplicationEffect::Changed(change) => self.changed(&change, cx),
+            ReplicationEffect::ProduceResponse { request, error, .. } => {
+                self.complete_write(request, error, cx);
+            }
+            ReplicationEffect::DeleteRecordsResponse { error, .. } => {
+                cx.coverage.reach_if(error == ErrorCode::None, Rare::DeleteRecordsCompleted);
+            }
+            ReplicationEffect::AlterPartition(request) => {
+                self.resolve_proposals_early(&request, cx);
+                let (message, sent) = (request.clone(), Sent::AlterPartition(request));
+                let is_lost =
+                    cx.now < self.alter_partition_lost_until && !self.loses_only_responses;
+                // The operator responds to nothing.
+                let to = if is_lost { Node::Operator } else { Node::Controller };
+                self.send(to, Request::AlterPartition(message), sent, cx);
+            }
+            ReplicationEffect::Fetch { leader_id } => self.send_fetch(leader_id, cx),
+            ReplicationEffect::ListOffsets(request) => {
+                let message = Request::ListOffsets(list_offsets_request(&request));
+                self.send(Node::Broker(request.leader_id), message, Sent::ListOffsets(request), cx);
+            }
+            ReplicationEffect::UpdateLog(update) => self.update_log(Some(update), cx),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn changed(&mut self, change: &PartitionChange, cx: &mut Context) {
+        self.wake_fetches(change);
+        let Some(partition) = self.replication.manager().find(change.id) else { return };
+        let storage = self.disk.logs.get_mut(&change.id).unwrap();
+        if change.changes.leader_epochs {
+            storage.epochs = partition.log().epochs().clone();
+        }
+        if change.changes.log_start_offset {
+            storage.set_start_offset(partition.log().start_offset());
+        }
+        self.poll_shard(change.id, cx);
+    }
+
+    /// Shows the checker each replica.
+    fn observe(&mut self, cx: &mut Context) {
+        for partition in self.replication.manager().partitions() {
+            let storage = self.disk.logs.get_mut(&partition.id()).unwrap();
+            cx.checker.observe(self.id, partition, storage);
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! The invariants of a cluster, and the committed log against which they are checked: each record
+//! that was ever below the high watermark of a broker while it led.
+
+use crate::broker::Broker;
+use crate::controller::{Controller, Partition};
+use crate::network::Member;
+use crate::plan::Workload;
+use crate::storage::{BatchId, Storage, first_value};
+use kafka_coordination::TopicIdPartition;
+use kafka_coordination::partition;
+use kafka_coordination::producer::RecordBatch;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Invariant {
+    /// An offset is committed with one record only.
+    Pr12,
+    /// A write that is acknowledged with `acks=all` is in the committed log at its offsets.
+    Pr13,
+    /// Each member of the controller's ISR and ELR has the whole committed log. A broker that has
+    /// lost data is excused until it registers again.
+    Pr14,
+    /// Below its own high watermark, each replica equals the committed log.
+    Pr15,
+    /// Unless the leader is under min ISR, its maximal ISR includes the controller's ISR and ELR.
+    Pr16,
+    /// A member of the ISR has the leader's records up to the end that the leader has recorded.
+    Pr17,
+    /// After the faults, all replicas are in the ISR with equal records, each high watermark is the
+    /// log end offset, and nothing is proposed, waiting or failed.
+    Pr18,
+    /// A broker acts on no image that is older than its own registration.
+    Cm12,
+    /// A coordinator exists exactly where the broker's image makes it the leader, in that epoch.
+    Cm13,
+    /// A broker claims a clean shutdown only if it has lost no record.
+    Cm14,
+    /// No response and no marker depends on a loaded record that is not committed.
+    LoadIsCommitted,
+    /// An idempotent producer's batch is committed once, and each input is in the output once.
+    NoDuplicate,
+    /// No acknowledged transaction or offset is lost, and no input is skipped.
+    NoLoss,
+    /// A `read_committed` consumer gets no record of a transaction that was not committed.
+    NoAbortedRecord,
+    /// No partition has two consumers.
+    OneConsumer,
+    /// After the faults, all clients finish their work.
+    Progress,
+    /// The crate and the model do not panic.
+    NoPanic,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Violation {
+    pub(crate) invariant: Invariant,
+    pub(crate) detail: String,
+}
+
+#[derive(Default)]
+struct CommittedLog {
+    /// By offset.
+    records: Vec<BatchId>,
+    /// The highest log start offset of any leader.
+    start_offset: i64,
+    /// The offset of each batch of an idempotent producer, by its value.
+    idempotent: BTreeMap<Vec<u8>, i64>,
+}
+
+pub(crate) struct Checker {
+    pub(crate) violation: Option<Violation>,
+    /// The broker that has lost data, and has not registered since.
+    pub(crate) lost_data: Option<i32>,
+    /// The partitions that each consumer uses now.
+    pub(crate) owned: BTreeMap<String, Vec<TopicIdPartition>>,
+    /// Which consumer was assigned a partition in each of its member epochs.
+    assignments: BTreeMap<(TopicIdPartition, i32), String>,
+    committed: BTreeMap<TopicIdPartition, CommittedLog>,
+    has_unclean_elections: bool,
+}
+
+impl Checker {
+    pub(crate) fn new(workload: Workload) -> Self {
+        Self {
+            violation: None,
+            lost_data: None,
+            owned: BTreeMap::new(),
+            assignments: BTreeMap::new(),
+            committed: BTreeMap::new(),
+            has_unclean_elections: workload == Workload::UncleanElections,
+        }
+    }
+
+    /// Ends the run, unless unclean elections excuse the violation.
+    pub(crate) fn fail(&mut self, invariant: Invariant, detail: String) {
+        if !self.has_unclean_elections || matches!(invariant, Invariant::Pr18 | Invariant::Progress)
+        {
+            self.violation.get_or_insert(Violation { invariant, detail });
+        }
+    }
+
+    pub(crate) fn committed_offset(&self, id: TopicIdPartition) -> i64 {
+        self.committed.get(&id).map_or(0, |log| log.records.len() as i64)
+    }
+
+    pub(crate) fn committed_at(&self, id: TopicIdPartition, offset: i64) -> Option<BatchId> {
+        self.committed.get(&id)?.records.get(offset as usize).copied()
+    }
+
+    /// The offset below which a leader has deleted the records. No invariant covers those.
+    pub(crate) fn deleted_offset(&self, id: TopicIdPartition) -> i64 {
+        self.committed.get(&id).map_or(0, |log| log.start_offset)
+    }
+
+    /// Extends the committed log by a leader's high watermark, and checks PR-12 and PR-15.
+    pub(crate) fn observe(
+        &mut self,
+        broker: i32,
+        replica: &partition::Partition,
+        disk: &mut Storage,
+    ) {
+        let (id, high_watermark) = (replica.id(), replica.log().high_watermark());
+        let log = self.committed.entry(id).or_default();
+        if replica.is_leader() {
+            log.start_offset = log.start_offset.max(replica.log().start_offset());
+        }
+        if self.has_unclean_elections || verify(log, disk) >= high_watermark {
+            return;
+        }
+        let offset = disk.verified_offset;
+        if !replica.is_leader() || offset != log.records.len() as i64 {
+            let invariant = if replica.is_leader() { Invariant::Pr12 } else { Invariant::Pr15 };
+            let detail =
+                format!("{id:?} on broker {broker} differs at {offset} < {high_watermark}");
+            return self.fail(invariant, detail);
+        }
+        let mut duplicate = None;
+        for (batch, bytes) in
+            disk.from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
+        {
+            assert_eq!(batch.base_offset, log.records.len() as i64, "a log has no gaps");
+            log.records.resize(batch.end_offset as usize, *batch);
+            let records = RecordBatch::read(bytes).unwrap();
+            if records.header().producer_id >= 0 && !records.header().is_transactional {
+                let first =
+                    log.idempotent.insert(first_value(&records).to_vec(), batch.base_offset);
+                // A replica that never had the deleted original cannot recognize its retry.
+                duplicate = duplicate.or_else(|| first.filter(|first| *first >= log.start_offset));
+            }
+        }
+        if let Some(first) = duplicate {
+            self.fail(Invariant::NoDuplicate, format!("{id:?} has the batch at {first} twice"));
+        }
+    }
+
+    /// Checks PR-14, PR-16 and PR-17.
+    pub(crate) fn check_replicas(&mut self, controller: &Controller, brokers: &mut [Broker]) {
+        if self.has_unclean_elections {
+            return;
+        }
+        for (&id, partition) in &controller.partitions {
+            let log = self.committed.entry(id).or_default();
+            let lacking = partition.electable().find(|broker| {
+                let host = &mut brokers[*broker as usize];
+                let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
+                let disk = host.disk.logs.get_mut(&id);
+                let offset = disk.map_or(0, |disk| verify(log, disk)).min(end_offset);
+                offset < log.records.len() as i64 && Some(*broker) != self.lost_data
+            });
+            if let Some(broker) = lacking {
+                self.fail(Invariant::Pr14, format!("broker {broker} lacks records of {id:?}"));
+            }
+            if let Some(leader) = partition.leader.map(|leader| &brokers[leader as usize])
+                && let Some(replica) = leader.replica(id)
+                && replica.leader_epoch() == partition.leader_epoch
+            {
+                self.check_leader(replica, partition, controller, brokers);
+            }
+        }
+    }
+
+    fn check_leader(
+        &mut self,
+        replica: &partition::Partition,
+        partition: &Partition,
+        controller: &Controller,
+        brokers: &[Broker],
+    ) {
+        let id = replica.id();
+        let disk = |broker: i32| brokers[broker as usize].disk.logs.get(&id);
+        let leader = partition.leader.unwrap();
+        let is_waited_for = |broker: i32| {
+            let mut followers = replica.followers().iter();
+            broker == leader || followers.any(|it| it.id() == broker && it.is_in_maximal_isr())
+        };
+        if !replica.is_under_min_isr()
+            && let Some(broker) = partition.electable().find(|broker| !is_waited_for(*broker))
+        {
+            self.fail(Invariant::Pr16, format!("{id:?} does not wait for broker {broker}"));
+        }
+        for follower in replica.followers() {
+            let (broker, last) = (follower.id(), follower.log_end_offset() - 1);
+            if partition.isr.contains(&broker)
+                && Some(broker) != self.lost_data
+                && Some(follower.broker_epoch()) == controller.broker_epoch(broker)
+                && last >= self.deleted_offset(id)
+                && !disk(broker)
+                    .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
+            {
+                self.fail(
+                    Invariant::Pr17,
+                    format!("broker {broker} lacks offset {last} of {id:?}"),
+                );
+            }
+        }
+    }
+
+    /// Checks that a coordinator assigns no partition that another of its members still uses, and
+    /// that no two coordinators assign one differently in the same epoch.
+    pub(crate) fn check_assignment(
+        &mut self,
+        member: &Member,
+        partitions: &[TopicIdPartition],
+        mut is_member: impl FnMut(&str) -> bool,
+    ) {
+        for id in partitions {
+            let first =
+                self.assignments.entry((*id, member.epoch)).or_insert_with(|| member.id.clone());
+            let mut rival = Some(first.clone()).filter(|first| *first != member.id);
+            if !self.owned.get(&member.id).is_none_or(|owned| owned.contains(id)) {
+                let mut others = self.owned.iter().filter(|(_, owned)| owned.contains(id));
+                // Its latest assignment is the earlier one, so this coordinator is not a stale one.
+                let is_earlier = |other: &str| {
+                    let mut later = self.assignments.range((*id, member.epoch)..=(*id, i32::MAX));
+                    later.all(|(_, assignee)| assignee != other)
+                };
+                let other = others.find(|(other, _)| is_earlier(other) && is_member(other));
+                rival = rival.or_else(|| other.map(|(other, _)| other.clone()));
+            }
+            if let Some(rival) = rival {
+                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {rival}"));
+            }
+        }
+    }
+}
+
+/// The offset up to which a replica equals the committed log, leaving out deleted records.
+fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
+    let mut offset = disk.verified_offset.max(log.start_offset);
+    while let Some(committed) = log.records.get(offset as usize)
+        && disk.batch_at(offset) == Some(*committed)
+    {
+        offset = committed.end_offset;
+    }
+    disk.verified_offset = offset;
+    offset
+}
+
+/// What keeps PR-18 from holding now, if anything.
+pub(crate) fn unconverged(
+    controller: &Controller,
+    brokers: &[Broker],
+    checker: &Checker,
+) -> Option<String> {
+    controller.partitions.iter().find_map(|(&id, partition)| {
+        let replicas = partition.replicas.iter().map(|broker| {
+            let broker = &brokers[*broker as usize];
+            broker.replica(id).zip(broker.disk.logs.get(&id))
+        });
+        let Some(replicas) = replicas.collect::<Option<Vec<_>>>() else {
+            return Some(format!("{id:?} is not open everywhere: {partition:?}"));
+        };
+        let start_offset = checker.deleted_offset(id);
+        // A follower's may be higher, if it has learnt that of an earlier leader.
+        let leader = replicas.iter().find(|it| it.0.is_leader());
+        let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());
+        let batches = |disk: &Storage| disk.from(start_offset).iter().map(|it| it.0).collect();
+        let (first, first_batches): (_, Vec<_>) = (replicas[0].0, batches(replicas[0].1));
+        let has_converged = partition.isr.len() == replicas.len()
+            && replicas.iter().all(|(replica, disk)| {
+                replica.leader_epoch() == partition.leader_epoch
+                    && !replica.is_failed()
+                    && !replica.has_pending_isr_change()
+                    && replica.log().start_offset() >= leader_start_offset
+                    && replica.log().end_offset() == first.log().end_offset()
+                    && replica.log().high_watermark() == first.log().end_offset()
+                    && batches(disk) == first_batches
+            });
+        let replicas: Vec<_> = replicas.iter().map(|it| it.0).collect();
+        (!has_converged).then(|| format!("{partition:?} has the replicas {replicas:?}"))
+    })
+}

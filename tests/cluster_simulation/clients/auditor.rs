@@ -1,0 +1,109 @@
+//! A `read_committed` consumer of the output, with a fetch session on any of its replicas.
+
+use super::{Ledger, batches, fetch_request};
+use crate::broker::Bug;
+use crate::checker::Invariant;
+use crate::controller::Controller;
+use crate::coverage::Rare;
+use crate::network::{Context, Event, FETCH_VERSION, Node, Reply};
+use crate::plan::{INPUT_PARTITIONS, INPUTS, OUTPUT};
+use crate::storage::first_value;
+use kafka_coordination::fetch::FetcherSession;
+use kafka_coordination::wire::fetch::{answered_topics, response_head};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+pub(super) struct Auditor {
+    node: Node,
+    /// It stays with a broker until a fetch fails.
+    session: Option<(i32, FetcherSession)>,
+    call: Option<u64>,
+    offset: i64,
+    /// The next offset of each input partition that the output must have.
+    expected: [i64; INPUT_PARTITIONS as usize],
+    /// The serial numbers of the transactions that it has read.
+    pub(super) seen: BTreeSet<u64>,
+}
+
+impl Auditor {
+    pub(super) fn new(node: Node) -> Self {
+        let (expected, seen) = Default::default();
+        Self { node, session: None, call: None, offset: 0, expected, seen }
+    }
+
+    pub(super) fn unfinished(&self) -> Option<String> {
+        let Self { offset, expected, .. } = self;
+        let broker = self.session.as_ref().map(|it| it.0);
+        let is_done = expected.iter().all(|next| *next == INPUTS);
+        (!is_done)
+            .then(|| format!("the output has {expected:?} below {offset} on broker {broker:?}"))
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        event: Event,
+        controller: &Controller,
+        ledger: &Ledger,
+        cx: &mut Context,
+    ) {
+        if let Event::Response(call, response) = event {
+            if self.call.take_if(|it| *it == call).is_none() {
+                return;
+            }
+            let session = &mut self.session.as_mut().unwrap().1;
+            let mut is_valid = false;
+            if let Ok(Reply::Fetch(response)) = response {
+                let head = response_head(&response, FETCH_VERSION);
+                is_valid =
+                    session.handle_response(head, answered_topics(&response)).is_processable();
+                for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
+                    is_valid &= data.error_code == 0;
+                    self.consume(data, ledger, cx);
+                }
+            }
+            self.session.take_if(|_| !is_valid);
+        }
+        let (broker, session) = self.session.get_or_insert_with(|| {
+            (cx.dice.pick(&controller.partitions[&OUTPUT].replicas), FetcherSession::new(0))
+        });
+        let request = fetch_request(session, OUTPUT, self.offset, 400);
+        self.call = Some(cx.call(self.node, Node::Broker(*broker), request));
+    }
+
+    /// Skips aborted transactions as Kafka's consumer does.
+    fn consume(&mut self, data: &PartitionData, ledger: &Ledger, cx: &mut Context) {
+        let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
+        aborted.retain(|_| !cx.has(Bug::AbortedTransactionsAreIgnored));
+        for batch in batches(data) {
+            let header = batch.header();
+            assert_eq!(header.base_offset, self.offset);
+            self.offset += 1;
+            let abort = aborted.iter().position(|it| {
+                it.producer_id.0 == header.producer_id && it.first_offset <= header.base_offset
+            });
+            match abort {
+                Some(index) if header.is_control => drop(aborted.remove(index)),
+                Some(_) => cx.coverage.reach(Rare::AbortedRecordSkipped),
+                None if header.is_control => {}
+                None => self.check(first_value(&batch), ledger, cx),
+            }
+        }
+    }
+
+    fn check(&mut self, value: &[u8], ledger: &Ledger, cx: &mut Context) {
+        let field = |index: usize| i64::from_be_bytes(value[8 * index..][..8].try_into().unwrap());
+        let (partition, offset, serial) = (field(0), field(1), field(2) as u64);
+        let expected = &mut self.expected[partition as usize];
+        let detail = format!("input {partition}@{offset} of transaction {serial}, not {expected}");
+        match offset.cmp(expected) {
+            _ if !ledger.commit_requested.contains(&serial) => {
+                cx.checker.fail(Invariant::NoAbortedRecord, detail);
+            }
+            Ordering::Less => cx.checker.fail(Invariant::NoDuplicate, detail),
+            Ordering::Greater => cx.checker.fail(Invariant::NoLoss, detail),
+            Ordering::Equal => *expected += 1,
+        }
+        self.seen.insert(serial);
+    }
+}

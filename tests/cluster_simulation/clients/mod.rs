@@ -1,0 +1,181 @@
+//! The clients, and what they check of what they see.
+
+mod auditor;
+mod processor;
+mod producer;
+
+use crate::checker::Invariant;
+use crate::controller::Controller;
+use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START};
+use crate::plan::{INPUT_PARTITIONS, Workload};
+use auditor::Auditor;
+use kafka_coordination::TopicIdPartition;
+use kafka_coordination::fetch::{FetchParams, FetcherSession, PartitionRequest};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::wire::fetch::RequestBuilder;
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use processor::Processor;
+use producer::Producer;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+
+/// What the processors know of their transactions, each of which has a serial number.
+#[derive(Default)]
+struct Ledger {
+    commit_requested: BTreeSet<u64>,
+    commit_acknowledged: BTreeSet<u64>,
+    /// The highest acknowledged offset of each input partition.
+    offsets: [i64; INPUT_PARTITIONS as usize],
+}
+
+/// Each is a [`Node::Client`], numbered in the order of the fields.
+pub(crate) struct Clients {
+    producers: Vec<Producer>,
+    processors: Vec<Processor>,
+    auditor: Option<Auditor>,
+    ledger: Ledger,
+}
+
+impl Clients {
+    pub(crate) fn start(cx: &mut Context) -> Self {
+        let mut count = 0;
+        let mut node = |cx: &mut Context| {
+            let node = Node::Client(count);
+            count += 1;
+            let at = cx.after(200, 600);
+            cx.schedule(at, node, Event::Timer);
+            Connection { node, leaders: BTreeMap::new() }
+        };
+        let (mut producers, mut processors, mut auditor) = (Vec::new(), Vec::new(), None);
+        for partition in 0..cx.plan.event_partitions {
+            producers.extend([-1, 1].map(|acks| Producer::of_events(node(cx), partition, acks)));
+        }
+        if cx.plan.workload == Workload::ExactlyOnce {
+            producers.extend((0..INPUT_PARTITIONS).map(|it| Producer::of_input(node(cx), it)));
+            processors.extend(["a", "b", "c"].map(|id| Processor::new(node(cx), id)));
+            auditor = Some(Auditor::new(node(cx).node));
+        }
+        Self { producers, processors, auditor, ledger: Ledger::default() }
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        index: usize,
+        event: Event,
+        controller: &Controller,
+        cx: &mut Context,
+    ) {
+        if let Some(producer) = self.producers.get_mut(index) {
+            producer.handle(event, controller, cx);
+        } else if let Some(processor) = self.processors.get_mut(index - self.producers.len()) {
+            processor.handle(event, controller, &mut self.ledger, cx);
+        } else {
+            self.auditor.as_mut().unwrap().handle(event, controller, &self.ledger, cx);
+        }
+    }
+
+    pub(crate) fn crash_a_processor(&mut self, cx: &mut Context) {
+        if !self.processors.is_empty() {
+            let index = cx.dice.below(self.processors.len());
+            self.processors[index].restart(cx);
+        }
+    }
+
+    pub(crate) fn pause_a_processor(&mut self, cx: &mut Context) {
+        if !self.processors.is_empty() {
+            let index = cx.dice.below(self.processors.len());
+            self.processors[index].paused_until = cx.after(1_200, 2_500);
+        }
+    }
+
+    /// Has each producer of events, which pause when the faults end, write one more batch.
+    pub(crate) fn write_again(&mut self, cx: &mut Context) {
+        for producer in &mut self.producers {
+            producer.write_again(cx);
+        }
+    }
+
+    /// The work that is left, if any.
+    pub(crate) fn unfinished(&self) -> Option<String> {
+        let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
+        let processor = self.processors.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
+        let auditor = self.auditor.as_ref().and_then(Auditor::unfinished);
+        producer.or(processor).or(auditor)
+    }
+
+    /// Once all work is finished.
+    pub(crate) fn check_end(&self, cx: &mut Context) {
+        if let Some(auditor) = &self.auditor
+            && let Some(lost) = self.ledger.commit_acknowledged.difference(&auditor.seen).next()
+        {
+            cx.checker.fail(Invariant::NoLoss, format!("transaction {lost} is not in the output"));
+        }
+    }
+}
+
+/// A client's requests. It keeps using a partition's leader until a request fails.
+#[derive(Debug)]
+struct Connection {
+    node: Node,
+    leaders: BTreeMap<TopicIdPartition, i32>,
+}
+
+impl Connection {
+    fn send(
+        &mut self,
+        id: TopicIdPartition,
+        request: Request,
+        controller: &Controller,
+        cx: &mut Context,
+    ) -> u64 {
+        let current = controller.partitions.get(&id).and_then(|partition| partition.leader);
+        let leader = self.leaders.get(&id).copied().or(current);
+        self.leaders.extend(leader.map(|leader| (id, leader)));
+        // Without a leader it times out.
+        cx.call(self.node, leader.map_or(Node::Operator, Node::Broker), request)
+    }
+}
+
+/// A batch of `count` equal records.
+fn batch(
+    producer: ProducerKey,
+    sequence: i32,
+    in_transaction: bool,
+    value: &[u8],
+    count: usize,
+) -> Vec<u8> {
+    let header = BatchHeader {
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        base_sequence: sequence,
+        is_transactional: in_transaction,
+        ..BatchHeader::new(START)
+    };
+    encode_records(header, iter::repeat_n((&b""[..], Some(value)), count)).unwrap()
+}
+
+/// The next `read_committed` request of a session with one partition.
+fn fetch_request(
+    session: &mut FetcherSession,
+    id: TopicIdPartition,
+    offset: i64,
+    wait_ms: i32,
+) -> Request {
+    let mut builder = session.wish();
+    let params = FetchParams::new(offset, 300);
+    builder.add(id.topic_id, "topic", &PartitionRequest { partition: id.partition, params });
+    let message = FetchRequest::default().with_max_wait_ms(wait_ms).with_isolation_level(1);
+    Request::Fetch(RequestBuilder::of(FETCH_VERSION, &builder.build(), message).finish().into())
+}
+
+/// The whole batches of a fetched partition.
+fn batches(data: &PartitionData) -> impl Iterator<Item = RecordBatch<'_>> {
+    let mut bytes = data.records.as_deref().unwrap_or(&[]);
+    iter::from_fn(move || {
+        let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
+        bytes = rest;
+        Some(batch)
+    })
+}

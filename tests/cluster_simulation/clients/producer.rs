@@ -1,0 +1,106 @@
+//! A producer without transactions: idempotent with `acks=all`, or plain with `acks=1`.
+
+use super::{Connection, batch};
+use crate::broker::Bug;
+use crate::checker::Invariant;
+use crate::controller::Controller;
+use crate::network::{Context, Event, Request};
+use crate::plan::{INPUT, INPUTS};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition};
+
+#[derive(Debug)]
+pub(super) struct Producer {
+    connection: Connection,
+    id: TopicIdPartition,
+    acks: i16,
+    key: ProducerKey,
+    sequence: i32,
+    /// The value and the size of the batch that is not acknowledged yet.
+    batch: Option<(u64, usize)>,
+    call: Option<u64>,
+    /// The batches that it has to write even after the faults.
+    required: i64,
+}
+
+impl Producer {
+    pub(super) fn of_events(connection: Connection, partition: i32, acks: i16) -> Self {
+        let (id, key) = (TopicIdPartition::new(TopicId::ZERO, partition), ProducerKey::new(-1, -1));
+        Self { connection, id, acks, key, sequence: -1, batch: None, call: None, required: 0 }
+    }
+
+    pub(super) fn of_input(connection: Connection, partition: i32) -> Self {
+        let id = TopicIdPartition::new(INPUT, partition);
+        Self { id, required: INPUTS, ..Self::of_events(connection, partition, -1) }
+    }
+
+    pub(super) const fn is_done(&self) -> bool {
+        self.required == 0 && self.call.is_none()
+    }
+
+    pub(super) fn write_again(&mut self, cx: &mut Context) {
+        if self.id.topic_id != INPUT {
+            self.required = 1;
+            cx.schedule(cx.now, self.connection.node, Event::Timer);
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: Event, controller: &Controller, cx: &mut Context) {
+        let Event::Response(call, response) = event else { return self.send(controller, cx) };
+        if self.call.take_if(|it| *it == call).is_none() {
+            return;
+        }
+        let mut most_ms = 100;
+        match response {
+            Ok(_) => {
+                self.sequence += self.batch.take().unwrap().1 as i32;
+                self.required -= self.required.min(1);
+                most_ms = if self.id.topic_id == INPUT { 600 } else { cx.plan.write_interval_ms };
+            }
+            Err(ErrorCode::OutOfOrderSequenceNumber) => {
+                // As in Kafka, a replica that never had some deleted batches lacks their sequences.
+                if cx.checker.deleted_offset(self.id) == 0 {
+                    cx.checker.fail(Invariant::NoLoss, format!("out of order: {self:?}"));
+                }
+                // Another replica may have the batch, and under a new id a retry is not recognized.
+                self.batch = None;
+                self.reset(cx);
+            }
+            Err(error) => {
+                assert!(error.is_retriable(), "{error:?} for {self:?}");
+                self.connection.leaders.clear();
+                if cx.has(Bug::RetryHasNewProducerId) {
+                    self.reset(cx);
+                }
+            }
+        }
+        let at = cx.after(1, most_ms);
+        cx.schedule(at, self.connection.node, Event::Timer);
+    }
+
+    fn reset(&mut self, cx: &mut Context) {
+        if self.acks == -1 {
+            (self.key, self.sequence) = (ProducerKey::new(cx.unique() as i64, 0), 0);
+        }
+    }
+
+    fn send(&mut self, controller: &Controller, cx: &mut Context) {
+        let is_input = self.id.topic_id == INPUT;
+        if self.call.is_some() || self.required == 0 && (is_input || !cx.has_faults()) {
+            return;
+        }
+        let topic_id = if is_input { INPUT } else { controller.events_topic };
+        if self.id.topic_id != topic_id || self.key.id < 0 {
+            self.id.topic_id = topic_id;
+            self.reset(cx);
+        }
+        let most = if is_input { 1 } else { 3 };
+        let (value, count) =
+            *self.batch.get_or_insert_with(|| (cx.unique(), 1 + cx.dice.below(most)));
+        let sequence = if self.acks == -1 { self.sequence } else { -1 };
+        let records = batch(self.key, sequence, false, &value.to_be_bytes(), count);
+        let request =
+            Request::Produce { id: self.id, acks: self.acks, transactional_id: "", records };
+        self.call = Some(self.connection.send(self.id, request, controller, cx));
+    }
+}

@@ -1,0 +1,98 @@
+//! Rare states, each of which some run has to reach.
+
+use std::fmt;
+
+macro_rules! rare_states {
+    ($($state:ident,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Rare {
+            $($state,)*
+        }
+
+        const ALL: &[Rare] = &[$(Rare::$state,)*];
+    };
+}
+
+rare_states! {
+    IsrExpanded,
+    IsrShrunk,
+    IneligibleReplica,
+    InvalidUpdateVersion,
+    ProposalOfDeposedLeader,
+    ProposalMovedLeadership,
+    ElectionFromElr,
+    UncleanElection,
+    NoLeader,
+    ReassignmentCompleted,
+    ControlledShutdownCompleted,
+    CommittedRecordsLostInCrash,
+    StrayLogDeleted,
+    TopicDeletedUnderWaitingWrite,
+    LeaderSkippedAnEpoch,
+    RegistrationBehindResponse,
+    RegistrationDuringNextProposal,
+    Truncation,
+    TruncationOfEmptyEpoch,
+    TruncationFromCheckpoint,
+    RestartAtLeadersStart,
+    RestartInsideBatch,
+    FetchedBatchAppended,
+    FetchedBatchRefused,
+    FetchOfEarlierIncarnation,
+    FetchSessionError,
+    FetchWithoutSession,
+    IdlePartitionSkipped,
+    ConsumerReadFromFollower,
+    NotEnoughReplicas,
+    WriteTimedOut,
+    WriteFailedByNewLeader,
+    UncommittedDuplicate,
+    DuplicateOnNewLeader,
+    DeleteRecordsCompleted,
+    GroupLoadAboveHighWatermark,
+    TransactionLoadAboveHighWatermark,
+    MarkerRetried,
+    AdmissionRefused,
+    UnstableOffset,
+    MemberFenced,
+    CommitOfFencedMemberRefused,
+    PartitionMovedBetweenConsumers,
+    AbortedRecordSkipped,
+}
+
+/// In how many runs each state was reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Coverage([u64; ALL.len()]);
+
+impl Coverage {
+    pub(crate) const fn new() -> Self {
+        Self([0; ALL.len()])
+    }
+
+    /// Notes a state in the coverage of one run.
+    pub(crate) const fn reach(&mut self, state: Rare) {
+        self.0[state as usize] = 1;
+    }
+
+    pub(crate) const fn reach_if(&mut self, condition: bool, state: Rare) {
+        if condition {
+            self.reach(state);
+        }
+    }
+
+    pub(crate) fn add(&mut self, run: &Self) {
+        for (total, count) in self.0.iter_mut().zip(run.0) {
+            *total += count;
+        }
+    }
+
+    pub(crate) fn missing(&self) -> Vec<Rare> {
+        ALL.iter().copied().filter(|state| self.0[*state as usize] == 0).collect()
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        ALL.iter().zip(self.0).try_for_each(|(state, runs)| writeln!(f, "{runs:9} {state:?}"))
+    }
+}

@@ -1,0 +1,114 @@
+//! Whole clusters on the `broker` layer, with a virtual clock, network and disks.
+//!
+//! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] through
+//! the faults of a [`plan`]. The [`checker`] has the invariants. A seed decides everything.
+//!
+//! | variable | effect |
+//! | --- | --- |
+//! | `CLUSTER_SEEDS=1000` | runs so many seeds |
+//! | `CLUSTER_SECONDS=3600` | runs seeds for so long |
+//! | `CLUSTER_SEED=17` | runs that seed and prints its trace; with `CLUSTER_MESSAGES=1` every message too |
+//! | `PROPTEST_RNG_SEED` | decides the first seed |
+
+#![allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    clippy::cast_sign_loss,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking, and its numbers are small"
+)]
+
+mod broker;
+mod checker;
+mod clients;
+mod controller;
+mod coverage;
+mod network;
+mod operator;
+mod plan;
+#[path = "../support/seed.rs"]
+mod seed;
+mod storage;
+mod world;
+
+use broker::BUGS;
+use coverage::Coverage;
+use plan::Workload;
+use std::time::{Duration, Instant};
+use tracing::Level;
+use world::run;
+
+/// Seeds that a run has unless a variable is set.
+const SEEDS: u64 = 8;
+/// Seeds that reach every rare state; fewer may not.
+const SEEDS_TO_COVER: u64 = 2_000;
+/// Seeds among which a planted fault has to be found.
+const SEEDS_TO_FIND: u64 = 2_000;
+
+fn variable(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name} is not a number: {value}")))
+}
+
+#[test]
+fn clusters_keep_their_invariants() {
+    if let Some(seed) = variable("CLUSTER_SEED") {
+        let level = variable("CLUSTER_MESSAGES").map_or(Level::DEBUG, |_| Level::TRACE);
+        let trace =
+            tracing_subscriber::fmt().without_time().with_max_level(level).with_test_writer();
+        let outcome = tracing::subscriber::with_default(trace.finish(), || run(seed, None, None));
+        return assert_eq!(outcome.violation, None);
+    }
+    let end = variable("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
+    let count = variable("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));
+    let (mut coverage, mut runs, mut events, mut failed) = (Coverage::new(), 0, 0, Vec::new());
+    for seed in seed::seeds(count).take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
+        let outcome = run(seed, None, None);
+        coverage.add(&outcome.coverage);
+        (runs, events) = (runs + 1, events + outcome.events);
+        if let Some(violation) = outcome.violation {
+            println!("CLUSTER_SEED={seed} fails: {violation:?}");
+            failed.push(seed);
+        }
+    }
+    println!("{runs} seeds, {events} events. The seeds that reached each rare state:\n{coverage}");
+    assert!(failed.is_empty(), "replay each with CLUSTER_SEED: {failed:?}");
+    assert!(runs < SEEDS_TO_COVER || coverage.missing().is_empty(), "{:?}", coverage.missing());
+}
+
+#[test]
+fn a_seed_replays() {
+    let once = || run(seed::seed(), Some(Workload::ExactlyOnce), None);
+    assert_eq!(once(), once());
+}
+
+#[test]
+#[ignore = "takes half a minute: `.ci/run cluster_simulation` runs it"]
+fn each_rare_state_is_reached() {
+    let mut coverage = Coverage::new();
+    let last = (0..SEEDS_TO_COVER).find(|seed| {
+        coverage.add(&run(*seed, None, None).coverage);
+        coverage.missing().is_empty()
+    });
+    println!("the last rare state was reached by seed {last:?}");
+    assert_eq!(coverage.missing(), []);
+}
+
+#[test]
+#[ignore = "takes half a minute: `.ci/run cluster_simulation` runs it"]
+fn each_planted_fault_is_found() {
+    for (bug, workload, invariants) in BUGS {
+        let found = (0..SEEDS_TO_FIND).find_map(|seed| {
+            let violation = run(seed, Some(workload), Some(bug)).violation?;
+            invariants.contains(&violation.invariant).then_some((seed, violation.invariant))
+        });
+        let (seed, invariant) = found.unwrap_or_else(|| panic!("{bug:?} is not found"));
+        println!("{bug:?} breaks {invariant:?} with seed {seed}");
+        assert_eq!(run(seed, Some(workload), None).violation, None, "the seed fails without it");
+    }
+}

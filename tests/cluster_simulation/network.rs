@@ -1,0 +1,203 @@
+//! The virtual clock and network, and what all nodes share.
+
+use crate::broker::Bug;
+use crate::checker::Checker;
+use crate::coverage::Coverage;
+use crate::plan::{Dice, Plan, REQUEST_TIMEOUT_MS};
+use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
+use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
+use kafka_coordination::{ErrorCode, Monotonic, Timestamp, TopicIdPartition, TopicPartition};
+use kafka_protocol::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+};
+use std::collections::BTreeMap;
+
+pub(crate) const FETCH_VERSION: i16 = 18;
+/// The wall time at which each run begins.
+pub(crate) const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Node {
+    Controller,
+    Broker(i32),
+    Client(usize),
+    /// It injects the faults, and ignores its responses.
+    Operator,
+}
+
+/// A request's sender and correlation id.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    pub(crate) from: Node,
+    id: u64,
+    /// When the sender gives up.
+    pub(crate) deadline: Monotonic,
+}
+
+#[derive(Debug)]
+pub(crate) enum Request {
+    Register(Box<Registration>),
+    Heartbeat(Heartbeat),
+    AlterPartition(AlterPartitionRequest),
+    Fetch(Box<FetchRequest>),
+    ListOffsets(ListOffsetsRequest),
+    Produce { id: TopicIdPartition, acks: i16, transactional_id: &'static str, records: Vec<u8> },
+    DeleteRecords { id: TopicIdPartition, offset: i64 },
+    WriteMarker { id: TopicIdPartition, marker: TransactionMarker },
+    Transaction { transactional_id: &'static str, request: TransactionRequest },
+    Group(GroupRequest),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum TransactionRequest {
+    Init,
+    AddPartitions { producer: ProducerKey, partitions: Vec<TopicPartition>, verify_only: bool },
+    End { producer: ProducerKey, commit: bool },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum GroupRequest {
+    Heartbeat { member: Member, owned: Vec<TopicIdPartition> },
+    FetchOffset { partition: i32 },
+    CommitOffset(OffsetCommit),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct OffsetCommit {
+    pub(crate) transactional_id: &'static str,
+    pub(crate) producer: ProducerKey,
+    pub(crate) member: Member,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) epoch: i32,
+}
+
+#[derive(Debug)]
+pub(crate) enum Reply {
+    Done,
+    Registered(i64),
+    Heartbeat(HeartbeatResponse),
+    AlterPartition(Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>),
+    Fetch(FetchResponse),
+    ListOffsets(ListOffsetsResponse),
+    Producer(ProducerKey),
+    Assignment { epoch: i32, partitions: Option<Vec<TopicIdPartition>> },
+    Offset { offset: i64, coordinator_epoch: i32 },
+}
+
+/// A request that has timed out gets `NETWORK_EXCEPTION`.
+pub(crate) type Response = Result<Reply, ErrorCode>;
+
+#[derive(Debug)]
+pub(crate) enum Event {
+    Request(Call, Request),
+    /// A node uses the first response to a call, and ignores later ones.
+    Response(u64, Response),
+    Timer,
+    /// The metadata log has batches that a broker has not read.
+    Metadata,
+}
+
+pub(crate) struct Context {
+    pub(crate) now: Monotonic,
+    pub(crate) plan: Plan,
+    pub(crate) bug: Option<Bug>,
+    pub(crate) dice: Dice,
+    pub(crate) checker: Checker,
+    pub(crate) coverage: Coverage,
+    /// The batches of the metadata log.
+    pub(crate) metadata_log: Vec<Vec<u8>>,
+    /// Until when nothing passes between two nodes, the smaller one first.
+    pub(crate) cuts: BTreeMap<(Node, Node), Monotonic>,
+    /// Until when the messages from one node to another are held back.
+    pub(crate) stalls: BTreeMap<(Node, Node), Monotonic>,
+    events: BTreeMap<(Monotonic, u64), (Node, Box<Event>)>,
+    counter: u64,
+}
+
+impl Context {
+    pub(crate) fn new(plan: Plan, bug: Option<Bug>, dice: Dice) -> Self {
+        Self {
+            now: Monotonic::from_millis(0),
+            checker: Checker::new(plan.workload),
+            plan,
+            bug,
+            dice,
+            coverage: Coverage::new(),
+            metadata_log: Vec::new(),
+            cuts: BTreeMap::new(),
+            stalls: BTreeMap::new(),
+            events: BTreeMap::new(),
+            counter: 0,
+        }
+    }
+
+    /// A number that no other call returns.
+    pub(crate) const fn unique(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+
+    pub(crate) fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    pub(crate) const fn has_faults(&self) -> bool {
+        self.now.as_millis() < self.plan.faults_end_ms
+    }
+
+    pub(crate) const fn time(&self) -> Timestamp {
+        START.saturating_add(self.now.as_millis())
+    }
+
+    /// A time within these bounds from now.
+    pub(crate) fn after(&mut self, least_ms: i64, most_ms: i64) -> Monotonic {
+        self.now.saturating_add(self.dice.between(least_ms, most_ms))
+    }
+
+    pub(crate) fn schedule(&mut self, at: Monotonic, to: Node, event: Event) {
+        let key = (at.max(self.now), self.unique());
+        self.events.insert(key, (to, Box::new(event)));
+    }
+
+    /// Advances the clock to the next event.
+    pub(crate) fn next_event(&mut self) -> (Node, Event) {
+        let ((at, _), (to, event)) = self.events.pop_first().unwrap();
+        self.now = at;
+        (to, *event)
+    }
+
+    /// Sends a request, and returns the id of its response. It may arrive after its timeout.
+    pub(crate) fn call(&mut self, from: Node, to: Node, request: Request) -> u64 {
+        let (id, deadline) = (self.unique(), self.now.saturating_add(REQUEST_TIMEOUT_MS));
+        self.schedule(deadline, from, Event::Response(id, Err(ErrorCode::NetworkException)));
+        self.send(from, to, Event::Request(Call { from, id, deadline }, request));
+        id
+    }
+
+    pub(crate) fn respond(&mut self, from: Node, call: Call, response: Response) {
+        self.send(from, call.from, Event::Response(call.id, response));
+    }
+
+    fn send(&mut self, from: Node, to: Node, event: Event) {
+        let mut at = self.after(1, self.plan.latency_ms);
+        if self.has_faults() {
+            let cut = self.cuts.get(&(from.min(to), from.max(to)));
+            if cut.is_some_and(|end| self.now < *end) || self.dice.percent(self.plan.lost_percent) {
+                return;
+            }
+            if self.dice.percent(self.plan.delayed_percent) {
+                let most_ms = self.dice.pick(&[300, 650, 3_000]);
+                at = self.after(50, most_ms);
+            }
+            at = self.stalls.get(&(from, to)).map_or(at, |end| at.max(*end));
+        }
+        self.schedule(at, to, event);
+    }
+}

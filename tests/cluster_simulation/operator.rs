@@ -1,0 +1,199 @@
+//! Injects the faults of a plan.
+
+use crate::broker::Broker;
+use crate::clients::Clients;
+use crate::controller::{Controller, Partition};
+use crate::network::{Context, Event, Node, Request};
+use crate::plan::{Fault, Workload};
+use kafka_coordination::{Monotonic, TopicIdPartition};
+use std::collections::BTreeMap;
+
+/// A fault with what it applies to, as far as it needs that.
+#[derive(Clone, Copy, Debug)]
+struct Injection {
+    fault: Fault,
+    partition: TopicIdPartition,
+    broker: i32,
+    /// The other end of a link.
+    peer: Node,
+    duration_ms: i64,
+}
+
+pub(crate) struct Operator {
+    next_fault_at: Monotonic,
+    scheduled: BTreeMap<(Monotonic, u64), Injection>,
+}
+
+impl Operator {
+    pub(crate) fn new(cx: &mut Context) -> Self {
+        let next_fault_at = Monotonic::from_millis(600);
+        cx.schedule(next_fault_at, Node::Operator, Event::Timer);
+        Self { next_fault_at, scheduled: BTreeMap::new() }
+    }
+
+    pub(crate) fn handle_timeout(
+        &mut self,
+        controller: &mut Controller,
+        brokers: &mut [Broker],
+        clients: &mut Clients,
+        cx: &mut Context,
+    ) {
+        if self.next_fault_at <= cx.now {
+            let steps = steps(draw(controller, cx), controller, cx);
+            // Other faults would often keep a sequence from reaching its end.
+            let is_undisturbed = steps.len() > 1 && cx.dice.percent(50);
+            let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
+            let quiet_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
+            self.next_fault_at = cx.after(quiet_ms + 1, quiet_ms + cx.plan.fault_interval_ms);
+            cx.schedule(self.next_fault_at, Node::Operator, Event::Timer);
+            for (delay_ms, injection) in steps {
+                let at = cx.now.saturating_add(delay_ms);
+                self.scheduled.insert((at, cx.unique()), injection);
+                cx.schedule(at, Node::Operator, Event::Timer);
+            }
+        } else if let Some(due) = self.scheduled.first_entry().filter(|it| it.key().0 <= cx.now) {
+            inject(due.remove(), controller, brokers, clients, cx);
+        }
+    }
+}
+
+fn draw(controller: &Controller, cx: &mut Context) -> Injection {
+    let ids: Vec<_> = controller.partitions.keys().copied().collect();
+    let partition = cx.dice.pick(&ids);
+    // Leaders and the members of an ISR are hit more often.
+    let Partition { isr, leader, .. } = &controller.partitions[&partition];
+    let victims: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
+    let (broker, peer) = (cx.dice.pick(&victims), cx.dice.pick(&victims));
+    let peer = if peer == broker { Node::Controller } else { Node::Broker(peer) };
+    let longest_ms = cx.dice.pick(&[300, 1_000, 2_500]);
+    let duration_ms = cx.dice.between(50, longest_ms);
+    Injection { fault: cx.dice.pick(&cx.plan.faults), partition, broker, peer, duration_ms }
+}
+
+/// The simple faults of which a fault consists, each with its delay.
+fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i64, Injection)> {
+    let partition = &controller.partitions[&drawn.partition];
+    let followers = partition.isr.iter().copied().filter(|id| Some(*id) != partition.leader);
+    let followers: Vec<_> = followers.collect();
+    let Some(leader) = partition.leader.filter(|_| !followers.is_empty()) else {
+        return vec![(0, drawn)];
+    };
+    let follower = cx.dice.pick(&followers);
+    let step = |fault, broker, duration_ms| Injection {
+        fault,
+        broker,
+        peer: Node::Broker(leader),
+        duration_ms,
+        ..drawn
+    };
+    match drawn.fault {
+        Fault::LeadershipFlap => {
+            let (away, back) = (cx.dice.between(200, 400), cx.dice.between(50, 400));
+            let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
+            let early = cx.dice.between(0, 150);
+            let (fault, broker) = cx.dice.pick(&[
+                (Fault::MetadataStall, leader),
+                (Fault::Pause, leader),
+                (Fault::StalledLink, ahead),
+            ]);
+            vec![
+                (0, step(Fault::CutLink, follower, away + back)),
+                (away - early, step(fault, broker, early + back + 100)),
+                (away, step(Fault::Election, follower, 0)),
+                (away + back, step(Fault::Election, leader, 0)),
+            ]
+        }
+        Fault::CrashWhileProposed => {
+            let crash = cx.dice.between(300, 600);
+            vec![
+                (0, step(Fault::AlterPartitionOutage, leader, 2_500)),
+                (0, step(Fault::Fence, follower, 0)),
+                (crash, step(Fault::Crash, follower, 0)),
+                (crash, step(Fault::CutLink, follower, 2_500)),
+            ]
+        }
+        Fault::IsolatedLeader => {
+            let (deposed, end) = (cx.dice.between(100, 700), cx.dice.between(1_000, 1_800));
+            let cuts = followers.iter().map(|id| (0, step(Fault::CutLink, *id, end)));
+            let mut steps: Vec<_> = cuts.collect();
+            steps.extend([
+                (0, step(Fault::MetadataStall, leader, end)),
+                (deposed, step(Fault::Fence, leader, 0)),
+                (end - 200, step(Fault::DeleteRecords, leader, 0)),
+            ]);
+            steps
+        }
+        _ => vec![(0, drawn)],
+    }
+}
+
+fn inject(
+    injection: Injection,
+    controller: &mut Controller,
+    brokers: &mut [Broker],
+    clients: &mut Clients,
+    cx: &mut Context,
+) {
+    let Injection { fault, partition, broker: id, peer, duration_ms } = injection;
+    if !controller.partitions.contains_key(&partition) {
+        return;
+    }
+    tracing::info!(?injection);
+    let (broker, until) = (&mut brokers[id as usize], cx.now.saturating_add(duration_ms));
+    match fault {
+        Fault::Stop if broker.is_serving() => broker.stop(cx),
+        Fault::ControlledShutdown if broker.is_serving() => broker.begin_controlled_shutdown(cx),
+        Fault::Crash if broker.is_serving() && may_lose_data(id, controller, cx) => {
+            broker.crash(cx);
+        }
+        Fault::Pause => broker.paused_until = until,
+        Fault::MetadataStall => broker.metadata_stalled_until = until,
+        Fault::AlterPartitionOutage => {
+            broker.alter_partition_lost_until = until;
+            broker.loses_only_responses = cx.dice.percent(30);
+        }
+        Fault::FullDisk => broker.disk_full_until = until,
+        Fault::CutLink => {
+            cx.cuts.insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
+        }
+        Fault::StalledLink => {
+            cx.stalls.insert((Node::Broker(id), peer), until);
+        }
+        Fault::Fence => controller.fence(id, cx),
+        Fault::Election => controller.elect(partition, id, cx),
+        Fault::Reassignment => {
+            let broker = cx.dice.below(brokers.len()) as i32;
+            controller.reassign(partition, broker, cx);
+        }
+        Fault::DeleteRecords => {
+            let index = partition.partition % cx.plan.event_partitions;
+            let id = TopicIdPartition::new(controller.events_topic, index);
+            let leader = controller.partitions[&id].leader.unwrap_or(0);
+            let replica = brokers[leader as usize].replica(id);
+            let committed = replica.map_or(0, |replica| replica.log().high_watermark());
+            let offset = committed - cx.dice.between(0, committed.min(3));
+            cx.call(Node::Operator, Node::Broker(leader), Request::DeleteRecords { id, offset });
+        }
+        Fault::RecreateTopic => controller.recreate_events(cx),
+        Fault::ProcessorCrash => clients.crash_a_processor(cx),
+        Fault::ProcessorPause => clients.pause_a_processor(cx),
+        // The broker or the partition is not in a state for it.
+        Fault::Stop
+        | Fault::ControlledShutdown
+        | Fault::Crash
+        | Fault::LeadershipFlap
+        | Fault::CrashWhileProposed
+        | Fault::IsolatedLeader => {}
+    }
+}
+
+/// Replication tolerates the loss of data on min ISR - 1 brokers at a time, unless one of them has
+/// the last complete replica of a partition. One that a reassignment removes does not count.
+fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
+    let has_other = |partition: &Partition| {
+        let removing = partition.reassignment.map(|(_, removing)| removing);
+        partition.electable().any(|other| other != id && Some(other) != removing)
+    };
+    cx.plan.workload == Workload::UncleanElections
+        || cx.checker.lost_data.is_none() && controller.partitions.values().all(has_other)
+}

@@ -1,0 +1,158 @@
+//! What a seed decides before a run: the size of the cluster, its workload and its mix of faults.
+
+use kafka_coordination::{
+    Random as _, SeededRandom, TopicId, TopicIdPartition, TransactionVersion,
+};
+use std::num::NonZeroU32;
+
+pub(crate) const LAG_MS: i64 = 1_000;
+pub(crate) const BROKER_SESSION_MS: i64 = 700;
+pub(crate) const REQUEST_TIMEOUT_MS: i64 = 700;
+pub(crate) const MIN_ISR: usize = 2;
+
+pub(crate) const OFFSETS: TopicIdPartition = TopicIdPartition::new(TopicId::from_u128(1), 0);
+pub(crate) const TRANSACTIONS: TopicId = TopicId::from_u128(2);
+pub(crate) const TRANSACTION_PARTITIONS: u32 = 2;
+pub(crate) const INPUT: TopicId = TopicId::from_u128(3);
+pub(crate) const INPUT_PARTITIONS: i32 = 2;
+/// The records of each input partition.
+pub(crate) const INPUTS: i64 = 10;
+pub(crate) const OUTPUT: TopicIdPartition = TopicIdPartition::new(TopicId::from_u128(4), 0);
+/// The topic whose records are deleted, and which is deleted and created again.
+pub(crate) const EVENTS: &str = "events";
+
+/// One generator for everything that a seed decides.
+pub(crate) struct Dice(pub(crate) SeededRandom);
+
+impl Dice {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
+        self.0.below(NonZeroU32::new(bound as u32).unwrap()) as usize
+    }
+
+    pub(crate) fn between(&mut self, least: i64, most: i64) -> i64 {
+        least + self.below((most - least + 1) as usize) as i64
+    }
+
+    pub(crate) fn percent(&mut self, chance: usize) -> bool {
+        self.below(100) < chance
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// A broker flushes its logs and stops, without handing over its partitions.
+    Stop,
+    ControlledShutdown,
+    /// A broker stops, and loses any tail of each log.
+    Crash,
+    /// A broker's process is suspended.
+    Pause,
+    MetadataStall,
+    /// A broker's `AlterPartition` requests, or their responses, are lost.
+    AlterPartitionOutage,
+    /// Nothing passes between two brokers, or a broker and the controller.
+    CutLink,
+    /// The messages of one direction arrive late.
+    StalledLink,
+    /// The controller ends a broker's session early.
+    Fence,
+    Election,
+    Reassignment,
+    /// A broker's storage refuses appends and truncations.
+    FullDisk,
+    DeleteRecords,
+    RecreateTopic,
+    ProcessorCrash,
+    /// A processor is suspended for longer than its session lasts.
+    ProcessorPause,
+    /// A follower that is behind leads for a moment, which the previous leader may not notice.
+    LeadershipFlap,
+    /// A follower crashes while its leader cannot deliver the proposal that adds it to the ISR.
+    CrashWhileProposed,
+    /// A leader without followers and metadata takes writes, while its successor deletes records.
+    IsolatedLeader,
+}
+
+/// Each fault with its weight, if a run has it.
+const FAULTS: [(Fault, usize); 19] = [
+    (Fault::Stop, 2),
+    (Fault::ControlledShutdown, 2),
+    (Fault::Crash, 4),
+    (Fault::Pause, 2),
+    (Fault::MetadataStall, 5),
+    (Fault::AlterPartitionOutage, 2),
+    (Fault::CutLink, 4),
+    (Fault::StalledLink, 2),
+    (Fault::Fence, 5),
+    (Fault::Election, 6),
+    (Fault::Reassignment, 2),
+    (Fault::FullDisk, 1),
+    (Fault::DeleteRecords, 3),
+    (Fault::RecreateTopic, 1),
+    (Fault::ProcessorCrash, 1),
+    (Fault::ProcessorPause, 3),
+    (Fault::LeadershipFlap, 6),
+    (Fault::CrashWhileProposed, 3),
+    (Fault::IsolatedLeader, 3),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Producers on [`EVENTS`].
+    Producers,
+    /// The same, and the controller elects replicas that lack committed records. Only convergence
+    /// is checked.
+    UncleanElections,
+    /// Also a consumer group that copies the input to the output in transactions.
+    ExactlyOnce,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) workload: Workload,
+    pub(crate) brokers: i32,
+    pub(crate) event_partitions: i32,
+    pub(crate) transaction_version: TransactionVersion,
+    /// Each as often as its weight.
+    pub(crate) faults: Vec<Fault>,
+    /// The longest time between two faults.
+    pub(crate) fault_interval_ms: i64,
+    pub(crate) faults_end_ms: i64,
+    pub(crate) latency_ms: i64,
+    pub(crate) lost_percent: usize,
+    pub(crate) delayed_percent: usize,
+    /// The longest time between two writes of a producer.
+    pub(crate) write_interval_ms: i64,
+    pub(crate) fetch_max_bytes: i32,
+    pub(crate) session_slots: u32,
+}
+
+impl Plan {
+    pub(crate) fn new(workload: Option<Workload>, dice: &mut Dice) -> Self {
+        use Workload::{ExactlyOnce, Producers, UncleanElections};
+        let drawn = dice.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        let mut faults = vec![Fault::Election];
+        for (fault, weight) in FAULTS {
+            faults.extend([fault].repeat(weight * dice.pick(&[0, 1, 1, 3])));
+        }
+        Self {
+            workload: workload.unwrap_or(drawn),
+            brokers: dice.pick(&[3, 3, 4, 4, 5]),
+            event_partitions: dice.pick(&[1, 1, 2]),
+            transaction_version: dice.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
+            faults,
+            fault_interval_ms: dice.pick(&[200, 600, 1_500]),
+            faults_end_ms: 8_000,
+            latency_ms: dice.pick(&[5, 20, 50]),
+            lost_percent: dice.pick(&[0, 0, 1, 4]),
+            delayed_percent: dice.pick(&[0, 1, 5]),
+            write_interval_ms: dice.pick(&[60, 200, 1_500]),
+            fetch_max_bytes: dice.pick(&[1, 200, 1 << 20]),
+            session_slots: dice.pick(&[1, 100, 100, 100]),
+        }
+    }
+}

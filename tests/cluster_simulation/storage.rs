@@ -1,0 +1,161 @@
+//! What a broker stores of one partition.
+
+use crate::plan::Dice;
+use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog, ReadRecords};
+use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::{ErrorCode, LeaderEpochs};
+use std::ops::Range;
+
+/// Enough of a batch to tell it from any other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchId {
+    pub(crate) base_offset: i64,
+    pub(crate) end_offset: i64,
+    leader_epoch: i32,
+    pub(crate) checksum: u32,
+}
+
+pub(crate) fn checksum(batch: &[u8]) -> u32 {
+    u32::from_be_bytes(batch[17..21].try_into().unwrap())
+}
+
+/// The value of a batch's first record.
+pub(crate) fn first_value<'a>(batch: &RecordBatch<'a>) -> &'a [u8] {
+    batch.records().unwrap().next().unwrap().unwrap().value.unwrap()
+}
+
+#[derive(Default)]
+pub(crate) struct Storage {
+    pub(crate) batches: Vec<(BatchId, Vec<u8>)>,
+    pub(crate) checkpoints: Vec<Checkpoint>,
+    /// The content of the three checkpoint files.
+    pub(crate) start_offset: i64,
+    pub(crate) high_watermark: i64,
+    pub(crate) epochs: LeaderEpochs,
+    pub(crate) is_full: bool,
+    /// Up to here the checker has found the log equal to the committed one.
+    pub(crate) verified_offset: i64,
+}
+
+impl Storage {
+    pub(crate) fn push(&mut self, bytes: Vec<u8>) -> Result<(), ErrorCode> {
+        self.check_space()?;
+        let header = *RecordBatch::read(&bytes).unwrap().header();
+        assert!(header.base_offset >= self.batches.last().map_or(0, |it| it.0.end_offset));
+        let id = BatchId {
+            base_offset: header.base_offset,
+            end_offset: header.last_offset() + 1,
+            leader_epoch: header.partition_leader_epoch,
+            checksum: checksum(&bytes),
+        };
+        self.batches.push((id, bytes));
+        Ok(())
+    }
+
+    /// The batches from the one that contains this offset on.
+    pub(crate) fn from(&self, offset: i64) -> &[(BatchId, Vec<u8>)] {
+        &self.batches[self.batches.partition_point(|it| it.0.end_offset <= offset)..]
+    }
+
+    pub(crate) fn batch_at(&self, offset: i64) -> Option<BatchId> {
+        self.from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
+    }
+
+    /// Whole batches up to the limit, and then the start of the next one, as Kafka sends it.
+    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
+        let (mut records, mut end_offset) = (Vec::new(), offsets.start);
+        let batches = self.from(offsets.start).iter();
+        for (id, bytes) in batches.take_while(|it| it.0.end_offset <= offsets.end) {
+            let room = max_bytes.saturating_sub(records.len());
+            if !records.is_empty() && bytes.len() > room {
+                records.extend_from_slice(&bytes[..room]);
+                break;
+            }
+            records.extend_from_slice(bytes);
+            end_offset = id.end_offset;
+        }
+        ReadRecords { size_bytes: records.len() as u32, records, end_offset }
+    }
+
+    /// Stores the log start offset, and deletes what a checkpoint below it makes unnecessary.
+    pub(crate) fn set_start_offset(&mut self, start_offset: i64) {
+        self.start_offset = start_offset;
+        if let Some(first) = self.checkpoints.iter().rposition(|it| it.offset <= start_offset) {
+            self.checkpoints.drain(..first);
+            self.batches.retain(|it| it.0.end_offset > self.checkpoints[0].offset);
+        }
+    }
+
+    /// Loses any number of batches at the end. The checkpoint files stay as they are.
+    pub(crate) fn lose_tail(&mut self, dice: &mut Dice) {
+        let most = dice.pick(&[2, 5, usize::MAX]).min(self.batches.len());
+        let kept = self.batches.len() - dice.below(most + 1);
+        if let Some((first_lost, _)) = self.batches.get(kept) {
+            self.remove_from(first_lost.base_offset);
+        }
+        if self.batches.last().is_none_or(|it| it.0.end_offset < self.start_offset) {
+            self.remove_from(0);
+            self.checkpoints.clear();
+        }
+    }
+
+    /// The file, and the epochs of batches that it lacks.
+    pub(crate) fn recovered_epochs(&self) -> LeaderEpochs {
+        let mut epochs = self.epochs.clone();
+        for (id, _) in &self.batches {
+            if epochs.latest().is_none_or(|latest| latest.epoch < id.leader_epoch) {
+                epochs.assign(id.leader_epoch, id.base_offset).unwrap();
+            }
+        }
+        epochs
+    }
+
+    pub(crate) fn remove_from(&mut self, offset: i64) {
+        self.batches.retain(|it| it.0.end_offset <= offset);
+        self.checkpoints.retain(|it| it.offset <= offset);
+        let end_offset = self.batches.last().map_or(0, |it| it.0.end_offset);
+        self.verified_offset = self.verified_offset.min(end_offset);
+    }
+
+    const fn check_space(&self) -> Result<(), ErrorCode> {
+        if self.is_full { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
+    }
+}
+
+impl LogStorage for Storage {
+    fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
+        self.push(batch.bytes().to_vec())?;
+        // As at the end of a segment.
+        if checksum(batch.bytes()).is_multiple_of(4) {
+            self.checkpoints.push(log.checkpoint());
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
+        self.check_space()?;
+        self.remove_from(end_offset);
+        Ok(())
+    }
+
+    fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode> {
+        self.check_space()?;
+        *self = Self { start_offset, high_watermark: self.high_watermark, ..Self::default() };
+        Ok(())
+    }
+
+    fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
+        self.checkpoints.iter().rfind(|it| it.offset <= at_most).cloned()
+    }
+
+    fn read_from(
+        &mut self,
+        offset: i64,
+        each: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> Result<(), ErrorCode> {
+        for (_, bytes) in self.from(offset) {
+            each(&RecordBatch::read(bytes).unwrap());
+        }
+        Ok(())
+    }
+}

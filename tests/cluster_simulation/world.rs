@@ -1,0 +1,123 @@
+//! One run: the nodes, the faults, and the return to health after them.
+
+use crate::broker::{Broker, Bug, Disk};
+use crate::checker::{Invariant, Violation, unconverged};
+use crate::clients::Clients;
+use crate::controller::Controller;
+use crate::coverage::Coverage;
+use crate::network::{Context, Event, Node};
+use crate::operator::Operator;
+use crate::plan::{Dice, LAG_MS, Plan, Workload};
+use kafka_coordination::SeededRandom;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// How long after the faults the replicas must have converged. A fault lasts up to 2.5 lag times,
+/// and a delayed message up to 3.
+const CONVERGENCE_MS: i64 = 10 * LAG_MS;
+/// The same for the clients, which may have all their transactions still to do.
+const PROGRESS_MS: i64 = 90_000;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) violation: Option<Violation>,
+    pub(crate) coverage: Coverage,
+    pub(crate) events: u64,
+}
+
+struct World {
+    cx: Context,
+    controller: Controller,
+    brokers: Vec<Broker>,
+    clients: Clients,
+    operator: Operator,
+    events: u64,
+}
+
+/// Runs a seed with the workload that it draws, or with this one.
+pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
+    let mut dice = Dice(SeededRandom::new(seed));
+    let plan = Plan::new(workload, &mut dice);
+    tracing::info!(?plan);
+    let mut cx = Context::new(plan, bug, dice);
+    let controller = Controller::new(&mut cx);
+    let brokers =
+        (0..cx.plan.brokers).map(|id| Broker::start(id, Disk::default(), &mut cx)).collect();
+    let clients = Clients::start(&mut cx);
+    let operator = Operator::new(&mut cx);
+    let mut world = World { cx, controller, brokers, clients, operator, events: 0 };
+    if catch_unwind(AssertUnwindSafe(|| world.run())).is_err() {
+        let detail = format!("at {:?}", world.cx.now);
+        world.cx.checker.violation = Some(Violation { invariant: Invariant::NoPanic, detail });
+    }
+    let World { cx: Context { checker, coverage, .. }, events, .. } = world;
+    Outcome { violation: checker.violation, coverage, events }
+}
+
+impl World {
+    fn run(&mut self) {
+        self.run_for(self.cx.plan.faults_end_ms);
+        self.await_clients();
+        // Without writes, which would hide a replica that catches up only with the next one.
+        self.await_convergence();
+        self.clients.write_again(&mut self.cx);
+        self.await_clients();
+        self.await_convergence();
+        self.clients.check_end(&mut self.cx);
+    }
+
+    fn await_clients(&mut self) {
+        self.run_until(Invariant::Progress, PROGRESS_MS, |world| world.clients.unfinished());
+    }
+
+    fn await_convergence(&mut self) {
+        self.run_until(Invariant::Pr18, CONVERGENCE_MS, |world| {
+            let busy = world.brokers.iter().position(|broker| !broker.is_idle());
+            let busy = busy.map(|id| format!("broker {id} is down, or has delayed operations"));
+            busy.or_else(|| unconverged(&world.controller, &world.brokers, &world.cx.checker))
+        });
+    }
+
+    /// Runs until there is no `obstacle`, and fails if that takes too long.
+    fn run_until(
+        &mut self,
+        invariant: Invariant,
+        most_ms: i64,
+        obstacle: fn(&Self) -> Option<String>,
+    ) {
+        let deadline = self.cx.now.saturating_add(most_ms);
+        while self.cx.checker.violation.is_none()
+            && let Some(obstacle) = obstacle(self)
+        {
+            if self.cx.now >= deadline {
+                return self.cx.checker.fail(invariant, obstacle);
+            }
+            self.run_for(300);
+        }
+    }
+
+    fn run_for(&mut self, ms: i64) {
+        let end = self.cx.now.saturating_add(ms);
+        while self.cx.now < end && self.cx.checker.violation.is_none() {
+            let (node, event) = self.cx.next_event();
+            let _span = tracing::info_span!("at", ms = self.cx.now.as_millis(), ?node).entered();
+            tracing::trace!(?event);
+            self.events += 1;
+            let cx = &mut self.cx;
+            match (node, event) {
+                (Node::Controller, event) => self.controller.handle(event, cx),
+                (Node::Broker(id), event) => self.brokers[id as usize].handle(event, cx),
+                (Node::Client(index), event) => {
+                    self.clients.handle(index, event, &self.controller, cx);
+                    continue;
+                }
+                (Node::Operator, Event::Timer) if cx.has_faults() => {
+                    let Self { controller, brokers, clients, .. } = self;
+                    self.operator.handle_timeout(controller, brokers, clients, cx);
+                }
+                (Node::Operator, _) => continue,
+            }
+            self.controller.commit(&mut self.cx);
+            self.cx.checker.check_replicas(&self.controller, &mut self.brokers);
+        }
+    }
+}

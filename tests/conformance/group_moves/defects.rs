@@ -1,0 +1,329 @@
+//! Recognises the steps in which the crate repairs a defect of Kafka's.
+//!
+//! The vectors have only Kafka's outputs, so the crate's own are pinned from such a step on. A step
+//! may differ if it triggers a defect and its scenario has the defect's label, if one exists. Both
+//! follow from the vector alone.
+
+use super::kafka::Shard;
+use crate::group_repairs::{is_static_rejoin, items, uncommitted};
+use serde_json::Value;
+
+/// A step as Kafka has executed it.
+pub(super) struct Step<'a> {
+    pub(super) labels: &'a [Value],
+    /// The steps of the scenario up to this one, which is the last.
+    pub(super) steps: &'a [Value],
+    pub(super) before: &'a Shard,
+    pub(super) after: &'a Shard,
+}
+
+impl<'a> Step<'a> {
+    /// The defect for which the crate may differ from Kafka.
+    pub(super) fn defect(&self) -> Option<&'a str> {
+        let mut labels = self.labels.iter().filter_map(Value::as_str);
+        labels.find(|label| self.shows(label)).or_else(|| self.unlabelled_defect())
+    }
+
+    /// A repair that changes nothing but the error of the only response: its name, and that error.
+    pub(super) fn repaired_error(&self) -> Option<(&'static str, &'static str)> {
+        let (step, group) = (self.step(), self.group());
+        let earlier = || self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]);
+        let was_in_consumer_group = earlier().any(|it| it["members"][self.member_id()].is_object());
+        if group["type"] != "classic" {
+            None
+        } else if self.is("sync") && self.answers("INCONSISTENT_GROUP_PROTOCOL") {
+            let is_other = step["protocol_name"] != group["protocol"] && was_in_consumer_group;
+            is_other.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
+        } else if self.is("consumer_heartbeat") && self.answers("GROUP_ID_NOT_FOUND") {
+            let was_fenced = step["member_epoch"].as_i64() > Some(0) && was_in_consumer_group;
+            was_fenced.then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
+        } else {
+            None
+        }
+    }
+
+    fn unlabelled_defect(&self) -> Option<&'static str> {
+        let (step, group) = (self.step(), self.group());
+        let sender = &group["members"][self.member_id()];
+        let joins = self.is("consumer_heartbeat") && step["member_epoch"] == 0;
+        let joins_as_static = joins && step["instance_id"].is_string();
+        let is_member =
+            sender.is_object() || items(&group["order"]).any(|it| it == self.member_id());
+        let has_instance_id = sender["instance_id"] == step["instance_id"];
+        let is_listed =
+            items(&sender["classic"]["protocols"]).any(|it| *it == step["protocol_name"]);
+        let types = self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]["type"]);
+        let was_downgraded = types.rev().skip(1).any(|it| it == "consumer");
+        let rules = [
+            ("time_out_of_former_protocol", self.is_hit_by_former_join_timer()),
+            (
+                "static_member_refused_for_itself",
+                joins_as_static && has_instance_id && self.answers("UNRELEASED_INSTANCE_ID"),
+            ),
+            ("partitions_without_owner", joins_as_static && is_member && !has_instance_id),
+            ("regex_matches_nothing", self.is("resolve") && self.keeps_unmatched_target()),
+            (
+                "sync_crosses_upgrade",
+                self.is("sync") && is_listed && self.answers("INCONSISTENT_GROUP_PROTOCOL"),
+            ),
+            (
+                "upgrade_frees_partitions_in_use",
+                joins && was_downgraded && group["state"] == "PreparingRebalance",
+            ),
+            ("generation_before_downgrade_commits", self.follows_uncommitted_downgrade()),
+        ];
+        rules.into_iter().find_map(|(rule, applies)| applies.then_some(rule))
+    }
+
+    /// Whether Kafka leaves a topic in the target of a member that does not subscribe to it.
+    fn keeps_unmatched_target(&self) -> bool {
+        let is_stale = |member: &Value| {
+            let Some(regex) = member["regex"].as_str() else { return false };
+            let regex = regex::Regex::new(&format!("^(?:{regex})$")).expect("Kafka accepted it");
+            let created = self.steps.iter().filter(|step| step["op"] == "create_topic");
+            let assigned = created.filter(|it| has_some(&member["target"][string(&it["id"])]));
+            assigned.map(|it| string(&it["topic"])).any(|topic| {
+                !regex.is_match(topic) && items(&member["topics"]).all(|name| name != topic)
+            })
+        };
+        let groups = self.after.groups.values();
+        groups.filter(|it| it["epoch"] == it["assignment_epoch"]).flat_map(members).any(is_stale)
+    }
+
+    /// Whether a static member has rejoined since a downgrade that the log still holds.
+    fn follows_uncommitted_downgrade(&self) -> bool {
+        let downgrades = |step: &&Value| {
+            let mut groups = step["expect"]["groups"].as_object().into_iter().flatten();
+            step["write"] == "held"
+                && groups.any(|(_, it)| it["type"] == "classic" && it["protocol"].is_string())
+        };
+        uncommitted(self.steps).iter().skip_while(|it| !downgrades(it)).any(is_static_rejoin)
+    }
+
+    fn shows(&self, label: &str) -> bool {
+        self.shows_in_migration(label)
+            || self.shows_in_classic(label)
+            || self.shows_in_consumer(label)
+    }
+
+    /// Defects of migrations.
+    fn shows_in_migration(&self, label: &str) -> bool {
+        let group = self.group();
+        let upgrades = self.is("consumer_heartbeat")
+            && self.step()["member_epoch"] == 0
+            && has_some(&group["order"]);
+        let converts = upgrades && self.writes(CLASSIC_GROUP);
+        match label {
+            "downgrade_without_leader"
+            | "downgrade_answers_generation_0"
+            | "downgrade_keeps_stale_assignment" => {
+                self.is("join") && has_some(&group["members"]) && self.writes(CLASSIC_GROUP)
+            }
+            "upgrade_fails_in_first_rebalance"
+            | "upgrade_fails_for_new_protocol"
+            | "upgrade_fails_for_shared_partition" => {
+                upgrades && !converts && self.answers("UNKNOWN_SERVER_ERROR")
+            }
+            "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting(group),
+            "upgrade_frees_partitions_in_use" => {
+                converts && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
+            }
+            "upgrade_keeps_unfinished_assignment" => converts && !self.adds_member(),
+            "nobody_makes_the_target" => {
+                let is_silent =
+                    |member: &Value| member["classic"].is_object() || member["epoch"] == -2;
+                self.is("heartbeat") && group["type"] == "consumer" && members(group).all(is_silent)
+            }
+            "time_out_of_former_protocol" => {
+                let mut deadlines = self.before.left_over.values();
+                deadlines.any(|at| at.as_i64() <= self.step()["now_ms"].as_i64())
+            }
+            "classic_session_after_load" => {
+                (self.is("advance") || self.is("consumer_heartbeat"))
+                    && self.was_loaded()
+                    && self.has_member(|member| member["classic"].is_object())
+                    || self.is("load") && self.step()["expect_fixed"].is_null()
+            }
+            "join_forgets_empty_group" => {
+                let is_empty = group["type"] == "consumer" && group["state"] == "Empty";
+                self.is("join") && self.step()["member_id"] != "" && is_empty
+            }
+            "load_forgets_rebalance_of_downgrade" => {
+                self.is("load") && self.after.groups.values().any(|it| has_some(&it["order"]))
+            }
+            "one_record_fails_the_load" | "classic_tombstone_removes_any_group" => self.is("load"),
+            _ => false,
+        }
+    }
+
+    /// Defects of classic groups.
+    fn shows_in_classic(&self, label: &str) -> bool {
+        let joins = || self.steps.iter().filter(|step| step["op"] == "join");
+        let mut groups = self.before.groups.values();
+        match label {
+            "duplicate_protocol_name" => joins().any(|join| {
+                let names: Vec<_> = items(&join["protocols"]).map(|it| &it["name"]).collect();
+                (1..names.len()).any(|index| names[..index].contains(&names[index]))
+            }),
+            "no_rebalance_time_out" => {
+                joins().any(|join| join["rebalance_timeout_ms"].as_i64() <= Some(0))
+            }
+            "refused_join_creates_group" => {
+                self.answers("INCONSISTENT_GROUP_PROTOCOL") && self.writes(CLASSIC_GROUP)
+            }
+            "refused_member_holds_rebalance" | "full_group_refuses_static_member" => {
+                self.group()["type"] == "classic" && self.answers("GROUP_MAX_SIZE_REACHED")
+            }
+            "request_never_answered" => {
+                let (group, member) = (self.group(), &self.step()["member_id"]);
+                let waits = |list: &str| items(&group[list]).any(|waiting| waiting == member);
+                self.is("join") && waits("awaiting_join")
+                    || self.is("sync") && waits("awaiting_sync")
+                    || self.is("leave") && has_some(&group["awaiting_sync"])
+            }
+            "replaced_member_stays_pending_sync" => {
+                joins().any(|join| join["group_instance_id"].is_string())
+                    && (self.is("sync") && self.awaits_sync()
+                        || self.is("advance") && self.ends("sync/"))
+            }
+            "initial_delay_cut_short" | "joiner_flag_outlives_rebalance" => {
+                let is_initial =
+                    |it: &Value| it["state"] == "PreparingRebalance" && it["protocol"].is_null();
+                self.is("advance") && groups.any(is_initial)
+            }
+            "first_write_refused" => {
+                self.is("advance")
+                    && joins().any(is_refused)
+                    && groups.any(|it| it["type"] == "classic")
+            }
+            "deleted_group_forgets_pending_members" => {
+                self.is("sweep") && groups.any(|group| has_some(&group["pending_join"]))
+            }
+            "member_without_session" => self.is("commit") && groups.any(has_waiting),
+            _ => false,
+        }
+    }
+
+    /// Defects of consumer groups and of offsets.
+    fn shows_in_consumer(&self, label: &str) -> bool {
+        let step = self.step();
+        let sender = &self.group()["members"][self.member_id()];
+        let is_unrevoked = |member: &Value| member["state"] == "UNREVOKED_PARTITIONS";
+        match label {
+            "former_epoch_forgotten" => self.answers("FENCED_MEMBER_EPOCH"),
+            "session_timeout_lost_with_failed_write"
+            | "rebalance_timeout_lost_with_failed_write" => {
+                is_refused(step) && self.has_member(|_| true)
+            }
+            // The vectors do not list that timer unless its member has partitions to revoke.
+            "rebalance_timeout_of_failed_write" => {
+                self.is("advance") && self.steps.iter().any(is_refused) && self.has_member(|_| true)
+            }
+            "rebalance_timeout_of_absent_static_member" => {
+                self.is("advance") && self.has_member(|it| is_unrevoked(it) && it["epoch"] == -2)
+            }
+            "rebalance_timeout_renewed" => self.is("consumer_heartbeat") && is_unrevoked(sender),
+            "partitions_without_owner" => {
+                step["member_epoch"] == 0 && step["instance_id"].is_string() && !sender.is_null()
+            }
+            "consumer_expiry_by_commit_age" | "regex_not_resolved" => self.is("sweep"),
+            _ => false,
+        }
+    }
+
+    /// A case of `time_out_of_former_protocol` that the vectors do not label: the `join` timer of a
+    /// former classic group hits an empty one. Kafka raises its generation and then fails, so that
+    /// it writes nothing.
+    fn is_hit_by_former_join_timer(&self) -> bool {
+        let is_hit = |(id, before): (&String, &Value)| {
+            let after = self.after.group(id);
+            [before, after].iter().all(|group| group["state"] == "Empty")
+                && before["generation"] != after["generation"]
+        };
+        self.is("advance") && self.before.groups.iter().any(is_hit)
+    }
+
+    fn step(&self) -> &Value {
+        self.steps.last().expect("this one is among them")
+    }
+
+    fn is(&self, op: &str) -> bool {
+        self.step()["op"] == op
+    }
+
+    fn was_loaded(&self) -> bool {
+        self.steps.iter().any(|step| step["op"] == "load")
+    }
+
+    fn group_id(&self) -> &str {
+        string(&self.step()["group_id"])
+    }
+
+    fn member_id(&self) -> &str {
+        string(&self.step()["member_id"])
+    }
+
+    /// The group of the request, before the step.
+    fn group(&self) -> &Value {
+        self.before.group(self.group_id())
+    }
+
+    /// Whether a member of that group has yet to send its `SyncGroup`.
+    fn awaits_sync(&self) -> bool {
+        self.before.timers.contains_key(&format!("sync/{}", self.group_id()))
+    }
+
+    /// Whether the request is that of a dynamic member, or of one with a new instance id.
+    fn adds_member(&self) -> bool {
+        let members = members(self.after.group(self.group_id())).count();
+        self.step()["instance_id"].is_null() || members > items(&self.group()["order"]).count()
+    }
+
+    /// Whether a timer of this kind is due in the step.
+    fn ends(&self, kind: &str) -> bool {
+        let now = self.step()["now_ms"].as_i64();
+        self.before.timers.iter().any(|(name, at)| name.starts_with(kind) && at.as_i64() <= now)
+    }
+
+    /// Whether a consumer group had such a member before the step.
+    fn has_member(&self, is_it: impl Fn(&Value) -> bool) -> bool {
+        self.before.groups.values().flat_map(members).any(is_it)
+    }
+
+    fn answers(&self, error: &str) -> bool {
+        items(&self.step()["expect"]["answers"]).any(|response| response["error"] == error)
+    }
+
+    /// Whether Kafka writes, or tries to write, a record with this key prefix.
+    fn writes(&self, key: &str) -> bool {
+        let expect = &self.step()["expect"];
+        let mut records = items(&expect["records"]).chain(items(&expect["refused_records"]));
+        records.any(|record| record["key"].as_str().is_some_and(|it| it.starts_with(key)))
+    }
+}
+
+/// The key prefix of a classic group.
+const CLASSIC_GROUP: &str = "0002";
+
+fn string(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Those of a consumer group.
+fn members(group: &Value) -> impl Iterator<Item = &Value> {
+    group["members"].as_object().into_iter().flat_map(serde_json::Map::values)
+}
+
+/// Whether a list or a map has entries.
+fn has_some(value: &Value) -> bool {
+    items(value).next().is_some() || value.as_object().is_some_and(|map| !map.is_empty())
+}
+
+/// Whether the log has refused what a step writes.
+fn is_refused(step: &Value) -> bool {
+    has_some(&step["expect"]["refused_records"])
+}
+
+fn has_waiting(group: &Value) -> bool {
+    has_some(&group["awaiting_join"]) || has_some(&group["awaiting_sync"])
+}

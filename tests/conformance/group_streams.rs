@@ -1,0 +1,325 @@
+//! Streams groups: the streams part of Kafka's `GroupMetadataManager`, driven step by step.
+
+mod config;
+mod kernels;
+mod requests;
+mod state;
+mod values;
+
+use crate::fields::{Fields, same};
+use crate::group_consumer::{Record, compact_log, image_delta};
+use crate::group_repairs::{Output, compare_or_pin, items};
+use crate::pins;
+use crate::runner::{Outcome, Subject};
+use crate::transaction_records::{bytes_of, hex};
+use config::{Called, config_of, settings_of};
+use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
+use kafka_coordination::group::{
+    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, GroupWrite,
+};
+use kafka_coordination::group_record::{GroupRecordError, StreamsGroupRecord};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use values::{group_value, text};
+
+pub(crate) use kernels::configure_topology;
+
+/// Vectors of one shard of streams groups, and of the steps of one member.
+pub(crate) const SUBJECT: Subject = Subject { folder: "group_streams", documentation: &[], replay };
+
+fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    if scenario.find("member").is_some() {
+        return kernels::step_of_one_member(scenario);
+    }
+    Replay::new(scenario)?.run(scenario)
+}
+
+/// A coordinator with its log, and what the scenario expects of them.
+#[derive(Clone)]
+struct Replay {
+    config: GroupConfig,
+    settings: BTreeMap<String, StreamsSettings>,
+    topologies: Value,
+    called: Called,
+    coordinator: GroupCoordinator,
+    image: ClusterImage,
+    log: Vec<Record>,
+    /// The write that the log has not taken yet, and how many records behind it were compared.
+    held: Option<GroupWrite>,
+    compared: usize,
+    now: i64,
+    request: RequestId,
+    /// The states of groups and the deadlines of timers, as the scenario has given them so far.
+    groups: Map<String, Value>,
+    deadlines: Map<String, Value>,
+}
+
+impl Replay {
+    fn new(scenario: &Fields<'_>) -> Result<Self, String> {
+        let called = Called::default();
+        let config = config_of(&scenario.object("config")?, &called)?;
+        let mut replay = Self {
+            coordinator: GroupCoordinator::new(config.clone()),
+            config,
+            settings: BTreeMap::new(),
+            topologies: scenario.value("topologies")?.clone(),
+            called,
+            image: ClusterImage::new(),
+            log: Vec::new(),
+            held: None,
+            compared: 0,
+            now: 0,
+            request: RequestId(0),
+            groups: Map::new(),
+            deadlines: Map::new(),
+        };
+        replay.with(GroupCoordinator::loaded);
+        Ok(replay)
+    }
+
+    fn run(mut self, scenario: &Fields<'_>) -> Result<Outcome, String> {
+        scenario.find("note");
+        scenario.find("deviation_from_step");
+        for (number, step) in scenario.list("steps")?.iter().enumerate() {
+            if step.get("expect_fixed").is_some() {
+                items(scenario.value("known_windows")?)
+                    .try_for_each(|it| text(it).map(pins::deviate))?;
+            }
+            let result = if self.is_refused_for_itself(step) {
+                self.clone().pin_own_rejoin(step)
+            } else {
+                self.step(step).and_then(|outputs| compare_or_pin(&outputs, || None))
+            };
+            result.map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
+        }
+        scenario.find("known_windows");
+        Ok(Outcome::AsKafka)
+    }
+
+    /// Whether Kafka refuses the join of a static member because of that very member.
+    fn is_refused_for_itself(&mut self, step: &Value) -> bool {
+        let request = &step["request"];
+        let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
+        let inspect = self.coordinator.inspect();
+        let groups = inspect.streams_groups().filter(|(id, _)| request["group_id"] == *id);
+        expect["response"]["error"] == ErrorCode::UnreleasedInstanceId.code()
+            && groups.flat_map(|(_, group)| group.description.members).any(|member| {
+                request["member_id"] == *member.member_id
+                    && request["instance_id"] == json!(member.instance_id)
+            })
+    }
+
+    /// Pins what a copy makes of such a join. The refusal has changed nothing in Kafka, so the
+    /// comparison goes on with the coordinator that never got the request.
+    fn pin_own_rejoin(mut self, step: &Value) -> Result<(), String> {
+        pins::deviate("static_member_refused_for_itself");
+        for (what, expected, actual) in self.step(step)? {
+            same("refused as in Kafka", &false, &(what == "response" && expected == actual))?;
+            pins::output(what, actual);
+        }
+        Ok(())
+    }
+
+    fn with<T>(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T) -> T {
+        let mut env = GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now),
+            image: &self.image,
+            random: &mut SeededRandom::new(self.request.0),
+        };
+        call(&mut self.coordinator, &mut env)
+    }
+
+    /// Runs a step. Returns what it expects beside what has happened.
+    fn step(&mut self, step: &Value) -> Result<Vec<Output>, String> {
+        let step = Fields::of(step)?;
+        let kafkas = step.find("expect");
+        let expect = step.find("expect_fixed").or(kafkas);
+        let expect = expect.map_or_else(|| Ok(Fields::none()), Fields::of)?;
+        (self.now, self.request.0) = (step.integer("now_ms")?, self.request.0 + 1);
+        expect.find("internal_error");
+        let op = step.string("op")?;
+        let mut outputs = self.operate(op, &step, &expect)?;
+
+        let (mut records, response) = self.take_outputs();
+        if op == "classic_join" {
+            records
+                .retain(|(key, value)| StreamsGroupRecord::decode(key, value.as_deref()).is_ok());
+        }
+        if let Some(response) = response {
+            outputs.extend(requests::compare(&response, &expect)?);
+        }
+        let expected = expect.find("records").into_iter().flat_map(items).map(record_of);
+        let expected = expected.collect::<Result<Vec<_>, _>>()?;
+        expected.iter().try_for_each(check_round_trip)?;
+        let shown = |records: &[Record]| {
+            records
+                .iter()
+                .map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]))
+                .collect()
+        };
+        outputs.push(("records", shown(&expected), shown(&records)));
+        let called = std::mem::take(&mut *self.called.lock().expect("no assignor panics"));
+        let assignor = expect.find("assignor").cloned().into_iter().collect();
+        outputs.push(("assignor", assignor, called.into()));
+        outputs.extend(self.compare_state(&expect)?);
+        step.all_read()?;
+        expect.all_read().map(|()| outputs)
+    }
+
+    /// The records that are new, and the response to the present request, committed or not.
+    fn take_outputs(&mut self) -> (Vec<Record>, Option<GroupResponse>) {
+        let inspect = self.coordinator.inspect();
+        let mut records = inspect.gathered_records();
+        let waiting = inspect.waiting_responses().find(|(request, _)| *request == self.request);
+        let mut own = waiting.map(|(_, response)| response.clone());
+        records.drain(..std::mem::replace(&mut self.compared, records.len()));
+        while let Some(output) = self.coordinator.poll() {
+            match output {
+                GroupOutput::Append(write) => (self.held, self.compared) = (Some(write), 0),
+                GroupOutput::Respond { request, response } if request == self.request => {
+                    own = Some(response);
+                }
+                _ => {}
+            }
+        }
+        (records, own)
+    }
+
+    /// Runs an operation. Returns its results, apart from a response.
+    fn operate(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<Vec<Output>, String> {
+        let request = self.request;
+        match op {
+            "image" => {
+                let delta = image_delta(step, &self.image)?;
+                let changes = self.image.apply(&delta).map_err(|error| error.to_string())?;
+                self.with(|coordinator, env| coordinator.image_changed(&changes, env));
+            }
+            "heartbeat" => self.heartbeat(step)?,
+            "classic_join" => self.classic_join(step)?,
+            "may_commit" | "may_fetch" | "reads_topic" => {
+                return self.clone().probe_offsets(op, step, expect);
+            }
+            "timer" => self.fire(step.string("timer")?)?,
+            "group_config" => {
+                let (group, settings) =
+                    (step.string("group_id")?, settings_of(&step.object("config")?)?);
+                self.settings.insert(group.to_owned(), settings.clone());
+                self.coordinator.configure_streams(group, settings);
+            }
+            "belief" => {
+                let (stored, failed) = (step.integer("stored")?, step.integer("failed")?);
+                let epochs = [(step.string("group_id")?, DescriptionEpochs { stored, failed })];
+                self.with(|coordinator, env| coordinator.write_description_epochs(0, &epochs, env));
+            }
+            "delete_group" => {
+                let id = step.string("group_id")?;
+                self.with(|coordinator, env| coordinator.delete_groups(request, &[id], env));
+            }
+            "sweep" => self.with(|coordinator, env| coordinator.inspect().sweep(env)),
+            "describe" => return self.describe(step.string("group_id")?, expect.value("group")?),
+            "list" => return self.list(step, expect),
+            "commit" => self.commit(),
+            "rollback" => {
+                if let Some(write) = self.held.take() {
+                    let refusal = Err(ErrorCode::NotEnoughReplicas);
+                    self.with(|coordinator, env| coordinator.appended(write.id(), refusal, env));
+                }
+                self.compared = 0;
+                // Kafka repeats a large assignment at once. Without the wait all else compares.
+                let inspect = self.coordinator.inspect();
+                let ids: Vec<_> = inspect.streams_groups().map(|(id, _)| id.to_owned()).collect();
+                for id in &ids {
+                    if self.with(|groups, env| groups.inspect().end_rebalance_backoff(id, env)) {
+                        pins::deviate("rebalance_backoff");
+                    }
+                }
+            }
+            "replay" => {
+                for record in step.list("records")? {
+                    let (key, value) = record_of(record)?;
+                    let read = self.coordinator.inspect().replay(&key, value.as_deref());
+                    read.map_err(|error| error.to_string())?;
+                    self.log.push((key, value));
+                }
+            }
+            "reload" => self.reload(step.string("log")?)?,
+            op => return Err(format!("unknown operation {op}")),
+        }
+        Ok(Vec::new())
+    }
+
+    fn describe(&self, group_id: &str, expected: &Value) -> Result<Vec<Output>, String> {
+        let mut actual = match self.coordinator.describe_streams_group(group_id) {
+            Ok(group) => group_value(&group),
+            Err(error) => json!({"error": error.code().code()}),
+        };
+        if expected.get("topology").is_none() {
+            // Kafka's depends on when it has last taken a snapshot.
+            actual.as_object_mut().ok_or("no group")?.remove("topology");
+        }
+        Ok(vec![("group", expected.clone(), actual)])
+    }
+
+    fn list(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<Vec<Output>, String> {
+        let states = step.find("states").into_iter().flat_map(items).map(text);
+        let states = states.collect::<Result<Vec<_>, _>>()?;
+        let filter = GroupFilter { states: &states, types: &["streams"] };
+        let groups = self.coordinator.list(&filter).map_err(|code| code.to_string())?;
+        let mut groups: Vec<_> =
+            groups.map(|it| [it.group_id, it.protocol_type, it.state, it.group_type]).collect();
+        groups.sort_unstable();
+        Ok(vec![("listed", expect.value("listed")?.clone(), json!(groups))])
+    }
+
+    fn commit(&mut self) {
+        while let Some(write) = self.held.take() {
+            let first = self.log.len() as i64;
+            self.log
+                .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));
+            let end = self.log.len() as i64;
+            self.with(|coordinator, env| {
+                coordinator.appended(write.id(), Ok(first), env);
+                coordinator.committed(end, env);
+            });
+            self.take_outputs();
+        }
+        self.compared = 0;
+    }
+
+    fn reload(&mut self, kept: &str) -> Result<(), String> {
+        self.commit();
+        compact_log(&mut self.log, kept);
+        self.coordinator = GroupCoordinator::new(self.config.clone());
+        for (key, value) in &self.log {
+            self.coordinator.replay(key, value.as_deref()).map_err(|error| error.to_string())?;
+        }
+        for (group, settings) in &self.settings {
+            self.coordinator.configure_streams(group, settings.clone());
+        }
+        self.with(GroupCoordinator::loaded);
+        Ok(())
+    }
+}
+
+fn record_of(record: &Value) -> Result<Record, String> {
+    Ok((bytes_of(text(&record["key"])?)?, record["value"].as_str().map(bytes_of).transpose()?))
+}
+
+/// What Kafka has written is read and written again, byte for byte.
+fn check_round_trip(record: &Record) -> Result<(), String> {
+    let read = match StreamsGroupRecord::decode(&record.0, record.1.as_deref()) {
+        Err(GroupRecordError::KeyType { .. }) => return Ok(()),
+        read => read.map_err(|error| error.to_string())?,
+    };
+    let (mut key, mut value) = (Vec::new(), Vec::new());
+    read.encode_key(&mut key).map_err(|error| error.to_string())?;
+    same("record", record, &(key, read.encode_value(&mut value).then_some(value)))
+}

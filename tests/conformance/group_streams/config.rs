@@ -1,0 +1,120 @@
+//! The configs of a scenario, and the assignors that the vectors were made with.
+
+use super::values::text;
+use crate::fields::{Fields, integer};
+use kafka_coordination::group::GroupConfig;
+use kafka_coordination::group::assignor::AssignorError;
+use kafka_coordination::group::streams::assignor::{
+    StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
+};
+use kafka_coordination::group::streams::{StreamsConfig, StreamsSettings};
+use serde_json::Value;
+use std::sync::{Arc, Mutex};
+
+/// The names of the assignors that have made a target.
+pub(super) type Called = Arc<Mutex<Vec<&'static str>>>;
+
+struct RecordingAssignor {
+    name: &'static str,
+    called: Called,
+}
+
+impl TaskAssignor for RecordingAssignor {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn assign(&self, group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
+        let assignment = match self.name {
+            "sticky" => StickyTaskAssignor.assign(group)?,
+            "rota" => round_robin(group),
+            _ => return Err(AssignorError::Failed { reason: "it always does".into() }),
+        };
+        self.called.lock().expect("no assignor panics").push(self.name);
+        Ok(assignment)
+    }
+}
+
+/// Each task goes to the next member, and its standbys to the next ones of other processes.
+fn round_robin(group: &TaskGroupSpec<'_>) -> TaskAssignment {
+    let members = group.members.len();
+    let mut targets = vec![(Vec::new(), Vec::new()); members];
+    let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
+        (0..spec.tasks as i32).map(move |partition| (TaskId { subtopology, partition }, spec))
+    });
+    for (number, (task, subtopology)) in tasks.enumerate() {
+        targets[number % members].0.push(task);
+        let mut processes = vec![group.members[number % members].process_id];
+        for member in (1..members).map(|step| (number + step) % members) {
+            let process = group.members[member].process_id;
+            let needs_standby = processes.len() <= group.standby_replicas as usize;
+            if subtopology.is_stateful && needs_standby && !processes.contains(&process) {
+                processes.push(process);
+                targets[member].1.push(task);
+            }
+        }
+    }
+    TaskAssignment::new(targets)
+}
+
+fn tags(list: &Value) -> Result<Vec<String>, String> {
+    Ok(text(list)?.split(',').filter(|tag| !tag.is_empty()).map(|tag| tag.trim().into()).collect())
+}
+
+pub(super) fn config_of(configs: &Fields<'_>, called: &Called) -> Result<GroupConfig, String> {
+    let find = |name: &str| configs.find(&format!("group.streams.{name}"));
+    let number = |name: &str, default: i32| find(name).map_or(Ok(default), integer);
+    let bounded = |name: &str, value, min, max| -> Result<_, String> {
+        let bounds = (number(&format!("min.{name}"), min)?, number(&format!("max.{name}"), max)?);
+        Ok((number(name, value)?, bounds))
+    };
+    let session = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
+    let heartbeat = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
+    let assignment = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
+    let offsets = bounded("task.offset.interval.ms", 60_000, 15_000, i32::MAX)?;
+    let assignor = |name| -> Arc<dyn TaskAssignor + Send + Sync> {
+        Arc::new(RecordingAssignor { name, called: called.clone() })
+    };
+    let streams = StreamsConfig::default()
+        .with_session_timeout_ms(session.0, session.1)
+        .with_heartbeat_interval_ms(heartbeat.0, heartbeat.1)
+        .with_assignment_interval_ms(assignment.0, assignment.1)
+        .with_task_offset_interval_ms(offsets.0, offsets.1.0)
+        .with_initial_rebalance_delay_ms(number("initial.rebalance.delay.ms", 3_000)?)
+        .with_standby_replicas(
+            number("num.standby.replicas", 0)?,
+            number("max.standby.replicas", 2)?,
+        )
+        .with_acceptable_recovery_lag(find("acceptable.recovery.lag").map_or(Ok(10_000), integer)?)
+        .with_rack_aware_tags(find("rack.aware.assignment.tags").map_or(Ok(Vec::new()), tags)?)
+        .with_max_size(number("max.size", i32::MAX)? as usize)
+        .with_description_plugin(find("topology.description.plugin.class").is_some())
+        .with_assignors(["sticky", "rota", "failing"].map(assignor).into());
+    // It has no effect.
+    find("num.warmup.replicas");
+    configs.all_read()?;
+    Ok(GroupConfig::default()
+        // Sweeps are steps of their own.
+        .with_retention_check_interval_ms(i64::MAX)
+        .with_batch_max_bytes(usize::MAX)
+        .with_commit_timeout_ms(i32::MAX)
+        .with_streams_groups(streams))
+}
+
+pub(super) fn settings_of(configs: &Fields<'_>) -> Result<StreamsSettings, String> {
+    let find = |name: &str| configs.find(&format!("streams.{name}"));
+    let number = |name| find(name).map(integer).transpose();
+    let mut settings = StreamsSettings::default();
+    settings.session_timeout_ms = number("session.timeout.ms")?;
+    settings.heartbeat_interval_ms = number("heartbeat.interval.ms")?;
+    settings.assignment_interval_ms = number("assignment.interval.ms")?;
+    settings.initial_rebalance_delay_ms = number("initial.rebalance.delay.ms")?;
+    settings.standby_replicas = number("num.standby.replicas")?;
+    settings.task_offset_interval_ms = number("task.offset.interval.ms")?;
+    settings.acceptable_recovery_lag = find("acceptable.recovery.lag").map(integer).transpose()?;
+    settings.rack_aware_tags = find("rack.aware.assignment.tags").map(tags).transpose()?;
+    settings.assignor = find("assignor.name").and_then(Value::as_str).map(String::from);
+    // It has no effect.
+    find("num.warmup.replicas");
+    configs.all_read().map(|()| settings)
+}

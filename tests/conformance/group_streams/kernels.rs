@@ -1,0 +1,93 @@
+//! The step of one member, and the configuration of a topology, without a coordinator.
+
+use super::values::{ROLES, borrowed, compact, task_list, tasks_of, topics_value, topology_of};
+use crate::fields::{Fields, integer, same};
+use crate::runner::Outcome;
+use kafka_coordination::group::MemberState;
+use kafka_coordination::group::streams::{
+    CurrentTasks, Holder, OwnedTasks, Task, TaskReport, TaskRole, TaskTarget, configure, reconcile,
+};
+use serde_json::{Map, Value, json};
+
+fn owned_of(value: Option<&Value>) -> Result<OwnedTasks, String> {
+    let Some(mut value) = value.cloned() else { return Ok(OwnedTasks::EMPTY) };
+    let epochs = value["active"].take();
+    let mut tasks = tasks_of(&value)?;
+    let mut active = Vec::new();
+    for (id, partitions) in epochs.as_object().into_iter().flatten() {
+        for (partition, epoch) in partitions.as_object().ok_or("no epochs")? {
+            let partition = partition.parse().map_err(|_| "no partition")?;
+            active.push((Task::new(&**id, partition), integer::<i32>(epoch)?));
+        }
+    }
+    active.sort();
+    tasks.active = active.iter().map(|(task, _)| task.clone()).collect();
+    Ok(OwnedTasks { tasks, active_epochs: active.iter().map(|(_, epoch)| *epoch).collect() })
+}
+
+fn member_of(fields: &Fields<'_>) -> Result<CurrentTasks, String> {
+    let member = CurrentTasks {
+        state: MemberState::from_number(fields.integer::<i8>("state")? - 1),
+        epoch: fields.integer("epoch")?,
+        previous_epoch: fields.integer("former_epoch")?,
+        assigned: owned_of(fields.find("assigned"))?,
+        pending: owned_of(fields.find("pending"))?,
+    };
+    fields.all_read().map(|()| member)
+}
+
+pub(super) fn step_of_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    let field = |key| scenario.find(key).unwrap_or(&Value::Null);
+    let member = member_of(&scenario.object("member")?)?;
+    let lists = ROLES.iter().map(|(_, name)| task_list(&field("owned")[name]));
+    let lists = lists.collect::<Result<Vec<_>, _>>()?;
+    let lists: Vec<_> = lists.iter().map(|list| borrowed(list)).collect();
+    let report = TaskReport { active: &lists[0], standby: &lists[1], warmup: &lists[2] };
+    let target = TaskTarget {
+        epoch: scenario.integer("target_epoch")?,
+        tasks: &tasks_of(field("target"))?,
+        owned: (!field("owned").is_null()).then_some(report),
+    };
+    let (here, elsewhere) = (tasks_of(field("same_process"))?, tasks_of(field("other_process"))?);
+    let holder = |role: TaskRole, task: &Task| {
+        if here.contains(role, task) {
+            Holder::SameProcess
+        } else if elsewhere.contains(role, task) {
+            Holder::OtherProcess
+        } else {
+            Holder::None
+        }
+    };
+    let expect = scenario.object("expect")?;
+    match reconcile(&member, &target, holder) {
+        Err(_) => same("error", &expect.integer("error")?, &110)?,
+        Ok(next) => same("member", &member_of(&expect)?, &next.unwrap_or(member))?,
+    }
+    Ok(Outcome::AsKafka)
+}
+
+pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    let topology = topology_of(scenario.value("topology")?)?;
+    let topics = scenario.value("topics")?;
+    let actual = match configure(&topology, |topic| integer(&topics[topic]).ok()) {
+        Err(error) => json!({"error": error.code().code()}),
+        Ok(configured) => {
+            let tasks =
+                configured.subtopologies.iter().map(|it| (it.id.to_string(), json!(it.tasks)));
+            let partitions =
+                configured.internal_topics.iter().map(|it| (it.0.clone(), json!(it.1)));
+            json!({
+                "status": configured.status.as_ref().map(|status| status.code.number()),
+                "tasks": tasks.collect::<Map<_, _>>(),
+                "partitions": partitions.collect::<Map<_, _>>(),
+                "create": topics_value(&configured.topics_to_create),
+            })
+        }
+    };
+    scenario.find("known_windows");
+    let (kafkas, fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
+    let mut expected = fixed.unwrap_or(kafkas).clone();
+    expected["detail"].take();
+    same("configuration", &compact(expected), &compact(actual))?;
+    Ok(if fixed.is_some() { Outcome::Deviated } else { Outcome::AsKafka })
+}

@@ -1,0 +1,73 @@
+//! Groups and timers, as the scenario has described them so far and as the crate has them.
+
+use super::Replay;
+use crate::fields::{Fields, same};
+use crate::group_repairs::Output;
+use kafka_coordination::Monotonic;
+use kafka_coordination::group::GroupCoordinator;
+use kafka_coordination::group::streams::InspectedStreamsGroup;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Replay {
+    /// Each timer that a group or member can have, with its deadline and whether it has an effect.
+    fn timers(&mut self) -> BTreeMap<String, (Option<i64>, bool)> {
+        let mut timers = BTreeMap::new();
+        let mut add = |name, at: Option<Monotonic>, counts| {
+            timers.insert(name, (at.map(Monotonic::as_millis), counts));
+        };
+        for (id, group) in self.coordinator.inspect().streams_groups() {
+            add(format!("delay/{id}"), group.delay, true);
+            for (member, inspected) in group.description.members.iter().zip(&group.members) {
+                let name = |kind| format!("{kind}/{id}/{}", member.member_id);
+                add(name("session"), inspected.session, true);
+                add(name("rebalance"), inspected.rebalance, member.epoch != -2);
+            }
+        }
+        timers
+    }
+
+    /// Fires a timer if it is due. Then it is the first.
+    pub(super) fn fire(&mut self, timer: &str) -> Result<(), String> {
+        let deadline = |replay: &mut Self| replay.timers().get(timer).and_then(|(at, _)| *at);
+        let before = deadline(self);
+        if before.is_some_and(|at| at <= self.now) {
+            self.with(GroupCoordinator::handle_timeout);
+            same("another timer has fired", &false, &(deadline(self) == before))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn compare_state(&mut self, expect: &Fields<'_>) -> Result<[Output; 2], String> {
+        for (key, known) in [("groups", &mut self.groups), ("timers", &mut self.deadlines)] {
+            known.extend(expect.find(key).and_then(Value::as_object).cloned().unwrap_or_default());
+            known.retain(|_, value| !value.is_null());
+        }
+        let mut timers = self.timers();
+        timers.retain(|_, (_, counts)| *counts);
+        let mut expected = self.deadlines.clone();
+        expected.retain(|name, _| timers.contains_key(name));
+        let actual = timers.into_iter().filter_map(|(name, (at, _))| Some((name, json!(at?))));
+        let mut groups = Map::new();
+        for (id, group) in self.coordinator.inspect().streams_groups() {
+            check_holders(&group)?;
+            groups.insert(id.into(), group.description.state.name().into());
+        }
+        Ok([
+            ("groups", self.groups.clone().into(), groups.into()),
+            ("timers", expected.into(), actual.collect::<Map<_, _>>().into()),
+        ])
+    }
+}
+
+/// GS-1 and GS-3: a task has one active holder at most, and one role in a member's assignment.
+fn check_holders(group: &InspectedStreamsGroup) -> Result<(), String> {
+    let mut active = BTreeSet::new();
+    for tasks in group.members.iter().map(|member| &member.tasks) {
+        let mut held = tasks.assigned.tasks.active.iter().chain(&tasks.pending.tasks.active);
+        same("a task with two active holders", &None, &held.find(|task| !active.insert(*task)))?;
+        let assigned: BTreeSet<_> = tasks.assigned.tasks.iter().map(|(_, task)| task).collect();
+        same("assigned tasks", &tasks.assigned.tasks.len(), &assigned.len())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! The pure functions of streams groups: Kafka's `StickyTaskAssignor` and `InternalTopicManager`.
+
+use crate::fields::{Fields, integer, same};
+use crate::group_streams::configure_topology;
+use crate::runner::{Outcome, Subject};
+use kafka_coordination::group::streams::assignor::{
+    StickyTaskAssignor, SubtopologySpec, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
+    TaskMemberSpec,
+};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+pub(crate) const SUBJECT: Subject =
+    Subject { folder: "streams_assignor", documentation: &[], replay };
+
+fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    if scenario.find("topology").is_some() {
+        configure_topology(scenario)
+    } else {
+        sticky(scenario)
+    }
+}
+
+/// A member that owns its lists.
+struct Member<'a> {
+    id: &'a str,
+    process_id: &'a str,
+    roles: [Vec<TaskId>; 3],
+    offsets: Vec<(TaskId, i64)>,
+}
+
+fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    let mut subtopologies = Vec::new();
+    for (id, subtopology) in by_id(scenario, "subtopologies")? {
+        let (tasks, is_stateful) =
+            (subtopology.integer("tasks")?, subtopology.boolean("stateful")?);
+        subtopologies.push(SubtopologySpec::new(id, tasks, is_stateful));
+        subtopology.all_read()?;
+    }
+    // A subtopology that the topology lacks gets the index behind the last.
+    let task = |id: &str, partition: &Value| -> Result<TaskId, String> {
+        let subtopology = subtopologies.iter().take_while(|it| it.id != id).count() as u32;
+        Ok(TaskId { subtopology, partition: integer(partition)? })
+    };
+    let tasks = |member: &Fields<'_>, role: &str| -> Result<Vec<TaskId>, String> {
+        let by_subtopology = member.find(role).map_or_else(|| Ok(Fields::none()), Fields::of)?;
+        let mut tasks = Vec::new();
+        for (id, _) in by_subtopology.entries() {
+            for partition in by_subtopology.list(id)? {
+                tasks.push(task(id, partition)?);
+            }
+        }
+        Ok(tasks)
+    };
+
+    let mut members = Vec::new();
+    for (id, member) in by_id(scenario, "members")? {
+        let roles =
+            [tasks(&member, "active")?, tasks(&member, "standby")?, tasks(&member, "warmup")?];
+        let offsets = member.find("offsets").and_then(Value::as_array).into_iter().flatten();
+        let offsets = offsets.map(|entry| {
+            let id = entry[0].as_str().ok_or_else(|| format!("not a task offset: {entry}"))?;
+            Ok((task(id, &entry[1])?, integer(&entry[2])?))
+        });
+        let offsets = offsets.collect::<Result<_, String>>()?;
+        members.push(Member { id, process_id: member.string("process_id")?, roles, offsets });
+        member.all_read()?;
+    }
+    let specs = members.iter().map(|member| {
+        let mut spec = TaskMemberSpec::new(member.id, member.process_id);
+        [spec.active, spec.standby, spec.warmup] = member.roles.each_ref().map(Vec::as_slice);
+        spec.task_offsets = &member.offsets;
+        spec
+    });
+    let specs: Vec<_> = specs.collect();
+    let mut group = TaskGroupSpec::new(&subtopologies, &specs);
+    group.standby_replicas = scenario.integer("standby_replicas")?;
+
+    let expect = scenario.object("expect")?;
+    let mut targets = Vec::new();
+    for member in &members {
+        let target = expect.object(member.id)?;
+        targets.push((tasks(&target, "active")?, tasks(&target, "standby")?));
+        target.all_read()?;
+    }
+    expect.all_read()?;
+    same("targets", &Ok(TaskAssignment::new(targets)), &StickyTaskAssignor.assign(&group))?;
+    Ok(Outcome::AsKafka)
+}
+
+fn by_id<'a>(scenario: &Fields<'a>, key: &str) -> Result<BTreeMap<&'a str, Fields<'a>>, String> {
+    scenario.object(key)?.entries().map(|(id, value)| Ok((id, Fields::of(value)?))).collect()
+}

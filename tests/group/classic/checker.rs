@@ -1,0 +1,192 @@
+//! What must hold of classic groups after every call, by the numbers of the module's invariants.
+
+use crate::classic::snapshot::{Call, Snapshot};
+use bytes::Bytes;
+use kafka_coordination::group::{ClassicGroupState, JoinAnswer};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The assignments of a generation: by instance id, or by member id for dynamic members.
+pub(crate) type Assigned = BTreeMap<String, Bytes>;
+
+#[derive(Default)]
+pub(crate) struct Checker {
+    /// All assignments that leaders have sent for a generation of a group. A load may restore a
+    /// generation number that has been reused since.
+    sent: BTreeMap<(String, i32), Vec<Assigned>>,
+    /// The candidates for the effective assignment, by coordinator, group and generation.
+    received: BTreeMap<(u64, u64, i32), Vec<Assigned>>,
+    /// When a group's initial rebalance delay began, and its upper bound.
+    initial: BTreeMap<u64, i64>,
+}
+
+impl Checker {
+    /// A leader has assigned.
+    pub(crate) fn leader_syncs(&mut self, group: &str, generation: i32, assigned: Assigned) {
+        self.sent.entry((group.into(), generation)).or_default().push(assigned);
+    }
+
+    /// GC-12: all members of a generation receive parts of the same assignment. `incarnation`
+    /// distinguishes coordinators and groups.
+    pub(crate) fn synced(
+        &mut self,
+        group: &str,
+        incarnation: (u64, u64),
+        generation: i32,
+        member: &str,
+        received: &Bytes,
+    ) {
+        let sent = self.sent.get(&(group.into(), generation)).cloned().unwrap_or_default();
+        let sent = self.received.entry((incarnation.0, incarnation.1, generation)).or_insert(sent);
+        sent.retain(|assigned| assigned.get(member).cloned().unwrap_or_default() == *received);
+        assert!(
+            !sent.is_empty(),
+            "GC-12: {member} of {group} receives {received:?} at {generation}"
+        );
+    }
+
+    /// What holds of a group at any time.
+    pub(crate) fn state(group: &Snapshot, max_size: usize, has_writes: bool) {
+        use ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
+        let (state, members) = (group.state, &group.members);
+        match state {
+            Empty => assert!(members.is_empty(), "GC-1: {group:?}"),
+            PreparingRebalance => {}
+            CompletingRebalance | Stable => assert!(!members.is_empty(), "GC-1: {group:?}"),
+        }
+        let leader = members.iter().find(|member| Some(&member.id) == group.leader.as_ref());
+        assert_eq!(leader.is_some(), !members.is_empty(), "GC-2: {group:?}");
+        assert_eq!(group.leader.is_some(), leader.is_some(), "GC-2: {group:?}");
+        let mut instances: Vec<_> = { members.iter() }
+            .filter_map(|member| Some((member.instance.clone()?, member.id.clone())))
+            .collect();
+        instances.sort();
+        assert_eq!(instances, group.instances, "GC-3");
+        let names: BTreeSet<_> = instances.iter().map(|(name, _)| name).collect();
+        assert_eq!(names.len(), instances.len(), "GC-3: {group:?}");
+        let ids = members.iter().map(|member| &member.id);
+        let ids: BTreeSet<_> = ids.chain(group.pending.iter().map(|(id, _)| id)).collect();
+        assert_eq!(ids.len(), members.len() + group.pending.len(), "GC-4: {group:?}");
+
+        let owes_sync = members.iter().any(|member| member.owes_sync);
+        let may_sync = matches!(state, CompletingRebalance | Stable);
+        assert!(!owes_sync || may_sync, "GC-5: {group:?}");
+        for member in members {
+            let returns = state == Stable && member.instance.is_some() && has_writes;
+            let may_wait = state == PreparingRebalance || returns;
+            assert!(!member.awaits_join || may_wait, "GC-6: {group:?}");
+            assert!(!member.awaits_sync || state == CompletingRebalance, "GC-7: {group:?}");
+            let is_awaiting = member.awaits_join || member.awaits_sync;
+            let needs_session = member.is_new || !is_awaiting;
+            assert!(!needs_session || member.session.is_some(), "GC-17: {member:?}");
+            if may_sync {
+                let protocol = group.protocol.as_ref().expect("GC-9: there is a protocol");
+                assert!(member.protocols.contains(protocol), "GC-9: {group:?}");
+            }
+        }
+        assert!(group.pending.iter().all(|(_, session)| session.is_some()), "GC-17: {group:?}");
+        let is_timed = if state == PreparingRebalance { true } else { owes_sync };
+        assert_eq!(group.phase.is_some(), is_timed, "GC-15, GC-16: {group:?}");
+        let joining = members.iter().filter(|member| member.awaits_join).count();
+        assert!(joining <= max_size, "GC-25: {group:?}");
+    }
+
+    /// What holds between a group before a call and the same group after it.
+    pub(crate) fn step(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
+        let has_ended = after.generation != before.generation;
+        if has_ended {
+            let next = before.generation.checked_add(1).unwrap_or(1);
+            assert_eq!(after.generation, next, "GC-8: {before:?} {after:?}");
+            let ends = [ClassicGroupState::CompletingRebalance, ClassicGroupState::Empty];
+            assert!(ends.contains(&after.state), "GC-8: {after:?}");
+            Self::phase_ended(before, after, call);
+            Self::joined(after, call);
+        }
+        // GC-21: each phase gives its members their whole time, whatever was left of an earlier
+        // one.
+        let phases =
+            [ClassicGroupState::PreparingRebalance, ClassicGroupState::CompletingRebalance];
+        if after.state != before.state && phases.contains(&after.state) && !after.is_initial {
+            let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
+            let end = call.now + longest.unwrap_or_default();
+            assert_eq!(after.phase, Some(end), "GC-21: {before:?} {after:?}");
+        }
+        let is_due = |at: Option<i64>| call.is_timeout && at.is_some_and(|at| at <= call.now);
+        for member in &before.members {
+            let is_here = after.members.iter().any(|it| match &member.instance {
+                Some(_) => it.instance == member.instance,
+                None => it.id == member.id,
+            });
+            let has_phase_passed = is_due(before.phase)
+                && (member.instance.is_none()
+                    || before.state != ClassicGroupState::PreparingRebalance);
+            let may_go = call.removes || is_due(member.session) || has_phase_passed;
+            assert!(is_here || may_go, "GC-21: {member:?} is gone: {call:?}");
+        }
+        for member in after.members.iter().filter(|_| !has_ended && !call.renews) {
+            let former = before.members.iter().find(|it| it.id == member.id);
+            let Some(former) = former else { continue };
+            // A request that has failed with a log error stays queued, and gets no second response.
+            let has_waited = former.awaits_sync && !member.awaits_sync;
+            let is_consistent = call.member.as_ref() == Some(&member.id)
+                || has_waited
+                || former.parked.is_some_and(|request| call.answered.contains(&request));
+            let is_longer = member.session.is_some() && member.session != former.session;
+            assert!(is_consistent || !is_longer, "GC-17: no heartbeat from {member:?}");
+        }
+        self.initial(before.is_initial, after, call);
+    }
+
+    /// The join phase lasts until all members have joined or the rebalance timeout elapses.
+    fn phase_ended(before: &Snapshot, after: &Snapshot, call: &Call) {
+        let is_over = call.is_timeout && before.phase.is_some_and(|at| at <= call.now);
+        if before.state != ClassicGroupState::PreparingRebalance || is_over {
+            return;
+        }
+        assert!(!before.is_initial, "GC-24: {before:?} does not wait: {call:?}");
+        let is_missing = |id: &String| {
+            let former = before.members.iter().find(|it| it.id == *id);
+            former.is_some_and(|it| !it.awaits_join) && call.member.as_ref() != Some(id)
+        };
+        let missing: Vec<_> = { after.members.iter() }
+            .filter(|it| is_missing(&it.id) && it.instance.as_ref() != call.instance.as_ref())
+            .collect();
+        assert!(missing.is_empty(), "GC-21: {missing:?} had time to join: {call:?}");
+        assert!(after.pending.is_empty(), "GC-21: {:?} had time to join", after.pending);
+    }
+
+    /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's lists all
+    /// members.
+    fn joined(group: &Snapshot, call: &Call) {
+        let received = |response: &JoinAnswer| {
+            let string =
+                |string: &Option<std::sync::Arc<str>>| string.as_deref().map(str::to_owned);
+            (response.generation, string(&response.leader), string(&response.protocol))
+        };
+        for response in call.joined.iter().filter(|(id, _)| *id == group.id).map(|(_, it)| it) {
+            let expected = (group.generation, group.leader.clone(), group.protocol.clone());
+            assert_eq!(received(response), expected, "GC-10");
+            let received: Vec<_> =
+                response.members.iter().map(|it| it.member_id.to_string()).collect();
+            let members: Vec<_> = group.members.iter().map(|it| it.id.clone()).collect();
+            let is_leader = response.member_id.as_deref() == group.leader.as_deref();
+            assert_eq!(received, if is_leader { members } else { Vec::new() }, "GC-11");
+        }
+    }
+
+    /// GC-24: the initial rebalance delay of an empty group is bounded. `was_initial` is whether it
+    /// had begun before the call.
+    pub(crate) fn initial(&mut self, was_initial: bool, after: &Snapshot, call: &Call) {
+        if !after.is_initial {
+            self.initial.remove(&after.born);
+            return;
+        }
+        if !was_initial {
+            let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
+            let longest = longest.unwrap_or_default().max(call.delay_ms);
+            assert!(after.phase >= Some(call.now + call.delay_ms), "GC-24: {after:?}");
+            self.initial.insert(after.born, call.now + longest);
+        }
+        let latest = self.initial.get(&after.born).copied();
+        assert!(call.is_late || after.phase <= latest, "GC-24: {after:?}, at most {latest:?}");
+    }
+}

@@ -1,0 +1,101 @@
+//! Snapshots of classic groups, and a summary of each call.
+
+use kafka_coordination::Monotonic;
+use kafka_coordination::group::{ClassicGroupState, InspectedClassicGroup, JoinAnswer};
+use std::collections::BTreeSet;
+
+/// The internal state of a group.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Snapshot {
+    pub(crate) id: String,
+    pub(crate) born: u64,
+    pub(crate) state: ClassicGroupState,
+    pub(crate) generation: i32,
+    pub(crate) protocol: Option<String>,
+    pub(crate) leader: Option<String>,
+    pub(crate) phase: Option<i64>,
+    pub(crate) is_initial: bool,
+    pub(crate) members: Vec<MemberSnapshot>,
+    pub(crate) pending: Vec<(String, Option<i64>)>,
+    pub(crate) instances: Vec<(String, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct MemberSnapshot {
+    pub(crate) id: String,
+    pub(crate) instance: Option<String>,
+    pub(crate) session: Option<i64>,
+    pub(crate) rebalance_ms: i32,
+    pub(crate) is_new: bool,
+    pub(crate) awaits_join: bool,
+    pub(crate) awaits_sync: bool,
+    pub(crate) parked: Option<u64>,
+    pub(crate) owes_sync: bool,
+    pub(crate) protocols: Vec<String>,
+    assignment: Vec<u8>,
+}
+
+impl Snapshot {
+    pub(crate) fn of(group: &InspectedClassicGroup<'_>) -> Self {
+        let members = group.members.iter().map(|member| MemberSnapshot {
+            id: member.member_id.into(),
+            instance: member.instance_id.map(Into::into),
+            session: member.session.map(Monotonic::as_millis),
+            rebalance_ms: member.rebalance_timeout_ms,
+            is_new: member.is_new,
+            awaits_join: member.awaits_join,
+            awaits_sync: member.awaits_sync,
+            parked: member.parked.map(|request| request.0),
+            owes_sync: member.owes_sync,
+            protocols: member.protocols.iter().map(|&name| name.into()).collect(),
+            assignment: member.assignment.into(),
+        });
+        let pending = group.pending.iter();
+        Self {
+            id: group.group_id.into(),
+            born: group.born,
+            state: group.state,
+            generation: group.generation,
+            protocol: group.protocol.map(Into::into),
+            leader: group.leader.as_deref().map(Into::into),
+            phase: group.phase.map(Monotonic::as_millis),
+            is_initial: group.is_initial,
+            members: members.collect(),
+            pending: pending.map(|&(id, at)| (id.into(), at.map(Monotonic::as_millis))).collect(),
+            instances: group.instances.iter().map(|&(a, b)| (a.into(), b.into())).collect(),
+        }
+    }
+
+    /// The state that a load must restore for a group that is not rebalancing.
+    pub(crate) fn stable_state(&self) -> impl PartialEq + std::fmt::Debug {
+        let members = self.members.iter().map(|it| (it.id.clone(), it.assignment.clone()));
+        let members: Vec<_> = members.collect();
+        (self.state, self.generation, self.leader.clone(), self.protocol.clone(), members)
+    }
+}
+
+/// The inputs and results of a call.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Call {
+    pub(crate) now: i64,
+    pub(crate) delay_ms: i64,
+    /// Time has passed, and timers may end.
+    pub(crate) is_timeout: bool,
+    /// Timers have fired late in this run.
+    pub(crate) is_late: bool,
+    /// The call may restart sessions: a load, or a failed write of a static member's rejoin.
+    pub(crate) renews: bool,
+    /// The coordinator is closed, and its groups count no more.
+    pub(crate) is_last: bool,
+    /// The call may remove members.
+    pub(crate) removes: bool,
+    /// The member that sent the request, and its instance id.
+    pub(crate) member: Option<String>,
+    pub(crate) instance: Option<String>,
+    pub(crate) request: Option<u64>,
+    /// The requests that were completed, and whether the call's own was refused.
+    pub(crate) answered: BTreeSet<u64>,
+    pub(crate) is_refused: bool,
+    /// The joins that have succeeded, each with its group.
+    pub(crate) joined: Vec<(String, JoinAnswer)>,
+}

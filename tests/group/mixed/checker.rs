@@ -1,0 +1,168 @@
+//! What must hold of groups after every call.
+
+use crate::classic;
+use crate::mixed::client::Partitions;
+use crate::mixed::snapshot::{Record, Snapshot};
+use kafka_coordination::group::{
+    ConsumerGroupState, GroupCoordinator, GroupFilter, InspectedConsumerMember, MemberState,
+    MigrationPolicy,
+};
+use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::metadata::ClusterImage;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The epoch of a static member that has left temporarily.
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// What holds of each group at any time.
+pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
+    let inspect = coordinator.inspect();
+    for group in inspect.classic() {
+        classic::checker::Checker::state(
+            &classic::snapshot::Snapshot::of(&group),
+            usize::MAX,
+            has_writes,
+        );
+    }
+    for id in inspect.consumer_groups() {
+        let group = inspect.consumer_group(&id, image).unwrap();
+        let members = inspect.consumer_members(&id);
+        let mut owned = Partitions::new();
+        for member in &members {
+            for partition in member.assignment.owned() {
+                assert!(owned.insert(partition.partition), "GN-1: {id}: {members:?}");
+            }
+            member_of(member, group.assignment_epoch, has_writes);
+        }
+        assert!(group.assignment_epoch <= group.epoch, "GN-6: {group:?}");
+        let instances: Vec<_> = members.iter().filter_map(|it| it.instance_id.as_ref()).collect();
+        let names: BTreeSet<_> = instances.iter().collect();
+        assert_eq!(names.len(), instances.len(), "GN-16: {members:?}");
+        if members.is_empty() {
+            assert_eq!(group.state, ConsumerGroupState::Empty, "GN-14: {group:?}");
+            assert_eq!(group.assignment_epoch, group.epoch, "GN-14: {group:?}");
+        }
+    }
+}
+
+fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes: bool) {
+    let assignment = &member.assignment;
+    let is_away = assignment.epoch == STATIC_LEAVE_EPOCH;
+    assert!(assignment.epoch <= assignment_epoch, "GN-6: {member:?}");
+    let is_unrevoked = assignment.state == MemberState::Unrevoked;
+    assert!(is_away || is_unrevoked != assignment.pending.is_empty(), "GN-9: {member:?}");
+    assert!(has_its_timers(member, has_writes), "GN-10, GM-13: {member:?}");
+    for owned in assignment.owned() {
+        assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
+    }
+    let waits = member.join.is_some() || member.sync.is_some();
+    assert!(!waits || member.classic.is_some(), "GM-13: {member:?}");
+}
+
+/// Whether a member has a session timeout, and a rebalance timeout if and only if it has partitions
+/// to revoke.
+pub(crate) fn has_its_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
+    // The session of a classic member begins when its response goes out.
+    let is_joining = member.classic.is_some() && has_writes;
+    let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
+    // Classic members have to join again within their time.
+    let is_watched = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
+    (member.session.is_some() || is_joining)
+        && (member.assignment.epoch == STATIC_LEAVE_EPOCH
+            || is_watched == member.rebalance.is_some())
+}
+
+/// An administrator sees each id once, with the same type in the list and in its description.
+pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
+    let filter = GroupFilter::default();
+    let mut ids = BTreeSet::new();
+    for group in coordinator.list(&filter).unwrap() {
+        assert!(ids.insert(group.group_id), "GM-3: {group:?} is listed twice");
+        let is_consumer = coordinator.describe_consumer_group(group.group_id, image).is_ok();
+        assert_eq!(is_consumer, group.group_type == "consumer", "GM-3: {group:?}");
+    }
+}
+
+/// At no point does the log have live records of both types for an id, or targets or regexes for an
+/// empty group.
+pub(crate) fn log(log: &[Record]) {
+    use GroupRecord::{
+        ConsumerGroupMemberMetadata as Member, ConsumerGroupRegularExpression as Expression,
+        ConsumerGroupTargetAssignmentMember as Target,
+        ConsumerGroupTargetAssignmentMetadata as Assigned, GroupMetadata as Classic, OffsetCommit,
+    };
+    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (key, value) in log {
+        let record = GroupRecord::decode(key, value.as_deref()).unwrap();
+        let live = groups.entry(record.group_id().to_string()).or_default();
+        // This is the last record that the last member's departure writes.
+        let is_assigned = matches!(record, Assigned { value: Some(_), .. });
+        if value.is_none() {
+            live.remove(key);
+        } else if !matches!(record, OffsetCommit { .. }) {
+            live.insert(key, record);
+        }
+        let is_classic = live.values().any(|it| matches!(it, Classic { .. }));
+        assert!(!is_classic || live.len() == 1, "GM-3: {:?}", live.values());
+        if is_assigned && !live.values().any(|it| matches!(it, Member { .. })) {
+            let left = live.values().find(|it| matches!(it, Target { .. } | Expression { .. }));
+            assert_eq!(left, None, "GN-14");
+        }
+    }
+}
+
+/// Each group has the type that its members call for.
+pub(crate) fn types(groups: &BTreeMap<String, Snapshot>, policy: MigrationPolicy) {
+    let downgrades = matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade);
+    for group in groups.values() {
+        if let Snapshot::Consumer(_, members) = group {
+            let has_consumer = members.iter().any(|member| member.classic.is_none());
+            assert!(has_consumer || members.is_empty() || !downgrades, "GM-7: {group:?}");
+        }
+    }
+}
+
+/// A migration keeps the members of the classic protocol, and no others.
+fn moved(before: &Snapshot, after: &Snapshot) {
+    match (before, after) {
+        (Snapshot::Classic(group), Snapshot::Consumer(_, members)) => {
+            for (id, member) in &group.members {
+                let is_kept = members.iter().any(|it| {
+                    let is_replaced = it.classic.is_none() && it.instance_id.is_some();
+                    it.instance_id.as_deref() == member.instance.as_deref()
+                        && (*it.member_id == **id || is_replaced)
+                });
+                assert!(is_kept, "GM-4: {before:?}\n{after:?}");
+            }
+        }
+        (Snapshot::Consumer(_, members), Snapshot::Classic(_)) => {
+            for member in members {
+                let is_kept = after.has(&member.member_id);
+                assert_eq!(is_kept, member.classic.is_some(), "GM-4, GM-8: {before:?}\n{after:?}");
+            }
+        }
+        _ => {}
+    }
+}
+
+/// What holds between the groups before a call and after it.
+pub(crate) fn step(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String, Snapshot>) {
+    for (id, before) in before {
+        let Some(after) = after.get(id) else { continue };
+        moved(before, after);
+        let ((epoch, members), (next, left)) = (before.progress(), after.progress());
+        if epoch == i32::MAX
+            && matches!((before, after), (Snapshot::Consumer(..), Snapshot::Consumer(..)))
+        {
+            assert_eq!(next, epoch, "GN-18: {before:?}\n{after:?}");
+        }
+        // A classic group goes on with generation 1 after the last one (GC-8).
+        let restarts = (epoch, next) == (i32::MAX, 1) && matches!(after, Snapshot::Classic(_));
+        if members > 0 && left > 0 && !restarts {
+            assert!(next >= epoch, "GN-6, GM-6: {before:?}\n{after:?}");
+        }
+        if let (Snapshot::Consumer(..), Snapshot::Consumer(..)) = (before, after) {
+            assert!(next <= epoch.saturating_add(1), "GN-7: {before:?}\n{after:?}");
+        }
+    }
+}

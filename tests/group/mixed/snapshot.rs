@@ -1,0 +1,196 @@
+//! Snapshots of live groups, and of groups replayed from a log.
+
+use kafka_coordination::TopicIdPartition;
+use kafka_coordination::group::{
+    ClassicGroupState, ConsumerGroupDescription, GroupConfig, GroupCoordinator,
+    InspectedClassicGroup, InspectedConsumerMember,
+};
+use kafka_coordination::metadata::ClusterImage;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
+
+/// The persisted state of a group.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Snapshot {
+    Classic(ClassicSnapshot),
+    Consumer(Box<ConsumerGroupDescription>, Vec<InspectedConsumerMember>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ClassicSnapshot {
+    pub(crate) state: ClassicGroupState,
+    pub(crate) generation: i32,
+    pub(crate) protocol: Option<String>,
+    pub(crate) members: BTreeMap<String, MemberSnapshot>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct MemberSnapshot {
+    pub(crate) instance: Option<String>,
+    pub(crate) assignment: Vec<u8>,
+    pub(crate) awaits_join: bool,
+    pub(crate) parked: Option<u64>,
+}
+
+impl ClassicSnapshot {
+    fn of(group: &InspectedClassicGroup<'_>) -> Self {
+        let members = group.members.iter().map(|member| {
+            let seen = MemberSnapshot {
+                instance: member.instance_id.map(Into::into),
+                assignment: member.assignment.into(),
+                awaits_join: member.awaits_join,
+                parked: member.parked.map(|request| request.0),
+            };
+            (member.member_id.to_owned(), seen)
+        });
+        Self {
+            state: group.state,
+            generation: group.generation,
+            protocol: group.protocol.map(Into::into),
+            members: members.collect(),
+        }
+    }
+
+    /// What the log keeps of it, if it does not rebalance.
+    fn stable_state(&self) -> impl PartialEq + std::fmt::Debug {
+        let members = self.members.iter();
+        let members = members.map(|(id, it)| (id, &it.instance, &it.assignment));
+        (self.generation, self.protocol.as_ref(), members.collect::<Vec<_>>())
+    }
+}
+
+impl Snapshot {
+    /// Whether a member has this id.
+    pub(crate) fn has(&self, member_id: &str) -> bool {
+        match self {
+            Self::Classic(group) => group.members.contains_key(member_id),
+            Self::Consumer(_, members) => members.iter().any(|it| &*it.member_id == member_id),
+        }
+    }
+
+    /// Whether this member of a consumer group has to revoke this partition.
+    pub(crate) fn revokes(&self, member_id: &str, partition: &TopicIdPartition) -> bool {
+        let Self::Consumer(_, members) = self else { return false };
+        let member = members.iter().filter(|it| &*it.member_id == member_id);
+        member.flat_map(|it| it.assignment.pending.iter()).any(|it| it.partition == *partition)
+    }
+
+    /// Its epoch or generation, and how many members it has.
+    pub(crate) fn progress(&self) -> (i32, usize) {
+        match self {
+            Self::Classic(group) => (group.generation, group.members.len()),
+            Self::Consumer(group, members) => (group.epoch, members.len()),
+        }
+    }
+
+    /// Whether this group equals the replay of the log. The log has no record of a classic group's
+    /// rebalance, and may lag behind after a refused write.
+    fn is_that_of_the_log(&self, logged: &Self, is_certain: bool) -> bool {
+        match (self, logged) {
+            (Self::Consumer(..), _) => self == logged,
+            (Self::Classic(group), Self::Classic(logged)) => {
+                let rests =
+                    matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
+                !rests || !is_certain || group.stable_state() == logged.stable_state()
+            }
+            (Self::Classic(_), Self::Consumer(..)) => false,
+        }
+    }
+}
+
+/// All groups, but for their timers.
+pub(crate) fn groups(
+    coordinator: &mut GroupCoordinator,
+    image: &ClusterImage,
+) -> BTreeMap<String, Snapshot> {
+    let inspect = coordinator.inspect();
+    let mut groups: BTreeMap<String, Snapshot> = inspect
+        .classic()
+        .map(|group| (group.group_id.to_owned(), Snapshot::Classic(ClassicSnapshot::of(&group))))
+        .collect();
+    for id in inspect.consumer_groups() {
+        let group = inspect.consumer_group(&id, image).unwrap();
+        let mut members = inspect.consumer_members(&id);
+        for member in &mut members {
+            (member.session, member.rebalance, member.join, member.sync) = (None, None, None, None);
+        }
+        groups.insert(id.into(), Snapshot::Consumer(Box::new(group), members));
+    }
+    groups
+}
+
+/// When the timers of a group end.
+pub(crate) fn deadlines(coordinator: &mut GroupCoordinator, id: &str) -> Vec<i64> {
+    let inspect = coordinator.inspect();
+    let members = inspect.consumer_members(id).into_iter();
+    let mut timers: Vec<_> =
+        members.flat_map(|it| [it.session, it.rebalance, it.join, it.sync]).collect();
+    if let Some(group) = inspect.classic().find(|group| group.group_id == id) {
+        timers.push(group.phase);
+        timers.extend(group.members.iter().map(|member| member.session));
+        timers.extend(group.pending.iter().map(|&(_, at)| at));
+    }
+    timers.into_iter().flatten().map(|at| at.as_millis()).collect()
+}
+
+/// The offsets by group, topic and partition, as they are once all transactions have committed.
+pub(crate) fn offsets(
+    coordinator: &mut GroupCoordinator,
+) -> BTreeMap<(Box<str>, Box<str>, i32), Vec<u8>> {
+    let offsets = coordinator.inspect().offsets();
+    let all = offsets.committed.into_iter().chain(offsets.staged.into_iter().map(|(_, it)| it));
+    all.map(|it| ((it.group_id, it.topic, it.partition), it.value)).collect()
+}
+
+/// The groups that these records make.
+pub(crate) fn replayed<'a>(
+    config: &GroupConfig,
+    log: impl IntoIterator<Item = &'a Record>,
+) -> GroupCoordinator {
+    let mut coordinator = GroupCoordinator::new(config.clone());
+    for (key, value) in log {
+        coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
+    }
+    coordinator
+}
+
+/// GN-3, GM-9: groups equal the replay of the log.
+pub(crate) fn compare(
+    live: &BTreeMap<String, Snapshot>,
+    logged: &BTreeMap<String, Snapshot>,
+    uncertain: &BTreeSet<String>,
+    which: &str,
+) {
+    for id in live.keys().chain(logged.keys()) {
+        let (live, logged) = (live.get(id), logged.get(id));
+        let is_same = match (live, logged) {
+            (Some(live), Some(logged)) => live.is_that_of_the_log(logged, !uncertain.contains(id)),
+            (live, logged) => live.is_none() == logged.is_none(),
+        };
+        assert!(is_same, "GN-3, GM-9: {id} and {which}\n  live   {live:?}\n  logged {logged:?}");
+    }
+}
+
+/// A log from which compaction has removed the records that `choice` selects: each was followed by
+/// one with the same key or, if the log is old, was the tombstone of a deleted key. Kafka keeps
+/// tombstones for a day.
+pub(crate) fn compacted(log: &[Record], mut choice: u64, is_old: bool) -> Vec<&Record> {
+    let mut next = || {
+        choice =
+            choice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        choice >> 62
+    };
+    let mut last: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for (index, (key, _)) in log.iter().enumerate() {
+        last.insert(key, index);
+    }
+    let mut kept: Vec<(usize, &Record)> = log.iter().enumerate().collect();
+    kept.retain(|(index, (key, _))| last[&**key] == *index || next() == 0);
+    let mut counts: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for (_, (key, _)) in &kept {
+        *counts.entry(key).or_default() += 1;
+    }
+    kept.retain(|(_, (key, value))| !is_old || value.is_some() || counts[&**key] > 1 || next() > 1);
+    kept.into_iter().map(|(_, record)| record).collect()
+}

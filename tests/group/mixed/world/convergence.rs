@@ -1,0 +1,103 @@
+//! Convergence after a period without faults.
+
+use super::{CLIENTS, World, group_of};
+use crate::mixed::checker;
+use crate::mixed::client::Client;
+use crate::mixed::snapshot::{Snapshot, groups};
+use kafka_coordination::group::offsets::OffsetsAnswer;
+use kafka_coordination::group::{GroupAnswer, GroupEffect, GroupEnv, MigrationPolicy};
+use kafka_coordination::{
+    ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicIdPartition,
+};
+
+impl World {
+    /// All clients run, and nothing fails.
+    pub(crate) fn settle(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            for number in 0..CLIENTS {
+                self.act(number);
+                self.catch_up();
+                while !self.resolutions.is_empty() {
+                    self.resolve(true);
+                    self.catch_up();
+                }
+            }
+            self.pass(1_500);
+        }
+    }
+
+    /// GN-2, GM-2: a stable group consumes each partition exactly once.
+    pub(crate) fn converge(&mut self) {
+        self.skew = 0;
+        for client in &mut self.clients {
+            client.waits_for = None;
+            client.sends_full_heartbeat = true;
+        }
+        self.settle(30);
+        checker::log(&self.log);
+        let groups = groups(&mut self.coordinator, &self.image);
+        for &id in self.served {
+            let members: Vec<&Client> = { self.clients.iter().enumerate() }
+                .filter(|(number, client)| {
+                    let group = groups.get(id);
+                    group_of(*number) == id && group.is_some_and(|it| it.has(&client.member_id))
+                })
+                .map(|(_, client)| client)
+                .collect();
+            let is_mixed = self.policy == MigrationPolicy::Bidirectional
+                && !self.clients.iter().any(|client| client.is_retired);
+            assert!(
+                !is_mixed || members.len() > 1,
+                "GM-2: {id} has {members:?}: {:?}",
+                groups.get(id)
+            );
+            for topic in self.image.topics() {
+                let name = topic.name().to_owned();
+                let has_reader = members.iter().any(|it| it.topics(&self.image).contains(&name));
+                if let Some(Snapshot::Consumer(group, _)) = groups.get(id) {
+                    assert_eq!(
+                        self.is_subscribed(id, &name),
+                        has_reader,
+                        "GN-13: {name} {group:?}"
+                    );
+                }
+                for partition in 0..topic.partition_count() {
+                    let partition = TopicIdPartition::new(topic.id(), partition);
+                    let readers =
+                        members.iter().filter(|client| client.reads.contains(&partition)).count();
+                    assert_eq!(
+                        readers,
+                        usize::from(has_reader),
+                        "GN-2, GM-2: {id} {name} {partition:?}\n{members:#?}\n{:?}",
+                        groups.get(id)
+                    );
+                }
+            }
+        }
+        let records = self.log.len();
+        self.settle(1);
+        assert_eq!(self.log.len(), records, "GN-11: {:?}", &self.log[records..]);
+        assert!(self.asked.is_empty(), "GM-11: {:?} at the end", self.asked);
+    }
+
+    /// Whether a group refuses to delete offsets of a topic because it subscribes to that.
+    fn is_subscribed(&self, id: &str, topic: &str) -> bool {
+        let env = &mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now),
+            image: &self.image,
+            random: &mut SeededRandom::new(0),
+        };
+        let mut coordinator = self.coordinator.clone();
+        coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env);
+        match coordinator.poll_effect() {
+            // The tombstone of the offset.
+            Some(GroupEffect::Append(_)) => false,
+            Some(GroupEffect::Answer {
+                answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(refused))),
+                ..
+            }) => refused.code(0) == ErrorCode::GroupSubscribedToTopic,
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Heartbeats that no client would send in this order, to a host whose assignors and log fail.
+
+use super::consumers::{SESSION_MS, host};
+use super::host::{GROUP, Host, joining};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, InspectedConsumerMember,
+    MemberState, TopicExpression,
+};
+use kafka_coordination::{Monotonic, TopicId};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use std::collections::BTreeSet;
+
+const TOPICS: [Option<&[&str]>; 5] =
+    [None, Some(&[]), Some(&["a"]), Some(&["b", "a"]), Some(&["a", "b", "a"])];
+
+#[derive(Clone, Debug)]
+struct Step {
+    /// Its epoch is relative to the member's if it is positive: 2 stands for the same.
+    heartbeat: ConsumerHeartbeat<'static>,
+    /// Whether the client reports its last assignment as owned.
+    reports: bool,
+    is_written: bool,
+    pause_ms: i32,
+}
+
+prop_compose! {
+    fn step()(
+        member_id in select(&["m", "n", "o"][..]),
+        member_epoch in select(&[-2, -2, -1, 0, 0, 0, 0, 1, 2, 2, 2, 2, 3][..]),
+        instance_id in select(&[None, None, Some("i"), Some("i"), Some("j")][..]),
+        topics in select(&TOPICS[..]),
+        regex in select(&[None, None, None, Some(""), Some("x"), Some("(")][..]),
+        assignor in select(&[None, None, None, Some("uniform"), Some("sloppy"), Some("failing")][..]),
+        reports: bool,
+        is_written in prop::bool::weighted(0.85),
+        pause_ms in select(&[0, 0, 0, 1, 100, 15_000][..]),
+    ) -> Step {
+        let heartbeat = ConsumerHeartbeat {
+            member_epoch,
+            instance_id,
+            rebalance_timeout_ms: 20_000,
+            topics,
+            expression: regex.map(|text| TopicExpression { text, compiles: text != "(" }),
+            assignor,
+            ..joining(member_id, &[])
+        };
+        Step { heartbeat, reports, is_written, pause_ms }
+    }
+}
+
+fn members(groups: &mut GroupCoordinator) -> Vec<InspectedConsumerMember> {
+    groups.inspect().consumer_members(GROUP)
+}
+
+fn without_timers(mut members: Vec<InspectedConsumerMember>) -> Vec<InspectedConsumerMember> {
+    for member in &mut members {
+        (member.session, member.rebalance) = (None, None);
+    }
+    members
+}
+
+fn now(host: &mut Host) -> Monotonic {
+    let mut now = None;
+    host.call(|_, env| now = Some(env.now));
+    now.unwrap()
+}
+
+/// Sends the heartbeat of a step, and checks what it has done to the members.
+fn send(host: &mut Host, step: &Step) {
+    let before = members(&mut host.groups);
+    let sender = before.iter().find(|member| *member.member_id == *step.heartbeat.member_id);
+    let assigned = sender.iter().flat_map(|member| &member.assignment.assigned);
+    let owned: Vec<(TopicId, &[i32])> = assigned
+        .map(|owned| (owned.partition.topic_id, std::slice::from_ref(&owned.partition.partition)))
+        .collect();
+    let mut heartbeat = step.heartbeat;
+    if heartbeat.member_epoch > 0 {
+        heartbeat.member_epoch += sender.map_or(2, |member| member.assignment.epoch.max(2)) - 2;
+        heartbeat.owned = step.reports.then_some(&owned);
+    }
+    let records = host.log.len();
+    host.max_bytes = if step.is_written { usize::MAX } else { 0 };
+    let responses = host.beat(&heartbeat);
+    host.max_bytes = usize::MAX;
+    let [GroupAnswer::ConsumerHeartbeat(response)] = &*responses else { panic!("{responses:?}") };
+    let after = members(&mut host.groups);
+    if !step.is_written {
+        assert_eq!(without_timers(after), without_timers(before), "GN-4");
+    } else if response.is_err() {
+        assert_eq!((after, host.log.len()), (before, records), "GN-5");
+    } else {
+        let end = now(host).saturating_add(SESSION_MS.into());
+        for member in &after {
+            let is_renewed =
+                heartbeat.member_epoch >= 0 && *member.member_id == *heartbeat.member_id;
+            let former = before.iter().find(|it| it.member_id == member.member_id);
+            let expected = if is_renewed { Some(end) } else { former.unwrap().session };
+            assert_eq!(member.session, expected, "GN-10, GN-11: {member:?}");
+        }
+    }
+}
+
+fn check(host: &mut Host, logged: &mut GroupCoordinator) {
+    let live = members(&mut host.groups);
+    let (now, mut owned, mut instances) = (now(host), BTreeSet::new(), BTreeSet::new());
+    for member in &live {
+        let assignment = &member.assignment;
+        assert!(assignment.owned().all(|it| owned.insert(it.partition)), "GN-1: {live:?}");
+        assert!(member.instance_id.iter().all(|id| instances.insert(id)), "GN-16: {live:?}");
+        assert!(member.session > Some(now), "GN-10: {member:?}");
+        if assignment.epoch != -2 {
+            let is_unrevoked = assignment.state == MemberState::Unrevoked;
+            assert_eq!(is_unrevoked, !assignment.pending.is_empty(), "GN-9: {member:?}");
+            assert_eq!(is_unrevoked, member.rebalance > Some(now), "GN-10: {member:?}");
+        }
+    }
+    for (key, value) in host.log.drain(..) {
+        logged.replay(&key, value.as_deref()).unwrap();
+    }
+    assert_eq!(without_timers(live), members(logged), "GN-3");
+}
+
+proptest! {
+    #[test]
+    fn the_invariants_hold_for_any_heartbeats(steps in vec(step(), 1..60)) {
+        let (mut host, mut logged) = (host(), GroupCoordinator::new(GroupConfig::default()));
+        for step in &steps {
+            send(&mut host, step);
+            check(&mut host, &mut logged);
+            let mut left = members(&mut host.groups);
+            host.pass(step.pause_ms);
+            let now = Some(now(&mut host));
+            left.retain(|it| {
+                let is_late = it.rebalance.is_some() && it.rebalance <= now;
+                it.session > now && (it.assignment.epoch == -2 || !is_late)
+            });
+            let sessions = |members: Vec<InspectedConsumerMember>| -> Vec<_> {
+                members.into_iter().map(|it| (it.member_id, it.session)).collect()
+            };
+            prop_assert_eq!(sessions(members(&mut host.groups)), sessions(left), "GN-10");
+            check(&mut host, &mut logged);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Writes fit into the batches of the log. One that does not is refused each time that it is tried.
+
+use super::host::{GROUP, Host, REQUEST, commit};
+use kafka_coordination::group::{GroupAnswer, GroupConfig};
+
+const MAX_BYTES: usize = 2_000;
+
+fn host() -> Host {
+    let config = GroupConfig::default().with_offsets_retention_ms(1_000);
+    let mut host = Host::new(config.with_batch_max_bytes(MAX_BYTES));
+    host.max_bytes = MAX_BYTES;
+    host
+}
+
+#[test]
+fn a_group_with_more_offsets_than_a_batch_holds_is_deleted() {
+    let mut host = host();
+    for partition in 0..500 {
+        host.call(commit(GROUP, [partition]));
+    }
+    let responses = host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
+    assert_eq!(responses, [GroupAnswer::Delete(vec![(GROUP.into(), Ok(()))])]);
+    host.reload();
+    assert_eq!(host.listed(), 0);
+}
+
+#[test]
+fn more_offsets_than_a_batch_holds_are_deleted_by_one_request() {
+    let mut host = host();
+    for partition in 0..=500 {
+        host.call(commit(GROUP, [partition]));
+    }
+    let partitions: Vec<_> = (0..500).map(|partition| ("a", partition)).collect();
+    host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &partitions, env));
+    host.reload();
+    assert_eq!(host.fetch(GROUP, None), Ok(vec![500]));
+}
+
+#[test]
+fn more_groups_expire_than_a_batch_holds() {
+    for offsets in [0, 1, 3] {
+        let mut host = host();
+        for group in 0..500 {
+            host.call(commit(&group.to_string(), 0..offsets));
+        }
+        assert_eq!(host.listed(), 500);
+        host.pass(600_000);
+        assert_eq!(host.listed(), 0, "with {offsets} offsets each");
+    }
+}
+
+#[test]
+fn buffered_commits_leave_room_for_the_framing_of_their_batch() {
+    let mut host = host();
+    let group_id = "g".repeat(100);
+    for length in 1..100 {
+        host.call(|it, env| {
+            (0..50).for_each(|partition| commit(&group_id[..length], [partition])(it, env));
+        });
+        assert_eq!(host.log.len(), 50 * length);
+    }
+}

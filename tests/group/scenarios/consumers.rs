@@ -1,0 +1,212 @@
+//! Consumer groups whose requests or writes are refused, and whose hosts or clients go beyond the
+//! usual.
+
+use super::host::{Host, REQUEST, joining};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::assignor::{
+    Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,
+};
+use kafka_coordination::group::{
+    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
+    GroupEnv, GroupWriteId,
+};
+use std::sync::Arc;
+
+pub(super) const SESSION_MS: i32 = 45_000;
+
+/// Assignors of a host.
+enum Faulty {
+    Failing,
+    /// It gives each member partitions 0 and 1 twice, and one of a topic that the group does not
+    /// have.
+    FaultyAssignor,
+}
+
+impl Assignor for Faulty {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::FaultyAssignor => "sloppy",
+        }
+    }
+
+    fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
+        let part = [(0, 1), (0, 0), (9, 0), (0, 1), (0, 0)];
+        match self {
+            Self::Failing => Err(AssignorError::Failed { reason: "it always does".into() }),
+            Self::FaultyAssignor => Ok(GroupAssignment::new(group.members.iter().map(|_| part))),
+        }
+    }
+}
+
+pub(super) fn host() -> Host {
+    Host::new(GroupConfig::default().with_consumer_assignors(vec![
+        Arc::new(UniformAssignor),
+        Arc::new(Faulty::Failing),
+        Arc::new(Faulty::FaultyAssignor),
+    ]))
+}
+
+/// Returns the member's epoch.
+fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> Result<i32, ConsumerGroupError> {
+    match host.beat(heartbeat).pop() {
+        Some(GroupAnswer::ConsumerHeartbeat(response)) => response.map(|it| it.member_epoch),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Calls the coordinator, and keeps its write from the log.
+fn hold(
+    host: &mut Host,
+    call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+) -> GroupWriteId {
+    let mut effect = None;
+    host.call(|it, env| {
+        call(it, env);
+        effect = std::iter::from_fn(|| it.poll_effect()).last();
+    });
+    let Some(GroupEffect::Append(write)) = effect else { panic!("{effect:?}") };
+    write.id()
+}
+
+fn refuse(host: &mut Host, write: GroupWriteId) {
+    host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
+}
+
+const fn of_instance(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat<'_> {
+    ConsumerHeartbeat { instance_id: Some("i"), member_epoch, ..joining(member_id, &["a"]) }
+}
+
+/// How many partitions each member owns.
+fn sizes(host: &mut Host) -> Vec<usize> {
+    host.group().members.iter().map(|member| member.assignment.len()).collect()
+}
+
+#[test]
+fn a_static_member_that_left_temporarily_is_removed_when_its_session_expires() {
+    let mut host = host();
+    host.beat(&of_instance("m", 0));
+    host.pass(SESSION_MS - 1);
+    assert_eq!(beat(&mut host, &of_instance("m", -2)), Ok(-2));
+    assert_eq!(sizes(&mut host), [2]);
+    host.pass(1);
+    assert_eq!(host.group().members, []);
+}
+
+#[test]
+fn a_waiting_member_resumes_from_its_previous_epoch_however_many_responses_are_lost() {
+    let mut host = host();
+    host.beat(&joining("m", &["b"]));
+    host.beat(&joining("n", &["a"]));
+    let waits = ConsumerHeartbeat { member_epoch: 2, ..joining("m", &["a"]) };
+    for _ in 0..4 {
+        assert_eq!(beat(&mut host, &waits), Ok(4));
+    }
+}
+
+#[test]
+fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
+    let mut host = host();
+    for heartbeat in [joining("m", &["a"]), of_instance("n", 0), of_instance("n", -2)] {
+        host.beat(&heartbeat);
+    }
+    host.pass(SESSION_MS - 1);
+    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..of_instance("m", 0) };
+    assert_eq!(beat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    host.pass(1);
+    assert_eq!(host.group().members, []);
+}
+
+/// A consumer "m", and a classic member that has a second to send its `SyncGroup`. Returns the id
+/// of that member.
+fn mixed_group(host: &mut Host) -> Box<str> {
+    host.beat(&joining("m", &["b"]));
+    host.rebalance_timeout_ms = 1_000;
+    host.join("i", &["a"], &[]);
+    host.group().members.into_iter().find(|member| member.is_classic).unwrap().member_id
+}
+
+#[test]
+fn a_classic_member_that_fails_to_change_its_protocol_still_has_to_sync() {
+    let mut host = host();
+    let id = mixed_group(&mut host);
+    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..joining(&id, &["a"]) };
+    assert_eq!(beat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    host.pass(1_000);
+    assert_eq!(host.group().members.len(), 1);
+}
+
+#[test]
+fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
+    let mut host = host();
+    let id = mixed_group(&mut host);
+    host.beat(&joining("m", &["a"]));
+    host.join("i", &["a"], &[("a", &[0, 1])]);
+    let changes = ConsumerHeartbeat {
+        member_epoch: 3,
+        rebalance_timeout_ms: 1_000,
+        owned: None,
+        ..joining(&id, &["a"])
+    };
+    assert_eq!(beat(&mut host, &changes), Ok(3));
+    host.pass(1_000);
+    assert_eq!(host.group().members.len(), 1);
+}
+
+#[test]
+fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assigned() {
+    for has_classic_member in [false, true] {
+        let mut host = host();
+        host.beat(&joining("m", &["a"]));
+        if has_classic_member {
+            // The group becomes a classic one for a while.
+            host.join("i", &["b"], &[]);
+        }
+        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };
+        let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leaves, env));
+        host.add_partition();
+        refuse(&mut host, write);
+        host.beat(&joining("m", &["a"]));
+        assert!(sizes(&mut host).contains(&3), "{:?}", host.group());
+    }
+}
+
+#[test]
+fn an_empty_group_expires_after_a_rolled_back_join() {
+    let mut host = host();
+    let joins = joining("m", &["a"]);
+    host.beat(&joins);
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
+    let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
+    host.call(|it, env| it.inspect().sweep(env));
+    refuse(&mut host, write);
+    host.pass(600_000);
+    assert_eq!(host.listed(), 0);
+}
+
+#[test]
+fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
+    let mut host = host();
+    host.beat(&ConsumerHeartbeat { assignor: Some("sloppy"), ..joining("m", &["a"]) });
+    assert_eq!(sizes(&mut host), [2]);
+}
+
+/// Kafka fails to load a partition that has such a record.
+#[test]
+fn no_record_of_a_member_has_a_string_that_kafka_cannot_read() {
+    for (length, result) in [(32_767, Ok(())), (32_768, Err(ConsumerGroupError::Failed))] {
+        let string = &*"x".repeat(length);
+        let (topics, joins) = (["a", string], joining("m", &["a"]));
+        for heartbeat in [
+            ConsumerHeartbeat { instance_id: Some(string), ..joins },
+            ConsumerHeartbeat { rack_id: Some(string), ..joins },
+            ConsumerHeartbeat { client_id: string, ..joins },
+            ConsumerHeartbeat { client_host: string, ..joins },
+            ConsumerHeartbeat { topics: Some(&topics), ..joins },
+        ] {
+            let mut host = host();
+            assert_eq!(beat(&mut host, &heartbeat).map(drop), result);
+            assert_eq!(host.log.is_empty(), result.is_err());
+        }
+    }
+}

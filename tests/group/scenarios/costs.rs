@@ -1,0 +1,161 @@
+//! A request costs the sum of its size and of what it touches, not their product.
+
+use super::host::{GROUP, Host, REQUEST, commit, joining};
+use super::requests::offset;
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupFilter, LeaveGroup, LeavingMember,
+};
+
+/// Fails if four times the size takes more than six times the memory, counting all that is
+/// allocated on the way.
+fn assert_linear(bytes: impl Fn(usize) -> u64) {
+    let (small, large) = (bytes(100), bytes(400));
+    assert!(large < 6 * small, "{small} bytes, then {large}");
+}
+
+/// Removes all members of a group in one request. Each has topics of its own.
+fn bytes_to_remove(members: usize, max_bytes: usize) -> u64 {
+    let mut host = Host::new(GroupConfig::default());
+    let ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
+    for id in &ids {
+        let topics = ["p", "q", "r", "s", "t", "u"].map(|topic| format!("{topic}{id}"));
+        host.beat(&joining(id, &topics.each_ref().map(String::as_str)));
+    }
+    let leaving = ids.iter().map(|member_id| LeavingMember { member_id, instance_id: None });
+    let leave = LeaveGroup { group_id: GROUP, members: &leaving.collect::<Vec<_>>() };
+    host.max_bytes = max_bytes;
+    let leave = || _ = host.call(|it, env| it.leave(REQUEST, &leave, env));
+    let bytes = allocation_counter::measure(leave).bytes_total;
+    assert_eq!(host.group().members.len(), if max_bytes == 0 { members } else { 0 });
+    bytes
+}
+
+#[test]
+fn many_members_are_removed_at_once() {
+    assert_linear(|members| bytes_to_remove(members, usize::MAX));
+}
+
+#[test]
+fn many_members_are_restored_at_once_when_the_log_refuses() {
+    assert_linear(|members| bytes_to_remove(members, 0));
+}
+
+/// To compare each group with each name would take many minutes.
+#[test]
+fn a_long_filter_is_not_read_again_for_each_group() {
+    let mut host = Host::new(GroupConfig::default());
+    for group in 0..20_000 {
+        host.call(commit(&group.to_string(), []));
+    }
+    let mut names = vec!["other"; 1_000_000];
+    names.extend([" EMPTY ", "Classic"]);
+    let filter = GroupFilter { states: &names, types: &names };
+    assert_eq!(host.groups.list(&filter).unwrap().count(), 20_000);
+}
+
+#[test]
+fn a_long_group_id_is_not_copied_for_more_partitions_than_a_batch_holds() {
+    let mut host = Host::new(GroupConfig::default());
+    let group_id = "g".repeat(32_000);
+    let commit = commit(&group_id, [0; 1_000]);
+    let bytes = allocation_counter::measure(|| _ = host.call(commit)).bytes_max;
+    assert!(bytes < 2 << 20, "{bytes} bytes");
+    assert_eq!(host.listed(), 0);
+}
+
+/// The log refuses the change of one member.
+#[test]
+fn a_refused_write_does_not_visit_the_other_members() {
+    let bytes = |members: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        for member in 0..members {
+            host.beat(&joining(&member.to_string(), &[]));
+        }
+        host.max_bytes = 0;
+        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) };
+        // The first refusal sizes the queues.
+        host.beat(&leaves);
+        allocation_counter::measure(|| _ = host.beat(&leaves)).bytes_total
+    };
+    let (small, large) = (bytes(10), bytes(10_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+/// Fails if a call allocates more among 2,000 others than among 20. `fill` adds one of them.
+fn assert_independent(fill: impl Fn(&mut Host, &str), call: impl Fn(&mut Host, &str) -> u64) {
+    let bytes = |others: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        (0..others).for_each(|other| fill(&mut host, &other.to_string()));
+        // A table may double in one of the calls.
+        ["x", "y", "z"].map(|name| call(&mut host, name)).into_iter().min().unwrap()
+    };
+    let (small, large) = (bytes(20), bytes(2_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+#[test]
+fn deleting_a_topic_does_not_visit_the_offsets_of_others() {
+    assert_independent(
+        |host, group| _ = host.commit_to(group, None, &[offset("a", 0)]),
+        |host, topic| {
+            host.create_topic(topic, 1);
+            host.commit_to("0", None, &[offset(topic, 0)]);
+            host.commit_to("1", Some(7), &[offset(topic, 0)]);
+            let before = host.groups.stats().offsets;
+            let bytes = allocation_counter::measure(|| host.delete_topic(topic)).bytes_total;
+            let after = host.groups.stats();
+            assert_eq!((after.offsets, after.pending_offsets), (before - 1, 0));
+            bytes
+        },
+    );
+}
+
+#[test]
+fn a_member_with_a_topic_of_its_own_does_not_copy_the_topics_of_others() {
+    let bytes = |members: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        // The assignment interval keeps the assignor out of the joins.
+        host.replay(GroupConfig::default());
+        host.call(GroupCoordinator::loaded);
+        let mut join = |id: usize| {
+            let id = id.to_string();
+            allocation_counter::measure(|| _ = host.join_consumer(GROUP, &id, &[&id])).bytes_total
+        };
+        (0..members).for_each(|member| _ = join(member));
+        (members..members + 3).map(join).min().unwrap()
+    };
+    let (small, large) = (bytes(20), bytes(3_000));
+    assert!(large < 2 * small, "{small} bytes, then {large}");
+}
+
+#[test]
+fn a_list_does_not_copy_a_group_whose_change_is_uncommitted() {
+    let mut host = Host::new(GroupConfig::default());
+    for member in 0..300 {
+        host.join_consumer(GROUP, &member.to_string(), &[]);
+    }
+    let filter = GroupFilter::default();
+    let state = |host: &Host| host.groups.list(&filter).unwrap().next().unwrap().state;
+    let before = state(&host);
+    host.replicates = false;
+    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) });
+    assert_ne!(host.group().state.name(), before);
+    let bytes = allocation_counter::measure(|| assert_eq!(state(&host), before)).bytes_total;
+    assert!(bytes < 4_000, "{bytes} bytes");
+}
+
+#[test]
+fn one_timeout_expires_a_bounded_number_of_groups() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
+    for group in 0..3_000 {
+        host.commit_to(&group.to_string(), None, &[offset("a", 0)]);
+    }
+    host.pass(599_999);
+    host.call(|it, env| {
+        (env.now, env.time) = (env.now.saturating_add(1), env.time.saturating_add(1));
+        it.handle_timeout(env);
+    });
+    assert!((2_400..3_000).contains(&host.listed()), "{} groups", host.listed());
+    host.pass(1);
+    assert_eq!(host.listed(), 0);
+}

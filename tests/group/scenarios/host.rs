@@ -1,0 +1,332 @@
+//! A coordinator with a log that refuses batches beyond its limit, as Kafka's does.
+
+use bytes::Bytes;
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, FetchOffsets, FetchedOffsets, OffsetToCommit, OffsetsAnswer,
+    OffsetsError,
+};
+use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
+use kafka_coordination::group::{
+    ConsumerGroupDescription, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
+    GroupEffect, GroupEnv, GroupFilter, GroupProtocol, GroupWrite, JoinGroup, MemberAssignment,
+    SyncGroup,
+};
+use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+
+pub(super) const GROUP: &str = "g";
+pub(super) const REQUEST: RequestId = RequestId(1);
+pub(super) const SESSION_MS: i32 = 10_000;
+
+/// Partitions by topic.
+pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
+
+pub(super) struct Host {
+    config: GroupConfig,
+    pub(super) groups: GroupCoordinator,
+    /// The topics "a" and "b", with two partitions each.
+    image: ClusterImage,
+    random: SeededRandom,
+    now: i64,
+    pub(super) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The largest batch that the log accepts.
+    pub(super) max_bytes: usize,
+    pub(super) replicates: bool,
+    /// How many more writes the log accepts before it has too few replicas.
+    pub(super) writes_left: usize,
+    /// How many writes and resolutions of regular expressions the coordinator has requested.
+    pub(super) writes: usize,
+    pub(super) resolutions: usize,
+    /// That of classic members.
+    pub(super) rebalance_timeout_ms: i32,
+}
+
+impl Host {
+    pub(super) fn new(config: GroupConfig) -> Self {
+        let config = config.with_consumer_assignment_interval_ms(0, (0, 0));
+        let mut delta = ImageDelta::new(1);
+        for (id, name) in (1..).map(TopicId::from_u128).zip(["a", "b"]) {
+            delta.create_topic(id, name).add_partition(id, 0, &[1]).add_partition(id, 1, &[1]);
+        }
+        let mut host = Self {
+            groups: GroupCoordinator::new(config.clone()),
+            config,
+            image: ClusterImage::new(),
+            random: SeededRandom::new(1),
+            now: 1_000,
+            log: Vec::new(),
+            max_bytes: usize::MAX,
+            replicates: true,
+            writes_left: usize::MAX,
+            writes: 0,
+            resolutions: 0,
+            rebalance_timeout_ms: 60_000,
+        };
+        host.image.apply(&delta).unwrap();
+        host.call(GroupCoordinator::loaded);
+        host
+    }
+
+    /// Calls the coordinator and executes its effects. Returns the responses.
+    pub(super) fn call(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<GroupAnswer> {
+        let env = &mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now),
+            image: &self.image,
+            random: &mut self.random,
+        };
+        call(&mut self.groups, env);
+        let mut responses = Vec::new();
+        while let Some(effect) = self.groups.poll_effect() {
+            self.writes += usize::from(matches!(effect, GroupEffect::Append(_)));
+            match effect {
+                GroupEffect::Append(write) if self.writes_left == 0 => {
+                    self.groups.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
+                }
+                GroupEffect::Append(write) if batch_bytes(&write) > self.max_bytes => {
+                    self.groups.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
+                }
+                GroupEffect::Append(write) => {
+                    self.writes_left -= 1;
+                    self.groups.appended(write.id(), Ok(self.log.len() as i64), env);
+                    for (key, value) in write.records() {
+                        self.log.push((key.into(), value.map(Into::into)));
+                    }
+                    if self.replicates {
+                        self.groups.committed(self.log.len() as i64, env);
+                    }
+                }
+                GroupEffect::Answer { answer: response, .. } => responses.push(response),
+                GroupEffect::Resolve { .. } => self.resolutions += 1,
+            }
+        }
+        responses
+    }
+
+    /// Lets time pass from deadline to deadline.
+    pub(super) fn pass(&mut self, ms: i32) {
+        let goal = self.now + i64::from(ms);
+        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
+            self.now = self.now.max(due.as_millis());
+            self.call(GroupCoordinator::handle_timeout);
+        }
+        self.now = goal;
+    }
+
+    /// The topic "a" gets a third partition.
+    pub(super) fn add_partition(&mut self) {
+        let mut delta = ImageDelta::new(2);
+        delta.add_partition(TopicId::from_u128(1), 2, &[1]);
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+    }
+
+    /// Creates a topic, after it has deleted the one of that name.
+    pub(super) fn create_topic(&mut self, name: &str, partitions: i32) -> TopicId {
+        self.delete_topic(name);
+        let offset = self.image.offset() + 1;
+        let id = TopicId::from_u128(1_000 + u128::from(offset.unsigned_abs()));
+        let mut delta = ImageDelta::new(offset);
+        delta.create_topic(id, name);
+        for partition in 0..partitions {
+            delta.add_partition(id, partition, &[1]);
+        }
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+        id
+    }
+
+    pub(super) fn delete_topic(&mut self, name: &str) {
+        let Some(id) = self.image.topic_by_name(name).map(TopicView::id) else { return };
+        let mut delta = ImageDelta::new(self.image.offset() + 1);
+        delta.delete_topic(id);
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+    }
+
+    /// A new coordinator replays the log, but the load is not finished.
+    pub(super) fn replay(&mut self, config: GroupConfig) {
+        self.groups = GroupCoordinator::new(config);
+        for (key, value) in &self.log {
+            self.groups.replay(key, value.as_deref()).unwrap();
+        }
+    }
+
+    /// A new coordinator reads the log. Returns how many records it has refused.
+    pub(super) fn reload(&mut self) -> usize {
+        self.groups = GroupCoordinator::new(self.config.clone());
+        let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
+        let refused = results.filter(Result::is_err).count();
+        self.call(GroupCoordinator::loaded);
+        refused
+    }
+
+    pub(super) fn listed(&self) -> usize {
+        self.groups.list(&GroupFilter::default()).unwrap().count()
+    }
+
+    /// The consumer group, replicated or not.
+    pub(super) fn group(&mut self) -> ConsumerGroupDescription {
+        self.groups.inspect().consumer_group(GROUP, &self.image).unwrap()
+    }
+
+    pub(super) fn beat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) -> Vec<GroupAnswer> {
+        self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
+    }
+
+    /// Fetches all replicated offsets of a group, maybe as a member in an epoch. Returns their
+    /// partitions.
+    pub(super) fn fetch(
+        &mut self,
+        group_id: &str,
+        member: Option<(&str, i32)>,
+    ) -> Result<Vec<i32>, OffsetsError> {
+        let (member_id, epoch) = member.map_or((None, -1), |(id, epoch)| (Some(id), epoch));
+        let fetch =
+            FetchOffsets { group_id, member_id, epoch, require_stable: false, partitions: None };
+        let response = self.call(|it, env| it.fetch_offsets(REQUEST, &fetch, env)).pop();
+        let Some(GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched))) = response else {
+            panic!("{response:?}")
+        };
+        let FetchedOffsets::All(all) = fetched? else { panic!("all were requested") };
+        Ok(all.iter().map(|&(_, partition, _)| partition).collect())
+    }
+
+    /// The id of a static member, and its generation or epoch.
+    fn classic_member(&mut self, instance_id: &str) -> Option<(String, i32)> {
+        let inspect = self.groups.inspect();
+        if let Some(group) = inspect.classic().next() {
+            let member = group.members.iter().find(|it| it.instance_id == Some(instance_id))?;
+            return Some((member.member_id.into(), group.generation));
+        }
+        let mut members = inspect.consumer_members(GROUP).into_iter();
+        let member = members.find(|it| it.instance_id.as_deref() == Some(instance_id))?;
+        Some((member.member_id.into(), member.assignment.epoch))
+    }
+
+    /// A static member of the classic protocol joins, with its member id if it has one.
+    pub(super) fn join(&mut self, instance_id: &str, topics: &[&str], owned: Partitions<'_>) {
+        let metadata = subscription(topics, owned);
+        let (member_id, _) = self.classic_member(instance_id).unwrap_or_default();
+        let join = JoinGroup {
+            version: 9,
+            group_id: GROUP,
+            member_id: &member_id,
+            instance_id: Some(instance_id),
+            client_id: "c",
+            client_host: "h",
+            session_timeout_ms: SESSION_MS,
+            rebalance_timeout_ms: self.rebalance_timeout_ms,
+            protocol_type: "consumer",
+            protocols: &[GroupProtocol { name: "sticky", metadata: &metadata }],
+        };
+        self.call(|it, env| it.join(REQUEST, &join, env));
+    }
+
+    /// A static member syncs. If it leads, it assigns these partitions to itself.
+    pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
+        let (member_id, generation) = self.classic_member(instance_id).unwrap();
+        let member_id = &*member_id;
+        let sync = SyncGroup {
+            group_id: GROUP,
+            member_id,
+            instance_id: Some(instance_id),
+            generation,
+            protocol_type: None,
+            protocol: None,
+            assignments: &[MemberAssignment { member_id, assignment: &assignment(partitions) }],
+        };
+        let responses = self.call(|it, env| it.sync(REQUEST, &sync, env));
+        assert!(matches!(*responses, [GroupAnswer::Sync(Ok(_))]), "{responses:?}");
+    }
+}
+
+/// What a member of the classic protocol sends in its `JoinGroup`.
+pub(super) fn subscription(topics: &[&str], owned: Partitions<'_>) -> Bytes {
+    let topics: Vec<_> = topics.iter().map(|&topic| topic.into()).collect();
+    let (owned, mut bytes) = (by_topic(owned), Vec::new());
+    let subscription = Subscription {
+        version: 3,
+        topics: (&*topics).into(),
+        user_data: None,
+        owned: (&*owned).into(),
+        generation: -1,
+        rack_id: None,
+    };
+    subscription.encode(&mut bytes).unwrap();
+    bytes.into()
+}
+
+/// What a leader sends for a member in its `SyncGroup`.
+pub(super) fn assignment(partitions: Partitions<'_>) -> Bytes {
+    let (partitions, mut bytes) = (by_topic(partitions), Vec::new());
+    let partitions = (&*partitions).into();
+    Assignment { version: 3, partitions, user_data: None }.encode(&mut bytes).unwrap();
+    bytes.into()
+}
+
+fn by_topic(partitions: Partitions<'_>) -> Vec<TopicPartitions<'_>> {
+    let topics = partitions.iter().map(|&(topic, partitions)| TopicPartitions {
+        topic: topic.into(),
+        partitions: partitions.into(),
+    });
+    topics.collect()
+}
+
+/// The size of a write as an uncompressed record batch.
+fn batch_bytes(write: &GroupWrite) -> usize {
+    let varint = |number: usize| (2 * number + 1).ilog2() as usize / 7 + 1;
+    let with_length = |bytes: usize| varint(bytes) + bytes;
+    let records = write.records().enumerate().map(|(delta, (key, value))| {
+        let value = value.unwrap_or_default();
+        // Attributes, timestamp and the number of headers take a byte each.
+        with_length(3 + varint(delta) + with_length(key.len()) + with_length(value.len()))
+    });
+    61 + records.sum::<usize>()
+}
+
+/// The heartbeat with which a consumer joins.
+pub(super) const fn joining<'a>(
+    member_id: &'a str,
+    topics: &'a [&'a str],
+) -> ConsumerHeartbeat<'a> {
+    ConsumerHeartbeat {
+        group_id: GROUP,
+        member_id,
+        member_epoch: 0,
+        instance_id: None,
+        rack_id: None,
+        rebalance_timeout_ms: 60_000,
+        topics: Some(topics),
+        expression: None,
+        assignor: None,
+        owned: Some(&[]),
+        client_id: "c",
+        client_host: "h",
+        version: 1,
+    }
+}
+
+/// A client that is no member commits offsets of the topic "a".
+pub(super) fn commit(
+    group_id: &str,
+    partitions: impl IntoIterator<Item = i32>,
+) -> impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) {
+    let offsets = partitions.into_iter().map(|partition| OffsetToCommit {
+        topic: "a",
+        topic_id: TopicId::ZERO,
+        partition,
+        offset: 1,
+        leader_epoch: None,
+        metadata: "",
+    });
+    let offsets: Vec<_> = offsets.collect();
+    move |groups, env| {
+        let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+        let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &offsets };
+        groups.commit_offsets(REQUEST, &commit, env);
+    }
+}

@@ -1,0 +1,44 @@
+//! Groups, members and clients are distinguished by their whole names, however long these are.
+
+use super::host::{Host, REQUEST, commit, joining};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};
+
+#[test]
+fn a_heartbeat_is_written_if_the_last_letter_of_its_client_is_new() {
+    let mut host = Host::new(GroupConfig::default());
+    for length in 0..80 {
+        let [name, other] = ["x", "y"].map(|last| "n".repeat(length) + last);
+        let (group_id, client_id, client_host) = (&*name, &*name, &*name);
+        let joins =
+            ConsumerHeartbeat { group_id, client_id, client_host, ..joining(&name, &["a"]) };
+        host.beat(&joins);
+        host.reload();
+        let same = ConsumerHeartbeat { member_epoch: 2, topics: None, owned: None, ..joins };
+        let mut records = |heartbeat| {
+            let before = host.log.len();
+            let is_taken =
+                matches!(*host.beat(&heartbeat), [GroupAnswer::ConsumerHeartbeat(Ok(_))]);
+            is_taken.then_some(host.log.len() - before)
+        };
+        assert_eq!([records(same), records(same)], [Some(0); 2]);
+        assert_eq!(records(ConsumerHeartbeat { group_id: &other, ..same }), None);
+        assert_eq!(records(ConsumerHeartbeat { member_id: &other, ..same }), None);
+        assert_eq!(records(ConsumerHeartbeat { client_id: &other, ..same }), Some(1));
+        assert_eq!(records(same), Some(1));
+        assert_eq!(records(ConsumerHeartbeat { client_host: &other, ..same }), Some(1));
+    }
+}
+
+#[test]
+fn a_group_that_takes_the_place_of_a_deleted_one_has_its_own_offsets() {
+    let mut host = Host::new(GroupConfig::default());
+    for (group_id, partition) in [("old", 0), ("old", 1)] {
+        host.call(commit(group_id, [partition]));
+    }
+    host.call(|it, env| it.delete_groups(REQUEST, &["old"], env));
+    for (group_id, partition) in [("new", 2), ("old", 3), ("old", 4), ("new", 5)] {
+        host.call(commit(group_id, [partition]));
+    }
+    assert_eq!(host.fetch("old", None), Ok(vec![3, 4]));
+    assert_eq!(host.fetch("new", None), Ok(vec![2, 5]));
+}

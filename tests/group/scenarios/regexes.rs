@@ -1,0 +1,89 @@
+//! A member's regex changes to one that matches fewer topics.
+
+use super::host::{GROUP, Host, joining};
+use kafka_coordination::group::{
+    ConsumerGroupState, ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
+};
+
+/// A member joins with a regex, and owns nothing.
+fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], string: &str) {
+    let regex = Some(TopicExpression { text: string, compiles: true });
+    host.beat(&ConsumerHeartbeat { expression: regex, ..joining(member_id, topics) });
+}
+
+fn resolve(host: &mut Host) {
+    host.call(|groups, env| {
+        let topics = &[("a.*", &["a"][..]), ("nothing.*", &[])];
+        let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
+        groups.resolved(GROUP, Some(&resolved), env);
+    });
+}
+
+/// Both members send heartbeats until the group is stable. Returns how many partitions each owns.
+fn settle(host: &mut Host, topics: &[&str], regex: &str) -> Vec<usize> {
+    for _ in 0..2 {
+        subscribe(host, "m", topics, regex);
+        subscribe(host, "n", &[], "a.*");
+    }
+    let group = host.group();
+    assert_eq!(group.state, ConsumerGroupState::Stable);
+    group.members.iter().map(|member| member.assignment.len()).collect()
+}
+
+/// "m" has changed from "a.*" to a regex that is not resolved yet.
+fn group_after_the_change(topics: &[&str]) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    settle(&mut host, topics, "a.*");
+    resolve(&mut host);
+    assert!(settle(&mut host, topics, "a.*")[0] > 0);
+    host.pass(10_001);
+    subscribe(&mut host, "m", topics, "nothing.*");
+    host
+}
+
+#[test]
+fn the_partitions_of_a_member_whose_regex_matches_nothing_go_to_the_others() {
+    for is_loaded in [false, true] {
+        let mut host = group_after_the_change(&[]);
+        if is_loaded {
+            host.reload();
+        }
+        resolve(&mut host);
+        assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+        let epoch = host.group().epoch;
+        resolve(&mut host);
+        assert_eq!(host.group().epoch, epoch);
+    }
+}
+
+#[test]
+fn a_member_whose_names_cover_its_former_regex_causes_no_rebalance() {
+    let mut host = group_after_the_change(&["a"]);
+    let epoch = host.group().epoch;
+    resolve(&mut host);
+    assert_eq!((settle(&mut host, &["a"], "nothing.*"), host.group().epoch), (vec![1, 1], epoch));
+}
+
+#[test]
+fn a_stale_target_in_a_log_of_kafka_is_replaced_after_a_load() {
+    let mut host = group_after_the_change(&[]);
+    resolve(&mut host);
+    // Kafka writes the resolution without the new epoch.
+    let (key, _) = host.log.pop().unwrap();
+    assert_eq!(key[..2], [0, 3]);
+    host.reload();
+    assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+}
+
+#[test]
+fn the_partitions_of_a_member_whose_regex_cannot_be_resolved_go_to_the_others() {
+    let mut host = group_after_the_change(&[]);
+    let mut epochs = Vec::new();
+    for _ in 0..3 {
+        host.call(|groups, env| groups.resolved(GROUP, None, env));
+        host.pass(10_001);
+        assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+        epochs.push(host.group().epoch);
+    }
+    assert_eq!(epochs, [epochs[0]; 3]);
+}

@@ -1,0 +1,105 @@
+//! What is read while replication lags.
+
+use super::host::{GROUP, Host, commit, joining};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupFilter};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+const MEMBERS: [&str; 3] = ["m", "n", "o"];
+
+/// A member joins, leaves temporarily or permanently, or rejoins with the classic protocol.
+fn act(host: &mut Host, (member, action): (usize, u8)) {
+    let id = MEMBERS[member];
+    let joins = ConsumerHeartbeat { instance_id: Some(id), ..joining(id, &["a"]) };
+    match action {
+        0 => host.join(id, &["a"], &[]),
+        1 | 2 => _ = host.beat(&ConsumerHeartbeat { member_epoch: -i32::from(action), ..joins }),
+        3 => _ = host.beat(&joining(id, &["b"])),
+        _ => _ = host.beat(&joins),
+    }
+}
+
+fn host_after(actions: Vec<(usize, u8)>) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    for action in actions {
+        act(&mut host, action);
+    }
+    host
+}
+
+proptest! {
+    /// GO-13. The error names the member's epoch, and differs between the protocols.
+    #[test]
+    fn a_fetch_is_validated_against_the_committed_member(
+        replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
+        later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
+    ) {
+        let mut host = host_after(replicated);
+        let members = host.groups.inspect().consumer_members(GROUP);
+        let ids = members.iter().map(|member| &*member.member_id).chain(MEMBERS);
+        let fetch = |host: &mut Host| -> Vec<_> {
+            ids.clone().map(|id| host.fetch(GROUP, Some((id, 1_000)))).collect()
+        };
+        let before = fetch(&mut host);
+        host.replicates = false;
+        for action in later {
+            act(&mut host, action);
+            prop_assert_eq!(&fetch(&mut host), &before);
+        }
+    }
+
+    #[test]
+    fn a_group_is_described_and_listed_as_it_is_replicated(
+        replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
+        later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
+    ) {
+        let mut host = host_after(replicated);
+        let shown = |host: &mut Host| {
+            let mut group = None;
+            host.call(|it, env| group = it.describe_consumer_group(GROUP, env.image).ok());
+            let filter = GroupFilter { states: &[], types: &["consumer"] };
+            let states: Vec<_> = host.groups.list(&filter).unwrap().map(|it| it.state).collect();
+            (group, states)
+        };
+        let before = shown(&mut host);
+        host.replicates = false;
+        for action in later {
+            act(&mut host, action);
+            prop_assert_eq!(&shown(&mut host), &before);
+        }
+    }
+
+    /// GO-20, for memory. The benchmark `group` has the time.
+    #[test]
+    fn other_groups_add_nothing_to_a_commit_or_a_fetch(others in vec(0..20, 1..30), own in 1..20) {
+        let bytes = |others: &[i32]| {
+            let mut host = Host::new(GroupConfig::default());
+            for (group, &partitions) in others.iter().enumerate() {
+                host.call(commit(&group.to_string(), 0..partitions));
+            }
+            host.call(commit(GROUP, 0..own));
+            host.log.clear();
+            let requests = || {
+                host.call(commit(GROUP, 0..own));
+                host.fetch(GROUP, None).unwrap();
+            };
+            allocation_counter::measure(requests).bytes_total
+        };
+        prop_assert_eq!(bytes(&others), bytes(&[]));
+    }
+}
+
+#[test]
+fn a_fetch_during_a_rebalance_does_not_copy_the_group() {
+    let bytes = |members: usize| {
+        let mut host = Host::new(GroupConfig::default());
+        for member in 0..members {
+            host.beat(&joining(&member.to_string(), &["a"]));
+        }
+        host.replicates = false;
+        host.beat(&joining("new", &["b"]));
+        let fetch = || assert_eq!(host.fetch(GROUP, Some(("0", 2))), Ok(Vec::new()));
+        allocation_counter::measure(fetch).bytes_total
+    };
+    assert_eq!(bytes(100), bytes(5));
+}

@@ -1,0 +1,100 @@
+//! Requests to any group, each reduced to the error code of its response.
+
+use super::host::{Host, REQUEST, SESSION_MS, joining};
+use bytes::Bytes;
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer, Producer,
+};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupAnswer, GroupProtocol, JoinGroup, ResolvedExpressions, TopicExpression,
+};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId};
+
+/// The code of the only response; `NONE` also for a request that still waits.
+pub(super) fn code(responses: &[GroupAnswer]) -> ErrorCode {
+    match responses {
+        [GroupAnswer::Join(joined)] => joined.result.err().map_or(ErrorCode::None, |it| it.code()),
+        [GroupAnswer::Sync(Err(error))] => error.code(),
+        [GroupAnswer::ConsumerHeartbeat(Err(error))] => error.code(),
+        [GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
+        []
+        | [
+            GroupAnswer::Sync(Ok(_))
+            | GroupAnswer::ConsumerHeartbeat(Ok(_))
+            | GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))),
+        ] => ErrorCode::None,
+        _ => panic!("{responses:?}"),
+    }
+}
+
+/// An offset of a topic whose id is not known.
+pub(super) const fn offset(topic: &str, partition: i32) -> OffsetToCommit<'_> {
+    let topic_id = TopicId::ZERO;
+    OffsetToCommit { topic, topic_id, partition, offset: 1, leader_epoch: None, metadata: "" }
+}
+
+impl Host {
+    /// A client that is no member commits, maybe in the transaction of a producer.
+    pub(super) fn commit_to(
+        &mut self,
+        group_id: &str,
+        producer_id: Option<i64>,
+        offsets: &[OffsetToCommit<'_>],
+    ) -> ErrorCode {
+        let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+        let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
+        code(&self.call(|it, env| match producer_id {
+            None => it.commit_offsets(REQUEST, &commit, env),
+            Some(id) => it.stage_offsets(REQUEST, Producer { id, epoch: 0 }, &commit, env),
+        }))
+    }
+
+    /// A classic client without a member id joins. Without an instance id it is given a member id.
+    pub(super) fn join_classic(
+        &mut self,
+        group_id: &str,
+        instance_id: Option<&str>,
+        metadata: &Bytes,
+    ) -> ErrorCode {
+        let join = JoinGroup {
+            version: 9,
+            group_id,
+            member_id: "",
+            instance_id,
+            client_id: "c",
+            client_host: "h",
+            session_timeout_ms: SESSION_MS,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: "connect",
+            protocols: &[GroupProtocol { name: "p", metadata }],
+        };
+        let code = code(&self.call(|it, env| it.join(REQUEST, &join, env)));
+        // That is the response to a static member's former request. This one waits.
+        if code == ErrorCode::FencedInstanceId { ErrorCode::None } else { code }
+    }
+
+    pub(super) fn join_consumer(&mut self, group_id: &str, id: &str, topics: &[&str]) -> ErrorCode {
+        code(&self.beat(&ConsumerHeartbeat { group_id, ..joining(id, topics) }))
+    }
+
+    /// A consumer joins with a regular expression, or repeats that.
+    pub(super) fn join_with_regex(&mut self, group_id: &str, id: &str, string: &str) -> ErrorCode {
+        let regex = Some(TopicExpression { text: string, compiles: true });
+        code(&self.beat(&ConsumerHeartbeat { group_id, expression: regex, ..joining(id, &[]) }))
+    }
+
+    pub(super) fn resolve(&mut self, group_id: &str, topics: &[(&str, &[&str])]) {
+        let started = Timestamp::from_millis(0);
+        let resolved = ResolvedExpressions { image_offset: 1, started, topics };
+        self.call(|it, env| it.resolved(group_id, Some(&resolved), env));
+    }
+}
+
+/// So many names of topics.
+pub(super) fn names(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|index| format!("{prefix}-{index}")).collect()
+}
+
+pub(super) fn borrowed(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).collect()
+}

@@ -1,0 +1,209 @@
+//! Each member has a whole session and no more, whatever the log does.
+
+use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::{
+    ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
+    GroupEnv, Heartbeat, SyncGroup,
+};
+
+/// A consumer group of the member "m", which the classic member "i" has joined. It has not synced
+/// yet.
+fn mixed_group(rebalance_timeout_ms: i32) -> Host {
+    let mut host = Host::new(GroupConfig::default());
+    host.rebalance_timeout_ms = rebalance_timeout_ms;
+    host.beat(&joining("m", &["a"]));
+    host.join("i", &["a"], &[]);
+    host
+}
+
+/// The id and the generation of the only classic member of the consumer group.
+fn classic_member(host: &mut Host) -> (Box<str>, i32) {
+    let mut members = host.groups.inspect().consumer_members(GROUP).into_iter();
+    let member = members.find(|it| it.classic.is_some()).expect("it is a member");
+    (member.member_id, member.assignment.epoch)
+}
+
+/// The `Heartbeat` of that member.
+fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_>) + use<> {
+    let (id, generation) = classic_member(host);
+    move |groups, env| {
+        let beat = Heartbeat { group_id: GROUP, member_id: &id, instance_id: None, generation };
+        groups.heartbeat(REQUEST, &beat, env);
+    }
+}
+
+/// The log works again. For half a minute the classic member sends heartbeats, and none is refused.
+fn assert_it_stays(host: &mut Host) {
+    (host.max_bytes, host.replicates) = (usize::MAX, true);
+    let heartbeat = heartbeat(host);
+    for _ in 0..10 {
+        host.pass(3_000);
+        assert_eq!(host.call(&heartbeat), [GroupAnswer::Heartbeat(Ok(()))]);
+    }
+}
+
+#[test]
+fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("m", &["a"]));
+    host.replicates = false;
+    host.pass(45_000);
+    assert_eq!(host.group().members.len(), 0);
+    host.beat(&joining("m", &["a"]));
+    host.pass(44_999);
+    assert_eq!(host.group().members.len(), 1);
+}
+
+#[test]
+fn a_member_whose_join_was_ended_by_a_refused_upgrade_still_expires() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join("i", &["a"], &[]);
+    host.join("j", &["a"], &[]);
+    host.pass(7_000);
+    host.sync("i", &[]);
+    // The second member starts a rebalance. Its session ends while it waits for the first.
+    host.join("j", &["b"], &[]);
+    host.pass(SESSION_MS - 1);
+    host.max_bytes = 0;
+    host.beat(&joining("m", &["a"]));
+    assert_eq!(host.groups.stats().members, 2);
+    host.pass(100 * SESSION_MS);
+    assert_eq!(host.groups.stats().members, 0);
+}
+
+#[test]
+fn time_passes_between_two_offset_expirations() {
+    for interval_ms in [0, -1] {
+        let mut host =
+            Host::new(GroupConfig::default().with_retention_check_interval_ms(interval_ms));
+        host.call(|it, env| {
+            it.handle_timeout(env);
+            assert!(it.next_deadline() > Some(env.now));
+        });
+    }
+}
+
+#[test]
+fn a_closed_coordinator_expires_no_offsets() {
+    let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
+    host.call(commit("g", [0]));
+    host.call(GroupCoordinator::close);
+    host.pass(600_000);
+    assert_eq!((host.log.len(), host.groups.next_deadline()), (1, None));
+}
+
+#[test]
+fn a_member_that_does_not_sync_is_removed_although_its_removal_is_refused_late() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("m", &["a"]));
+    host.rebalance_timeout_ms = 1_000;
+    host.join("i", &["a"], &[]);
+    host.call(|it, env| {
+        env.now = env.now.saturating_add(1_000);
+        it.handle_timeout(env);
+        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("it stays") };
+        env.now = env.now.saturating_add(5_000);
+        it.handle_timeout(env);
+        it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
+    });
+    assert_eq!(host.group().members.len(), 2);
+    host.pass(7_000);
+    assert_eq!(host.group().members.len(), 1);
+}
+
+#[test]
+fn a_classic_member_need_not_join_for_a_target_that_the_log_has_refused() {
+    let mut host = mixed_group(20_000);
+    host.sync("i", &[]);
+    let heartbeat = heartbeat(&mut host);
+    host.max_bytes = 0;
+    let responses = host.call(|it, env| {
+        it.consumer_heartbeat(REQUEST, &joining("n", &["a"]), env);
+        heartbeat(it, env);
+    });
+    let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
+    assert_eq!(responses.last(), Some(&GroupAnswer::Heartbeat(Err(unavailable))));
+    assert_it_stays(&mut host);
+}
+
+#[test]
+fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
+    let mut host = mixed_group(20_000);
+    let (id, generation) = classic_member(&mut host);
+    let sync = SyncGroup {
+        group_id: GROUP,
+        member_id: &id,
+        instance_id: None,
+        generation,
+        protocol_type: None,
+        protocol: None,
+        assignments: &[],
+    };
+    host.replicates = false;
+    host.call(commit("other", [0]));
+    host.max_bytes = 0;
+    let end = host.log.len() as i64;
+    let responses = host.call(|it, env| {
+        it.sync(REQUEST, &sync, env);
+        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
+        it.consumer_heartbeat(REQUEST, &leaves, env);
+        it.committed(end, env);
+    });
+    assert!(matches!(responses[1], GroupAnswer::Sync(Ok(_))), "{responses:?}");
+    assert_it_stays(&mut host);
+}
+
+/// Kafka stores the timeout as the client sends it.
+#[test]
+fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
+    const MARK: i32 = 0x1234_5678;
+    let other_joins = joining("n", &["a"]);
+    let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
+    for (news, members) in [(other_joins, 3), (downgrading_leave, 1)] {
+        let mut host = mixed_group(MARK);
+        host.sync("i", &[]);
+        for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
+            if let Some(at) = value.windows(4).position(|it| it == MARK.to_be_bytes()) {
+                value[at..at + 4].fill(0);
+            }
+        }
+        host.reload();
+        let heartbeat = heartbeat(&mut host);
+        host.beat(&news);
+        let rebalancing = GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing));
+        assert_eq!(host.call(heartbeat), [rebalancing]);
+        host.pass(1);
+        host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(1_000))));
+        assert_eq!(host.groups.stats().members, members);
+    }
+}
+
+#[test]
+fn the_initial_rebalance_delay_ends_in_time_after_a_refused_upgrade() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join("i", &["a"], &[]);
+    host.max_bytes = 0;
+    host.beat(&joining("m", &["a"]));
+    host.max_bytes = usize::MAX;
+    // The member has been asked to rejoin, and does so after the initial delay.
+    host.pass(3_000);
+    host.join("i", &["a"], &[]);
+    host.sync("i", &[]);
+}
+
+#[test]
+fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("m", &["a"]));
+    host.replicates = false;
+    host.join("i", &["a"], &[]);
+    // The join times out, and is committed after all.
+    host.pass(5_000);
+    host.replicates = true;
+    let end = host.log.len() as i64;
+    host.call(|it, env| it.committed(end, env));
+    assert_eq!(host.group().members.len(), 2);
+    host.pass(SESSION_MS);
+    assert!(host.groups.inspect().consumer_members(GROUP).iter().all(|it| it.classic.is_none()));
+}

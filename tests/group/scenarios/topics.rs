@@ -1,0 +1,80 @@
+//! Which changes of topics concern a group.
+
+use super::host::{GROUP, Host, REQUEST, joining};
+use super::requests::offset;
+use kafka_coordination::group::offsets::{
+    Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
+};
+use kafka_coordination::group::{
+    ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
+};
+use kafka_coordination::group_record::GroupRecord;
+use kafka_coordination::{Monotonic, Timestamp, TopicId};
+
+#[test]
+fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
+    let mut host = Host::new(GroupConfig::default());
+    let beat = |string| ConsumerHeartbeat {
+        expression: Some(TopicExpression { text: string, compiles: true }),
+        ..joining("m", &[])
+    };
+    host.beat(&beat("a"));
+    host.call(|it, env| {
+        let resolved =
+            ResolvedExpressions { image_offset: 1, started: env.time, topics: &[("a", &["a"])] };
+        it.resolved(GROUP, Some(&resolved), env);
+    });
+    host.beat(&beat("a"));
+    let epochs = host.groups.stats().epochs;
+    host.beat(&beat("a|b"));
+
+    host.add_partition();
+    host.beat(&beat("a|b"));
+    assert_eq!(host.groups.stats().epochs, epochs, "a topic of the previous regex has changed");
+
+    host.max_bytes = 0;
+    host.beat(&ConsumerHeartbeat { rack_id: Some("r"), ..beat("a|b") });
+    host.beat(&beat("a|b"));
+    assert_eq!(host.groups.stats().epochs, epochs, "a write was refused");
+}
+
+#[test]
+fn offsets_are_deleted_with_any_topic_of_their_name() {
+    let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(0));
+    let ids = [1, 2, 3].map(TopicId::from_u128);
+    let offsets = (0..).zip(ids).map(|(partition, topic_id)| OffsetToCommit {
+        topic: "a",
+        topic_id,
+        partition,
+        offset: 1,
+        leader_epoch: None,
+        metadata: "",
+    });
+    let offsets = &offsets.collect::<Vec<_>>();
+    let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+    let commit = CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets };
+    let mut store = Offsets::new(OffsetsConfig::default());
+    store.loaded();
+    store.commit(REQUEST, &commit, None, now, time);
+    store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
+    let left: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
+    assert_eq!(left, [2]);
+}
+
+#[test]
+fn standalone_offsets_remember_a_topic_deleted_during_their_load() {
+    let mut host = Host::new(GroupConfig::default());
+    let topic_id = host.create_topic("t", 1);
+    host.commit_to(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)]);
+    let mut store = Offsets::new(OffsetsConfig::default());
+    store.delete_topics(&[("t", topic_id)], Monotonic::from_millis(0), Timestamp::from_millis(0));
+    for (key, value) in &host.log {
+        store.replay(&GroupRecord::decode(key, value.as_deref()).unwrap(), None);
+    }
+    store.loaded_at(2, 1);
+    assert_eq!(store.poll_effect(), None);
+    store.committed(2);
+    let Some(OffsetsEffect::Append(write)) = store.poll_effect() else { panic!("no tombstone") };
+    assert!(write.records().eq([(&*host.log[0].0, None)]));
+    assert_eq!(store.stats().offsets, 1);
+}

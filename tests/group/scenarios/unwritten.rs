@@ -1,0 +1,142 @@
+//! A heartbeat that writes nothing allocates nothing, and neither does a record that is refused.
+
+use super::host::{GROUP, Host, REQUEST, commit, joining};
+use kafka_coordination::group::{
+    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
+    GroupEnv, ResolvedExpressions, TopicExpression,
+};
+use kafka_coordination::{ErrorCode, TopicId};
+
+const A: TopicId = TopicId::from_u128(1);
+
+/// Sends a heartbeat until it writes nothing, and then once more while allocations are counted.
+#[track_caller]
+fn assert_free(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option<ErrorCode>) {
+    host.beat(heartbeat);
+    host.beat(heartbeat);
+    let (mut effect, mut allocations) = (None, 0);
+    let mut beat = |it: &mut GroupCoordinator, env: &mut GroupEnv<'_>| {
+        it.consumer_heartbeat(REQUEST, heartbeat, env);
+        effect = it.poll_effect();
+    };
+    host.call(|it, env| allocations = allocation_counter::measure(|| beat(it, env)).count_total);
+    let Some(GroupEffect::Answer { answer: GroupAnswer::ConsumerHeartbeat(response), .. }) = effect
+    else {
+        panic!("{effect:?}")
+    };
+    assert_eq!((response.err().map(ConsumerGroupError::code), allocations), (error, 0));
+}
+
+#[test]
+fn a_full_heartbeat_with_many_topics_in_any_order() {
+    let mut host = Host::new(GroupConfig::default());
+    let names: Vec<_> = (0..5_000).map(|topic| topic.to_string()).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).chain(["a", "7"]).collect();
+    let joins = joining("m", &names);
+    host.beat(&joins);
+    let full = ConsumerHeartbeat { member_epoch: 2, owned: Some(&[(A, &[1, 0])]), ..joins };
+    assert_free(&mut host, &full, None);
+    assert_free(&mut host, &joins, None);
+}
+
+#[test]
+fn a_topic_that_is_left_out_of_many_is_missed() {
+    for topics in [64, 65, 16_384, 16_385] {
+        let mut host = Host::new(GroupConfig::default());
+        let names: Vec<_> = (0..topics).rev().map(|topic| format!("{topic:05}")).collect();
+        let mut names: Vec<_> = names.iter().map(String::as_str).collect();
+        host.beat(&joining("m", &names));
+        host.beat(&joining("m", &names));
+        assert_eq!(host.group().epoch, 2);
+        names[0] = names[1];
+        host.beat(&joining("m", &names));
+        assert_eq!(host.group().members[0].topics.len(), topics - 1);
+    }
+}
+
+#[test]
+fn heartbeats_of_members_that_wait_for_each_other() {
+    let mut host = Host::new(GroupConfig::default());
+    host.beat(&joining("m", &["a"]));
+    host.beat(&joining("n", &["a"]));
+    let owned: &[(_, &[i32])] = &[(A, &[0, 1])];
+    let holds = ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..joining("m", &["a"]) };
+    assert_free(&mut host, &holds, None);
+    assert_free(&mut host, &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) }, None);
+}
+
+#[test]
+fn heartbeats_of_a_group_with_a_regex() {
+    let mut host = Host::new(GroupConfig::default());
+    let regex = Some(TopicExpression { text: "a.*", compiles: true });
+    let joins = ConsumerHeartbeat { expression: regex, ..joining("m", &[]) };
+    assert_free(&mut host, &joins, None);
+    host.call(|it, env| {
+        let topics: &[(_, &[_])] = &[("a.*", &["a"])];
+        let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
+        it.resolved(GROUP, Some(&resolved), env);
+    });
+    host.pass(20_000);
+    assert_free(&mut host, &joins, None);
+    let minimal =
+        ConsumerHeartbeat { member_epoch: 2, topics: None, expression: None, owned: None, ..joins };
+    assert_free(&mut host, &minimal, None);
+}
+
+#[test]
+fn heartbeats_that_are_refused() {
+    use ErrorCode as E;
+    let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(2));
+    let joins = ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) };
+    host.beat(&joins);
+    let (stays, other) = (ConsumerHeartbeat { member_epoch: 2, ..joins }, joining("n", &["b"]));
+    let regex = Some(TopicExpression { text: "(", compiles: false });
+    for (heartbeat, code) in [
+        (ConsumerHeartbeat { rack_id: Some(" "), ..stays }, E::InvalidRequest),
+        (ConsumerHeartbeat { assignor: Some("none"), ..stays }, E::UnsupportedAssignor),
+        (ConsumerHeartbeat { group_id: "h", ..stays }, E::GroupIdNotFound),
+        (ConsumerHeartbeat { member_epoch: 2, ..other }, E::UnknownMemberId),
+        (ConsumerHeartbeat { member_epoch: -1, ..other }, E::UnknownMemberId),
+        (ConsumerHeartbeat { member_id: "n", ..stays }, E::FencedInstanceId),
+        (ConsumerHeartbeat { member_epoch: 3, expression: regex, ..stays }, E::FencedMemberEpoch),
+        (ConsumerHeartbeat { member_id: "n", ..joins }, E::UnreleasedInstanceId),
+        (ConsumerHeartbeat { expression: regex, ..stays }, E::InvalidRegularExpression),
+        (ConsumerHeartbeat { expression: regex, ..other }, E::InvalidRegularExpression),
+        (
+            ConsumerHeartbeat { expression: regex, group_id: "h", ..other },
+            E::InvalidRegularExpression,
+        ),
+    ] {
+        assert_free(&mut host, &heartbeat, Some(code));
+    }
+    host.beat(&other);
+    assert_free(&mut host, &joining("o", &["a"]), Some(E::GroupMaxSizeReached));
+}
+
+#[test]
+fn records_that_are_refused() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join("i", &["b"], &[]);
+    host.pass(7_000);
+    host.sync("i", &[("b", &[0])]);
+    host.beat(&joining("m", &["a"]));
+    host.call(commit("other", 0..1));
+    let mut groups = GroupCoordinator::new(GroupConfig::default());
+    let mut refused = 0;
+    let mut replay = |key: &[u8], value: &[u8]| {
+        let mut result = Ok(());
+        let memory = allocation_counter::measure(|| result = groups.replay(key, Some(value)));
+        assert!(result.is_ok() || memory.count_total == 0, "{key:?} {value:?}");
+        refused += usize::from(result.is_err());
+    };
+    for (key, value) in host.log.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))) {
+        for byte in [0, 0x7f, 0xff] {
+            let damaged =
+                |bytes: &[u8], at: usize| [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
+            (0..key.len()).for_each(|at| replay(&damaged(key, at), value));
+            (0..value.len()).for_each(|at| replay(key, &damaged(value, at)));
+        }
+        (0..value.len()).for_each(|end| replay(key, &value[..end]));
+    }
+    assert!(refused > 500, "{refused}");
+}

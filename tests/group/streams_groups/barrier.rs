@@ -1,0 +1,187 @@
+//! What the barrier of topology descriptions reads and writes, and what it holds back.
+
+use super::config;
+use crate::streams_host::{GROUP, Host, idle, immediate, join, topology};
+use bytes::Bytes;
+use kafka_coordination::group::streams::{DescriptionEpochs, DescriptionEvent, StreamsHeartbeat};
+use kafka_coordination::group::{GroupCoordinator, GroupProtocol, GroupResponse, JoinGroup};
+use kafka_coordination::{ErrorCode, RequestId};
+
+const UNCERTAIN: DescriptionEpochs = DescriptionEpochs { stored: -2, failed: -1 };
+
+fn host() -> Host {
+    Host::new(config(immediate().with_description_plugin(true)), &topology(1), 4)
+}
+
+fn changed() -> DescriptionEvent {
+    DescriptionEvent::Changed { group_id: GROUP.into() }
+}
+
+const fn written(result: Result<(), ErrorCode>) -> DescriptionEvent {
+    DescriptionEvent::Written { tag: 7, result }
+}
+
+impl Host {
+    fn description_events(&mut self) -> Vec<DescriptionEvent> {
+        std::iter::from_fn(|| self.groups.poll_description_event()).collect()
+    }
+
+    fn write_epochs(&mut self, epochs: &[(&str, DescriptionEpochs)]) {
+        self.call(|groups, env| groups.write_description_epochs(7, epochs, env));
+    }
+
+    fn classic_join(&mut self) -> ErrorCode {
+        let join = JoinGroup {
+            version: 9,
+            group_id: GROUP,
+            member_id: "",
+            instance_id: None,
+            client_id: "classic",
+            client_host: "/10.0.0.1",
+            session_timeout_ms: 45_000,
+            rebalance_timeout_ms: 45_000,
+            protocol_type: "consumer",
+            protocols: &[GroupProtocol { name: "range", metadata: &Bytes::new() }],
+        };
+        match self.call(|groups, env| groups.join(RequestId(1), &join, env)) {
+            Some(GroupResponse::JoinGroup(response)) => response.result.unwrap_err().code(),
+            response => panic!("{response:?}"),
+        }
+    }
+}
+
+#[test]
+fn each_change_of_the_topology_epochs_is_an_event() {
+    let (mut host, topology) = (host(), topology(1));
+    host.heartbeat(&join("a", &topology)).unwrap();
+    assert_eq!(host.description_events(), [changed()]);
+    host.heartbeat(&join("b", &topology)).unwrap();
+    host.heartbeat(&idle("b", -1)).unwrap();
+    host.heartbeat(&idle("a", 99)).unwrap_err();
+    assert_eq!(host.description_events(), []);
+    host.reload();
+    assert_eq!(host.description_events(), [changed()]);
+    host.pass(45_000);
+    assert_eq!(host.description_events(), [changed()]);
+    assert!(host.groups.topology_epochs(GROUP).unwrap().is_empty);
+    assert_eq!(host.classic_join(), ErrorCode::MemberIdRequired);
+    assert_eq!(
+        (host.description_events(), host.groups.topology_epochs(GROUP)),
+        (vec![changed()], None)
+    );
+}
+
+#[test]
+fn a_rollback_is_an_event_too() {
+    let mut host = host();
+    host.is_holding = true;
+    host.send(&join("a", &topology(1)));
+    assert!(host.groups.has_streams_member(GROUP, "a"));
+    assert_eq!(host.groups.committed_topology_epochs(GROUP), None);
+    assert_eq!(host.description_events(), [changed()]);
+    host.release(Err(ErrorCode::NotEnoughReplicas));
+    assert!(!host.groups.has_streams_member(GROUP, "a"));
+    assert_eq!(
+        (host.description_events(), host.groups.topology_epochs(GROUP)),
+        (vec![changed()], None)
+    );
+}
+
+#[test]
+fn without_a_plugin_no_event_piles_up() {
+    let mut host = super::host();
+    host.heartbeat(&join("a", &topology(1))).unwrap();
+    host.reload();
+    assert_eq!(host.description_events(), []);
+}
+
+#[test]
+fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
+    let mut start = host();
+    start.heartbeat(&join("a", &topology(1))).unwrap();
+    start.description_events();
+    let before = start.describe();
+    start.is_holding = true;
+    start.write_epochs(&[(GROUP, UNCERTAIN), ("gone", UNCERTAIN)]);
+    assert_eq!(start.description_events(), [changed()]);
+    let stored = |host: &Host| {
+        let epochs =
+            [host.groups.topology_epochs(GROUP), host.groups.committed_topology_epochs(GROUP)];
+        epochs.map(|epochs| epochs.unwrap().description.stored)
+    };
+    assert_eq!((stored(&start), start.describe()), ([-2, -1], before.clone()));
+
+    let mut host = start.clone();
+    host.release(Ok(()));
+    assert_eq!((host.description_events(), stored(&host)), (vec![written(Ok(()))], [-2, -2]));
+    let mut after = host.describe();
+    after.topology_epochs = before.topology_epochs;
+    assert_eq!((after, host.log[1].len()), (before, 1));
+
+    let unavailable = written(Err(ErrorCode::CoordinatorNotAvailable));
+    let mut host = start.clone();
+    host.release(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(
+        (host.description_events(), stored(&host)),
+        (vec![changed(), unavailable.clone()], [-1, -1])
+    );
+
+    let mut host = start.clone();
+    host.pass(5_000);
+    host.release(Ok(()));
+    assert_eq!((host.description_events(), stored(&host)), (vec![unavailable], [-2, -2]));
+
+    start.call(GroupCoordinator::close);
+    start.write_epochs(&[]);
+    assert_eq!(start.description_events(), vec![written(Err(ErrorCode::NotCoordinator)); 2]);
+}
+
+#[test]
+fn a_write_without_groups_waits_for_earlier_writes() {
+    let mut host = host();
+    host.is_holding = true;
+    host.send(&join("a", &topology(1)));
+    host.write_epochs(&[]);
+    assert_eq!(host.description_events(), [changed()]);
+    host.release(Ok(()));
+    assert_eq!(host.description_events(), [written(Ok(()))]);
+}
+
+#[test]
+fn the_epochs_of_many_groups_are_split_into_batches() {
+    let (mut host, topology) = (host(), topology(1));
+    host.config = host.config.with_batch_max_bytes(1_000);
+    host.reload();
+    let ids: Vec<_> = (0..30).map(|group| format!("group-{group}")).collect();
+    for group_id in &ids {
+        host.heartbeat(&StreamsHeartbeat { group_id, ..join("a", &topology) }).unwrap();
+    }
+    host.log.clear();
+    host.write_epochs(&ids.iter().map(|id| (&**id, UNCERTAIN)).collect::<Vec<_>>());
+    assert!(host.log.len() > 1 && host.log.iter().flatten().count() == 30);
+    assert_eq!(host.description_events().last(), Some(&written(Ok(()))));
+}
+
+#[test]
+fn no_group_goes_while_the_plugin_may_hold_its_description() {
+    for stored in [-2, 0] {
+        let mut host = host();
+        host.heartbeat(&join("a", &topology(1))).unwrap();
+        host.commit("a", 2);
+        host.write_epochs(&[(GROUP, DescriptionEpochs { stored, failed: -1 })]);
+        assert_eq!(host.delete().unwrap_err().code(), ErrorCode::NonEmptyGroup);
+        host.heartbeat(&idle("a", -1)).unwrap();
+        assert_eq!(host.delete().unwrap_err().code(), ErrorCode::GroupDeletionFailed);
+        assert_eq!(host.classic_join(), ErrorCode::RebalanceInProgress);
+        assert!(host.groups.has_offsets(GROUP));
+
+        // Its offsets expire all the same.
+        host.pass(8 * 86_400_000);
+        assert!(!host.groups.has_offsets(GROUP) && host.groups.topology_epochs(GROUP).is_some());
+        host.write_epochs(&[(GROUP, DescriptionEpochs::NONE)]);
+        assert_eq!(host.clone().delete(), Ok(()));
+        assert_eq!(host.clone().classic_join(), ErrorCode::MemberIdRequired);
+        host.pass(600_000);
+        assert_eq!(host.groups.topology_epochs(GROUP), None);
+    }
+}

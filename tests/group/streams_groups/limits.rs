@@ -1,0 +1,222 @@
+//! What clients can create is bounded, and a large group still fits the log.
+
+use super::{config, host};
+use crate::streams_host::{Host, Thread, idle, immediate, join, topology};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::GroupLimit;
+use kafka_coordination::group::streams::{
+    StatusCode, StreamsGroupError, StreamsHeartbeat, Task, TaskOffset, TaskReport, TaskRole, Tasks,
+    configure,
+};
+use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+/// Checks that a request gets an error, and changes nothing.
+fn assert_refused(host: &mut Host, request: &StreamsHeartbeat<'_>, error: StreamsGroupError) {
+    let state = |host: &mut Host| {
+        let groups: Vec<_> = host.groups.inspect().streams_groups().map(|it| it.1).collect();
+        (groups, host.groups.stats().all_groups, host.log.len())
+    };
+    let before = state(host);
+    assert_eq!(host.heartbeat(request), Err(error));
+    assert_eq!(state(host), before);
+}
+
+#[test]
+fn limits_refuse_new_groups_and_members_but_no_leave() {
+    let topology = topology(1);
+    let mut host =
+        Host::new(config(immediate()).with_groups_max(1).with_members_max(2), &topology, 4);
+    let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
+    assert_refused(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
+    let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
+    assert_refused(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
+    host.settle(&mut threads);
+
+    // A load drops nothing.
+    host.config = host.config.with_members_max(1).with_bytes_max(1);
+    host.reload();
+    host.heartbeat(&idle("b", -1)).unwrap();
+    host.settle(&mut threads[..1]);
+    assert_eq!(threads[0].tasks.active.len(), 4);
+}
+
+#[test]
+fn joins_wait_while_the_log_is_behind() {
+    let topology = topology(1);
+    let mut host = Host::new(config(immediate()).with_pending_bytes_max(1), &topology, 4);
+    host.is_holding = true;
+    assert_eq!(host.send(&join("a", &topology)), None);
+    let error = host.heartbeat(&join("b", &topology)).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::CoordinatorNotAvailable);
+    host.release(Ok(()));
+    host.heartbeat(&join("b", &topology)).unwrap();
+}
+
+#[test]
+fn neither_a_topology_nor_its_tasks_exceed_the_memory() {
+    let max = 200_000;
+    let limited = || config(immediate()).with_bytes_max(max);
+    let mut host = Host::new(limited(), &topology(1), 4);
+    assert_refused(&mut host, &join("a", &topology(500)), GroupLimit::Bytes { max }.into());
+    let mut host = Host::new(limited(), &topology(1), 5_000);
+    assert_refused(&mut host, &join("a", &topology(1)), GroupLimit::Bytes { max }.into());
+}
+
+#[test]
+fn a_group_whose_topics_outgrow_the_memory_keeps_its_tasks() {
+    let mut topology = topology(1);
+    topology.subtopologies[0].state_changelog_topics.clear();
+    let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology, 4);
+    let mut thread = Thread::join(&mut host, &join("a", &topology));
+    let source = kafka_coordination::TopicId::from_u128(1);
+    host.change_image(|delta| (4..5_000).for_each(|it| _ = delta.add_partition(source, it, &[1])));
+    assert_eq!(thread.heartbeat(&mut host).status[0].code, StatusCode::AssignmentDelayed);
+    assert_eq!(thread.tasks.active.len(), 4);
+}
+
+#[test]
+fn task_offsets_beyond_the_memory_are_dropped() {
+    let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology(1), 4);
+    host.heartbeat(&join("a", &topology(1))).unwrap();
+    let offsets =
+        (0..10_000).map(|partition| TaskOffset { subtopology: "0", partition, offset: 1 });
+    let offsets: Vec<_> = offsets.collect();
+    for sent in [&offsets[..10], &offsets] {
+        host.heartbeat(&StreamsHeartbeat { task_offsets: Some(sent), ..idle("a", 2) }).unwrap();
+        assert_eq!(host.describe().members[0].task_offsets.len(), 10);
+    }
+}
+
+#[test]
+fn a_claimed_number_of_partitions_costs_nothing() {
+    let claimed =
+        InternalTopic { name: "claimed".into(), partitions: i32::MAX, ..Default::default() };
+    let mut topology = topology(1);
+    topology.subtopologies[0].repartition_source_topics.push(claimed);
+    topology.subtopologies[0].state_changelog_topics.clear();
+    let mut host = host();
+    let request = StreamsHeartbeat { user_endpoint: Some(("host", 80)), ..join("a", &topology) };
+    assert_eq!(host.heartbeat(&request).unwrap().topics_to_create[0].partitions, i32::MAX);
+    assert!(host.groups.stats().bytes < 50_000);
+}
+
+#[test]
+fn a_long_chain_of_subtopologies_is_configured_in_linear_time() {
+    let count = 5_000;
+    let link = |id: usize| Subtopology {
+        id: id.to_string(),
+        source_topics: (id == count - 1).then(|| "in".into()).into_iter().collect(),
+        repartition_source_topics: (id < count - 1)
+            .then(|| InternalTopic { name: format!("r{}", id + 1), ..Default::default() })
+            .into_iter()
+            .collect(),
+        repartition_sink_topics: vec![format!("r{id}")],
+        ..Default::default()
+    };
+    let topology = StreamsTopology { epoch: 0, subtopologies: (0..count).map(link).collect() };
+    let lookups = Cell::new(0);
+    let configured = configure(&topology, |topic| {
+        lookups.set(lookups.get() + 1);
+        (topic == "in").then_some(3)
+    });
+    assert!(configured.unwrap().subtopologies.iter().all(|subtopology| subtopology.tasks == 3));
+    assert!(lookups.get() <= 3 * count);
+}
+
+#[test]
+fn a_long_subtopology_id_is_not_compared_for_each_reported_partition() {
+    let long = "x".repeat(32_767);
+    let active = |id: &str, partition: i32| (TaskRole::Active, Task::new(id, partition));
+    let tasks = Tasks::from_iter([active("0", 0), active(&long, 0), active(&long, 1)]);
+    let partitions: Vec<i32> = (0..200_000).map(|index| index % 2).collect();
+    let entries = [(long.as_str(), &partitions[..]), ("0", &partitions[..1])];
+
+    let report = TaskReport { active: &entries, ..TaskReport::default() };
+    assert!(report.is_within(&tasks) && report.is_exactly(&tasks));
+    let report = TaskReport { active: &entries[..1], ..TaskReport::default() };
+    assert!(report.has_any(&tasks) && !report.is_exactly(&tasks));
+    let report = TaskReport { standby: &entries, ..TaskReport::default() };
+    assert!(!report.has_any(&tasks) && !report.is_exactly(&tasks));
+}
+
+#[test]
+fn a_string_that_no_record_can_hold_is_refused() {
+    let (mut host, topology, long) = (host(), topology(1), "x".repeat(32_768));
+    let (mut long_id, mut long_config) = (topology.clone(), topology.clone());
+    long_id.subtopologies[0].id.clone_from(&long);
+    long_config.subtopologies[0].state_changelog_topics[0]
+        .configs
+        .push(("key".into(), long.clone()));
+    let (valid, long) = (join("a", &topology), &*long);
+    let offsets = [TaskOffset { subtopology: long, partition: 0, offset: 0 }];
+    for request in [
+        StreamsHeartbeat { group_id: long, ..valid },
+        StreamsHeartbeat { member_id: long, ..valid },
+        StreamsHeartbeat { instance_id: Some(long), ..valid },
+        StreamsHeartbeat { rack_id: Some(long), ..valid },
+        StreamsHeartbeat { process_id: Some(long), ..valid },
+        StreamsHeartbeat { client_id: long, ..valid },
+        StreamsHeartbeat { user_endpoint: Some((long, 80)), ..valid },
+        StreamsHeartbeat { client_tags: Some(&[("key", long)]), ..valid },
+        StreamsHeartbeat { task_offsets: Some(&offsets), ..valid },
+        join("a", &long_id),
+        join("a", &long_config),
+    ] {
+        assert_refused(&mut host, &request, StreamsGroupError::Failed);
+    }
+}
+
+#[test]
+fn the_longest_id_leaves_room_in_the_messages_that_name_it() {
+    let (mut host, mut topology, long) = (host(), topology(1), "x".repeat(32_767));
+    host.heartbeat(&join(&long, &topology)).unwrap();
+    let response =
+        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..idle(&long, 2) });
+    assert!(response.unwrap().status[0].detail.len() < 1_000);
+    topology.subtopologies.push(Subtopology { id: long, ..Default::default() });
+    let error = configure(&topology, |_| Some(1)).unwrap_err();
+    assert!(error.to_string().len() < 1_000, "{:?}", error.code());
+}
+
+#[test]
+fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
+    let topology = topology(2);
+    let config = config(immediate().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
+    let mut host = Host::new(config, &topology, 24);
+    let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
+    let mut threads: Vec<_> =
+        ids.iter().map(|id| Thread::join(&mut host, &join(id, &topology))).collect();
+    host.settle(&mut threads);
+    host.heartbeat(&idle(&threads.remove(0).id, -1)).unwrap();
+    let start = host.log.len();
+    threads[0].report(|request| host.heartbeat(request)).unwrap();
+    assert!(host.log.len() >= start + 2);
+
+    for end in start..=host.log.len() {
+        let (mut host, mut threads) = (host.clone(), threads.clone());
+        host.log.truncate(end);
+        host.reload();
+        let mut active = BTreeSet::new();
+        let members = host.describe().members;
+        assert!(members.iter().flat_map(|it| &it.target.active).all(|task| active.insert(task)));
+        threads[0] = Thread::join(&mut host, &join(&ids[1], &topology));
+        host.settle(&mut threads);
+        assert_eq!(threads.iter().map(|thread| thread.tasks.active.len()).sum::<usize>(), 48);
+    }
+}
+
+#[test]
+fn a_join_that_the_log_refuses_for_its_size_leaves_no_group() {
+    let mut host = host();
+    host.is_holding = true;
+    host.send(&join("a", &topology(1)));
+    let response = host.release(Err(ErrorCode::MessageTooLarge));
+    let error = Err(StreamsGroupError::TooLarge);
+    assert_eq!(
+        response,
+        Some(kafka_coordination::group::GroupResponse::StreamsGroupHeartbeat(error))
+    );
+    assert_eq!(host.groups.stats().all_groups, 0);
+}

@@ -1,0 +1,218 @@
+//! Repeated, lost and refused requests, and logs that lack records.
+
+use super::{config, host};
+use crate::streams_host::{GROUP, Host, Thread, idle, immediate, join, topology};
+use kafka_coordination::group::GroupCoordinator;
+use kafka_coordination::group::assignor::AssignorError;
+use kafka_coordination::group::streams::assignor::{TaskAssignment, TaskAssignor, TaskGroupSpec};
+use kafka_coordination::group::streams::{
+    StatusCode, StreamsGroupError, StreamsGroupState, StreamsHeartbeat, StreamsSettings,
+    TaskOffset, assignor,
+};
+use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue, StreamsTopology};
+use kafka_coordination::{ErrorCode, RequestId, TopicId};
+use std::sync::Arc;
+
+fn static_join<'a>(member_id: &'a str, topology: &'a StreamsTopology) -> StreamsHeartbeat<'a> {
+    StreamsHeartbeat { instance_id: Some("i"), process_id: Some("p"), ..join(member_id, topology) }
+}
+
+fn static_leave(member_id: &str) -> StreamsHeartbeat<'_> {
+    StreamsHeartbeat { instance_id: Some("i"), ..idle(member_id, -2) }
+}
+
+#[test]
+fn a_static_member_may_repeat_its_join() {
+    let (mut host, topology) = (host(), topology(1));
+    let first = host.heartbeat(&static_join("a", &topology)).unwrap();
+    assert_eq!(first.tasks.as_ref().unwrap().active.len(), 4);
+    assert_eq!(host.heartbeat(&static_join("a", &topology)), Ok(first.clone()));
+    assert_eq!(
+        host.heartbeat(&static_join("b", &topology)),
+        Err(StreamsGroupError::UnreleasedInstance)
+    );
+
+    // So may its successor.
+    host.heartbeat(&static_leave("a")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(host.heartbeat(&static_join("b", &topology)), Ok(first.clone()));
+    }
+}
+
+#[test]
+fn every_response_of_a_rebalance_may_be_lost_twice() {
+    let topology = topology(2);
+    let mut host = Host::new(config(immediate().with_standby_replicas(1, 2)), &topology, 3);
+    let mut threads = Vec::new();
+    for id in ["a", "b", "c"] {
+        host.heartbeat(&join(id, &topology)).unwrap();
+        threads.push(Thread::join(&mut host, &join(id, &topology)));
+        for round in 0..4 * threads.len() {
+            let count = threads.len();
+            let thread = &mut threads[round % count];
+            let mut repeated = (0..3).map(|_| thread.report(|request| host.heartbeat(request)));
+            match repeated.by_ref().last().unwrap() {
+                Ok(response) => {
+                    thread.epoch = response.member_epoch;
+                    thread.tasks = response.tasks.unwrap_or_else(|| thread.tasks.clone());
+                }
+                // It still runs a standby that was promoted. The client joins again.
+                Err(StreamsGroupError::FencedEpoch { .. }) => {
+                    *thread = Thread::join(&mut host, &join(&thread.id, &topology));
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+        let group = host.describe();
+        assert_eq!(group.state, StreamsGroupState::Stable);
+        assert!(group.members.iter().map(|it| &it.target).eq(threads.iter().map(|it| &it.tasks)));
+    }
+}
+
+#[test]
+fn a_member_that_takes_over_an_absent_static_member_leaves_no_task_behind() {
+    let (mut host, topology) = (host(), topology(1));
+    let requests = [static_join("a", &topology), join("b", &topology)];
+    let mut threads = requests.map(|request| Thread::join(&mut host, &request));
+    host.settle(&mut threads);
+    host.heartbeat(&static_leave("a")).unwrap();
+    let mut threads = [Thread::join(&mut host, &static_join("b", &topology))];
+    host.settle(&mut threads);
+    assert_eq!((threads[0].tasks.active.len(), host.describe().members.len()), (4, 1));
+}
+
+#[test]
+fn a_shutdown_ends_when_the_only_static_member_has_restarted() {
+    let (mut host, topology) = (host(), topology(1));
+    host.heartbeat(&static_join("a", &topology)).unwrap();
+    let fails = StreamsHeartbeat { shutdown_application: true, ..idle("a", 2) };
+    assert_eq!(host.heartbeat(&fails).unwrap().status[0].code, StatusCode::ShutdownApplication);
+    host.heartbeat(&static_leave("a")).unwrap();
+    assert_eq!(host.heartbeat(&static_join("b", &topology)).unwrap().status, []);
+}
+
+struct Failing;
+
+impl TaskAssignor for Failing {
+    fn name(&self) -> &'static str {
+        "failing"
+    }
+
+    fn assign(&self, _: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
+        Err(AssignorError::Failed { reason: "it always does".into() })
+    }
+}
+
+#[test]
+fn a_refused_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
+    let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
+    let mut host = Host::new(config(immediate().with_assignors(assignors)), &topology(1), 4);
+    host.heartbeat(&join("a", &topology(1))).unwrap();
+    let [known, refused] =
+        [1, 2].map(|offset| [TaskOffset { subtopology: "0", partition: 0, offset }]);
+    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..idle("a", 2) }).unwrap();
+    let mut settings = StreamsSettings::default();
+    settings.assignor = Some("failing".into());
+    host.groups.configure_streams(GROUP, settings);
+    let before = host.describe();
+
+    let request = StreamsHeartbeat {
+        rack_id: Some("new"),
+        task_offsets: Some(&refused),
+        shutdown_application: true,
+        ..idle("a", 2)
+    };
+    assert_eq!(host.heartbeat(&request), Err(StreamsGroupError::Failed));
+    assert_eq!((&before, before.members[0].task_offsets[0].1), (&host.describe(), 1));
+    assert_eq!(host.heartbeat(&idle("a", 2)).unwrap().status, []);
+}
+
+#[test]
+fn a_new_rack_of_a_broker_rebalances_the_group() {
+    let mut host = host();
+    let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
+    assert_eq!(thread.heartbeat(&mut host).member_epoch, 2);
+    host.change_image(|delta| _ = delta.register_broker(1, Some("rack")));
+    assert_eq!(thread.heartbeat(&mut host).member_epoch, 3);
+}
+
+#[test]
+fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
+    let (mut host, topology) = (host(), topology(1));
+    host.heartbeat(&join("a", &topology)).unwrap();
+    host.heartbeat(&idle("a", 2)).unwrap();
+    host.is_holding = true;
+    host.send(&idle("a", -1));
+    host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
+    host.release(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(host.heartbeat(&idle("a", 2)).unwrap().status, []);
+    host.change_image(|delta| _ = delta.delete_topic(TopicId::from_u128(1)));
+    let status = host.heartbeat(&idle("a", 2)).unwrap().status;
+    assert_eq!(status[0].code, StatusCode::MissingSourceTopics);
+    assert_eq!(status[0].detail, "Source topics in-0 are missing.");
+}
+
+#[test]
+fn a_shutdown_outlasts_a_rollback_through_an_empty_group() {
+    let (mut host, topology) = (host(), topology(1));
+    host.heartbeat(&join("a", &topology)).unwrap();
+    host.is_holding = true;
+    host.send(&idle("a", -1));
+    host.send(&StreamsHeartbeat { shutdown_application: true, ..join("b", &topology) });
+    host.release(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(
+        host.heartbeat(&idle("a", 2)).unwrap().status[0].code,
+        StatusCode::ShutdownApplication
+    );
+}
+
+#[test]
+fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
+    let topology = topology(1);
+    let mut host =
+        Host::new(config(immediate().with_initial_rebalance_delay_ms(3_000)), &topology, 4);
+    let delay = |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
+    host.heartbeat(&join("a", &topology)).unwrap();
+    host.is_holding = true;
+    host.send(&idle("a", -1));
+    assert!(delay(&mut host).is_some());
+    host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
+    host.release(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(delay(&mut host), None);
+    assert_eq!(host.heartbeat(&idle("a", 1)).unwrap().tasks.unwrap().active.len(), 4);
+}
+
+#[test]
+fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
+    let mut host = host();
+    let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
+    host.log[0].retain(|(key, value)| {
+        let record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
+        !matches!(record.value, StreamsRecordValue::Topology(_))
+    });
+    host.reload();
+    let group = host.describe();
+    assert_eq!((group.state, group.topology.epoch), (StreamsGroupState::NotReady, -1));
+    assert_eq!(host.heartbeat(&idle("a", thread.epoch)), Err(StreamsGroupError::Failed));
+    thread = Thread::join(&mut host, &join("a", &topology(1)));
+    assert_eq!((thread.tasks.active.len(), host.describe().state), (4, StreamsGroupState::Stable));
+}
+
+#[test]
+fn a_damaged_record_is_skipped_and_the_rest_is_loaded() {
+    let mut host = host();
+    host.heartbeat(&join("a", &topology(1))).unwrap();
+    let before = host.describe();
+    host.groups = GroupCoordinator::new(host.config.clone());
+    let mut refused = 0;
+    for (key, value) in &host.log[0] {
+        host.groups.replay(key, value.as_deref()).unwrap();
+        let value = value.as_deref().unwrap();
+        for length in 0..value.len() {
+            host.groups.replay(key, Some(&value[..length])).unwrap_err();
+            refused += 1;
+        }
+    }
+    host.call(GroupCoordinator::loaded);
+    assert_eq!((host.describe(), host.groups.stats().skipped_records), (before, refused));
+}

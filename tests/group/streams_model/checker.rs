@@ -1,0 +1,130 @@
+//! The invariants of one state of the groups, and of one step.
+
+use super::client::process_of;
+use kafka_coordination::Monotonic;
+use kafka_coordination::group::streams::{
+    InspectedStreamsGroup, StreamsGroupDescription, StreamsGroupState, Task, TaskRole,
+};
+use kafka_coordination::group::{GroupCoordinator, MemberState, SharedList};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The streams groups by id, with their timers and without other soft state.
+pub(super) type Groups = BTreeMap<String, InspectedStreamsGroup>;
+
+pub(super) fn groups(coordinator: &mut GroupCoordinator) -> Groups {
+    let inspect = coordinator.inspect();
+    let groups = inspect.streams_groups().map(|(id, mut group)| {
+        remove_soft_state(&mut group.description);
+        (id.to_owned(), group)
+    });
+    groups.collect()
+}
+
+pub(super) fn remove_soft_state(group: &mut StreamsGroupDescription) {
+    for member in &mut group.members {
+        (member.task_offsets, member.task_end_offsets) = (SharedList::EMPTY, SharedList::EMPTY);
+    }
+    for subtopology in &mut group.topology.subtopologies {
+        let changelogs = subtopology.state_changelog_topics.iter_mut();
+        for topic in changelogs.chain(&mut subtopology.repartition_source_topics) {
+            topic.partitions = 0;
+        }
+    }
+}
+
+/// What the records of the groups hold.
+pub(super) fn without_timers(mut groups: Groups) -> Groups {
+    for group in groups.values_mut() {
+        group.delay = None;
+        for member in &mut group.members {
+            (member.session, member.rebalance) = (None, None);
+        }
+    }
+    groups
+}
+
+pub(super) fn deadlines(groups: &Groups) -> impl Iterator<Item = Monotonic> {
+    let members = groups.values().flat_map(|group| &group.members);
+    let timers = members.flat_map(|member| [member.session, member.rebalance]);
+    timers.chain(groups.values().map(|group| group.delay)).flatten()
+}
+
+/// GS-1, GS-2, GS-3, GS-7, GS-8, GS-13.
+pub(super) fn check_state(group: &InspectedStreamsGroup) {
+    let StreamsGroupDescription { epoch, assignment_epoch, state, members, .. } =
+        &group.description;
+    assert!(assignment_epoch <= epoch, "GS-7: {group:?}");
+    assert_eq!(*state == StreamsGroupState::Empty, members.is_empty(), "GS-13: {group:?}");
+    assert!(!members.is_empty() || assignment_epoch == epoch, "GS-13: {group:?}");
+    let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+    for (member, inspected) in members.iter().zip(&group.members) {
+        let tasks = &inspected.tasks;
+        let held = || tasks.assigned.tasks.iter().chain(tasks.pending.tasks.iter());
+        for (_, task) in held().filter(|(role, _)| *role == TaskRole::Active) {
+            assert!(active.insert(task), "GS-1: {task:?} in {group:?}");
+        }
+        if let Some(process) = process_of(&member.member_id) {
+            for task in held().map(|(_, task)| task).collect::<BTreeSet<_>>() {
+                assert!(in_process.insert((process, task)), "GS-2: {task:?} in {group:?}");
+            }
+        }
+        let assigned: BTreeSet<_> = tasks.assigned.tasks.iter().map(|(_, task)| task).collect();
+        assert_eq!(assigned.len(), tasks.assigned.tasks.len(), "GS-3: {tasks:?}");
+        assert!(tasks.epoch <= *assignment_epoch, "GS-7: {group:?}");
+        assert!(inspected.session.is_some(), "GS-8: {group:?}");
+        let is_revoking = !tasks.pending.tasks.is_empty();
+        if tasks.epoch == -2 {
+            assert!(!is_revoking, "GS-8: {tasks:?}");
+        } else {
+            assert_eq!(tasks.state == MemberState::Unrevoked, is_revoking, "GS-8: {tasks:?}");
+            assert_eq!(inspected.rebalance.is_some(), is_revoking, "GS-8: {inspected:?}");
+        }
+    }
+}
+
+/// GS-7, GS-9 and GS-11, for a call that rolls nothing back.
+pub(super) fn check_step(before: &Groups, after: &Groups, writes_description_epochs: bool) {
+    for (id, before) in before {
+        let epochs = before.description.topology_epochs.description;
+        let Some(after) = after.get(id) else {
+            assert!(before.members.is_empty() && epochs.stored == -1, "GS-11: {before:?} is gone");
+            continue;
+        };
+        let (old, new) = (&before.description, &after.description);
+        assert!((0..=1).contains(&(new.epoch - old.epoch)), "GS-7: {old:?} {new:?}");
+        assert!(new.assignment_epoch >= old.assignment_epoch, "GS-7: {old:?} {new:?}");
+        assert_eq!(old.topology, new.topology, "GS-9");
+        if writes_description_epochs {
+            let mut after = after.clone();
+            after.description.topology_epochs.description = epochs;
+            assert_eq!(*before, after, "GS-11");
+        } else {
+            assert_eq!(epochs, new.topology_epochs.description, "GS-11");
+        }
+    }
+    for (_, new) in after.iter().filter(|(id, _)| !before.contains_key(*id)) {
+        let epochs = new.description.topology_epochs.description;
+        assert_eq!((epochs.stored, epochs.failed), (-1, -1), "GS-11");
+    }
+}
+
+/// GS-10: whether the target is one for so many tasks of each subtopology, and standby replicas.
+pub(super) fn is_target_for(group: &StreamsGroupDescription, tasks: i32, replicas: usize) -> bool {
+    let processes: BTreeSet<_> = group.members.iter().map(|it| &it.process_id).collect();
+    let (mut found, mut in_process) = (Vec::new(), BTreeSet::new());
+    for member in &group.members {
+        for (role, task) in member.target.iter() {
+            found.push((task.clone(), role));
+            in_process.insert((&member.process_id, task));
+        }
+    }
+    let mut expected = Vec::new();
+    for partition in 0..tasks {
+        expected.extend(["0", "1"].map(|id| (Task::new(id, partition), TaskRole::Active)));
+        let standby = (Task::new("1", partition), TaskRole::Standby);
+        expected.extend(vec![standby; replicas.min(processes.len() - 1)]);
+    }
+    found.sort();
+    expected.sort();
+    found == expected && in_process.len() == found.len()
+}

@@ -1,0 +1,143 @@
+//! A thread of a Kafka Streams application, as far as the group protocol concerns it.
+
+use kafka_coordination::group::streams::{
+    StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole, Tasks,
+};
+use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+
+pub(super) const SOURCE: &str = "lines";
+const REBALANCE_MS: i32 = 9_000;
+
+/// The repartition topic and the changelog of a group.
+pub(super) fn internal_topics(group_id: &str) -> [String; 2] {
+    [format!("{group_id}-repartition"), format!("{group_id}-changelog")]
+}
+
+/// A word count: the subtopology "0" is stateless, and "1" is stateful.
+pub(super) fn topology(group_id: &str) -> StreamsTopology {
+    let [repartition, changelog] = internal_topics(group_id);
+    let internal = |name| vec![InternalTopic { name, ..InternalTopic::default() }];
+    let split = Subtopology {
+        id: "0".into(),
+        source_topics: vec![SOURCE.into()],
+        repartition_sink_topics: vec![repartition.clone()],
+        ..Subtopology::default()
+    };
+    let count = Subtopology {
+        id: "1".into(),
+        repartition_source_topics: internal(repartition),
+        state_changelog_topics: internal(changelog),
+        ..Subtopology::default()
+    };
+    StreamsTopology { epoch: 0, subtopologies: vec![split, count] }
+}
+
+/// The process that a member id belongs to, unless its static member has changed processes.
+pub(super) fn process_of(member_id: &str) -> Option<&str> {
+    member_id.split_once('@').map(|(_, process)| process)
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Client {
+    pub(super) group_id: &'static str,
+    pub(super) instance_id: Option<&'static str>,
+    pub(super) member_id: String,
+    pub(super) process_id: String,
+    /// A static member that has taken its tasks along to another process.
+    pub(super) has_moved: bool,
+    pub(super) is_stopped: bool,
+    pub(super) epoch: i32,
+    pub(super) endpoint_epoch: i32,
+    /// The tasks of the last response that had any.
+    pub(super) assigned: Tasks,
+    /// Those, and what it has not revoked yet.
+    pub(super) running: Tasks,
+    /// What it has last reported successfully. It reports only changes, and after each error.
+    pub(super) reported: Option<Tasks>,
+    /// The request that it waits for, and the tasks in it.
+    pub(super) in_flight: Option<(u64, Tasks)>,
+    /// What its member was assigned when it sent that request.
+    pub(super) tasks_before_request: Option<Tasks>,
+    /// A response since the last successful one was lost, or was an error of the log.
+    pub(super) has_lost_response: bool,
+}
+
+impl Client {
+    /// Starts with a new member id.
+    pub(super) fn restart(&mut self, serial: u64, process: u8) {
+        let process_id = format!("p{process}");
+        let is_other = !self.process_id.is_empty() && self.process_id != process_id;
+        let has_moved = self.has_moved || self.instance_id.is_some() && is_other;
+        let member_id =
+            if has_moved { format!("m{serial}") } else { format!("m{serial}@{process_id}") };
+        let (group_id, instance_id) = (self.group_id, self.instance_id);
+        *self = Self { group_id, instance_id, member_id, process_id, has_moved, ..Self::default() };
+        self.endpoint_epoch = -1;
+    }
+
+    /// Drops its tasks, and joins again with the same member id.
+    pub(super) fn rejoin(&mut self) {
+        (self.epoch, self.assigned, self.running) = (0, Tasks::EMPTY, Tasks::EMPTY);
+        self.reported = None;
+    }
+
+    /// The request has failed, and may have changed the group all the same.
+    pub(super) fn on_failure(&mut self) {
+        (self.in_flight, self.reported, self.has_lost_response) = (None, None, true);
+    }
+
+    /// Starts new tasks at once, and promotes standbys. Revoking takes a step of its own.
+    pub(super) fn on_response(&mut self, response: StreamsHeartbeatResponse, sent: Tasks) {
+        (self.epoch, self.reported) = (response.member_epoch, Some(sent));
+        (self.endpoint_epoch, self.has_lost_response) = (response.endpoint_epoch, false);
+        if let Some(tasks) = response.tasks {
+            let is_promoted = |(role, task): &(TaskRole, &Task)| {
+                *role != TaskRole::Active && tasks.contains(TaskRole::Active, task)
+            };
+            let all = self.running.iter().filter(|it| !is_promoted(it)).chain(tasks.iter());
+            self.running = all.map(|(role, task)| (role, task.clone())).collect();
+            self.assigned = tasks;
+        }
+    }
+
+    /// Calls `send` with its next heartbeat, which reports `tasks` unless the group knows them.
+    pub(super) fn with_heartbeat(&self, tasks: &Tasks, send: impl FnOnce(StreamsHeartbeat<'_>)) {
+        let partitions = TaskRole::ALL.map(|role| {
+            let lists = Task::by_subtopology(tasks.of(role));
+            let lists =
+                lists.map(|(id, tasks)| (id, tasks.iter().map(|it| it.partition).collect()));
+            lists.collect::<Vec<(&str, Vec<i32>)>>()
+        });
+        let lists = partitions
+            .each_ref()
+            .map(|list| list.iter().map(|(id, it)| (*id, &**it)).collect::<Vec<_>>());
+        let is_full = self.reported.as_ref() != Some(tasks);
+        let [active_tasks, standby_tasks, warmup_tasks] =
+            lists.each_ref().map(|list| is_full.then_some(&**list));
+        let offsets = tasks.standby.iter().map(|Task { subtopology, partition }| TaskOffset {
+            subtopology,
+            partition: *partition,
+            offset: self.epoch.into(),
+        });
+        let offsets: Vec<_> = offsets.collect();
+        let (topology, joins) = (topology(self.group_id), self.epoch == 0);
+        send(StreamsHeartbeat {
+            group_id: self.group_id,
+            member_id: &self.member_id,
+            member_epoch: self.epoch,
+            endpoint_epoch: self.endpoint_epoch,
+            instance_id: self.instance_id,
+            rebalance_timeout_ms: if joins { REBALANCE_MS } else { -1 },
+            topology: joins.then_some(&topology),
+            active_tasks,
+            standby_tasks,
+            warmup_tasks,
+            process_id: joins.then_some(&self.process_id),
+            user_endpoint: (joins && self.process_id != "p0").then_some((&self.process_id, 80)),
+            task_offsets: is_full.then_some(&offsets),
+            client_id: "c",
+            client_host: "h",
+            ..StreamsHeartbeat::default()
+        });
+    }
+}

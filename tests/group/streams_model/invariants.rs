@@ -1,0 +1,147 @@
+//! The invariants under random operations. `checker` and `world` name the violated one.
+
+use super::world::{CLIENTS, Fault, Op, World};
+use crate::mixed::one_in;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::strategy::ValueTree as _;
+use proptest::test_runner::TestRunner;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// A batch that holds all writes of these groups.
+const LARGE_BATCH: usize = 1 << 20;
+
+/// The clients of the second group.
+const FEW: Range<u8> = 5..CLIENTS.len() as u8;
+
+/// What happens most: clients do their work, time passes, the log keeps up.
+fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
+    let client = || clients.clone();
+    prop_oneof![
+        24 => client().prop_map(Op::Heartbeat),
+        20 => client().prop_map(Op::GoOn),
+        8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::Round(some & others)),
+        5 => client().prop_map(Op::Lose),
+        4 => (client(), prop::option::weighted(0.3, 0..3_u8)).prop_map(|(it, to)| Op::Restart(it, to)),
+        3 => (client(), any::<bool>()).prop_map(|(it, is_temporary)| Op::Leave(it, is_temporary)),
+        1 => any::<u8>().prop_map(Op::Stop),
+        3 => client().prop_map(Op::Commit),
+        3 => (client(), any::<u8>()).prop_map(|(it, kind)| Op::InvalidRequest(it, kind)),
+        8 => (0_u16..1_500).prop_map(Op::Pass),
+        1 => (1_500_u16..30_000).prop_map(Op::Pass),
+        1 => any::<i16>().prop_map(Op::SetClock),
+        8 => Just(Op::Written),
+        5 => any::<u8>().prop_map(Op::Refused),
+        6 => Just(Op::Replicated),
+        4 => Just(Op::CreateTopics),
+        2 => any::<u8>().prop_map(Op::Topic),
+        2 => any::<(u8, u8)>().prop_map(|(group, replicas)| Op::Standbys(group, replicas)),
+        2 => any::<(u8, u8)>().prop_map(|(group, stored)| Op::StoredEpoch(group, stored)),
+        3 => any::<u64>().prop_map(Op::Failover),
+        2 => any::<u8>().prop_map(Op::Delete),
+        2 => any::<u8>().prop_map(Op::ClassicJoin),
+        1 => Just(Op::ExpireOffsets),
+        1 => Just(Op::Converge),
+    ]
+}
+
+/// Half of the lists begin with groups that run their tasks.
+fn operations(length: Range<usize>) -> impl Strategy<Value = Vec<Op>> {
+    (any::<bool>(), vec(operation(0..CLIENTS.len() as u8), length)).prop_map(
+        |(is_running, list)| is_running.then_some(Op::Converge).into_iter().chain(list).collect(),
+    )
+}
+
+/// A small batch splits target assignments, so that the log can refuse or lose a part of one.
+fn batch_max_bytes() -> impl Strategy<Value = usize> {
+    prop_oneof![Just(LARGE_BATCH), 150..400_usize]
+}
+
+fn run(mut world: World, operations: &[Op]) -> World {
+    for &operation in operations {
+        world.happen(operation);
+    }
+    world.converge();
+    world
+}
+
+proptest! {
+    #![proptest_config(one_in(16))]
+
+    #[test]
+    fn invariants_hold_under_random_operations(operations in operations(1..100), batch in batch_max_bytes()) {
+        run(World::new(Fault::None, batch, 1), &operations);
+    }
+}
+
+proptest! {
+    #![proptest_config(one_in(4))]
+
+    /// GS-4 after short scenarios of two clients: in longer ones a later change often hides what an
+    /// earlier one has left undone. Their group is often empty, deleted or converted.
+    #[test]
+    fn a_small_group_converges(
+        is_running in any::<bool>(),
+        operations in vec(operation(FEW), 1..30),
+        batch in batch_max_bytes(),
+    ) {
+        let mut world = World::new(Fault::None, batch, 1);
+        world.happen(Op::Stop(0));
+        if is_running {
+            world.converge();
+        }
+        run(world, &operations);
+    }
+}
+
+proptest! {
+    #![proptest_config(one_in(32))]
+
+    /// GS-14. Nothing depends on the order of a hash table.
+    #[test]
+    fn equal_inputs_give_equal_bytes(operations in operations(1..50)) {
+        let [one, other] = [1, 77].map(|seed| {
+            let mut world = World::new(Fault::None, LARGE_BATCH, seed);
+            world.transcript = Some(Vec::new());
+            run(world, &operations).transcript
+        });
+        prop_assert_eq!(one, other);
+    }
+
+    /// GS-14. A group at its last epoch refuses changes, so it need not converge.
+    #[test]
+    fn invariants_hold_at_the_maximum_epoch_and_time(operations in operations(1..100), epochs_left in 0..12) {
+        let mut world = World::new(Fault::None, LARGE_BATCH, 1);
+        world.begin_near_the_end(i32::MAX - epochs_left);
+        for operation in operations.into_iter().filter(|it| !matches!(it, Op::Converge)) {
+            world.happen(operation);
+        }
+    }
+}
+
+/// Tests of the tests: each of these faults breaks an invariant.
+#[test]
+fn planted_faults_are_found() {
+    let faults = [
+        (Fault::RunsOn, "GS-1:"),
+        (Fault::IgnoresProcesses, "GS-2"),
+        (Fault::SendsTasksOnce, "GS-4"),
+        (Fault::ShortLoad, "GS-5"),
+        (Fault::KeepsRefused, "GS-6"),
+        (Fault::NoStandbys, "GS-10"),
+        (Fault::NoPlugin, "GS-11"),
+    ];
+    for (fault, invariant) in faults {
+        let mut runner = TestRunner::deterministic();
+        let is_found = (0..200).any(|_| {
+            let operations = operations(10..40).new_tree(&mut runner).unwrap().current();
+            let run = AssertUnwindSafe(|| _ = run(World::new(fault, LARGE_BATCH, 1), &operations));
+            let panic = catch_unwind(run).err();
+            panic.is_some_and(|it| {
+                it.downcast_ref::<String>().is_some_and(|it| it.contains(invariant))
+            })
+        });
+        assert!(is_found, "{fault:?} does not break {invariant}");
+    }
+}

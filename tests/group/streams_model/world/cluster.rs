@@ -1,0 +1,78 @@
+//! The topics of the cluster.
+
+use super::{Call, GROUPS, World};
+use crate::streams_model::client::{SOURCE, internal_topics};
+use kafka_coordination::TopicId;
+use kafka_coordination::metadata::{ImageDelta, MetadataImage, TopicView};
+
+impl World {
+    pub(super) fn partitions(&self, topic: &str) -> Option<i32> {
+        self.image.topic_by_name(topic).map(TopicView::partition_count)
+    }
+
+    /// The tasks of each subtopology of a group, if all its topics exist and fit.
+    pub(super) fn ready_tasks(&self, group_id: &str) -> Option<i32> {
+        let counts = internal_topics(group_id).map(|topic| self.partitions(&topic));
+        self.partitions(SOURCE).filter(|&tasks| counts == [Some(tasks); 2])
+    }
+
+    fn change_image(&mut self, change: impl FnOnce(&mut ImageDelta)) {
+        let mut delta = ImageDelta::new(self.image.offset() + 1);
+        change(&mut delta);
+        let changes = self.image.apply(&delta).unwrap();
+        self.call(Call::Other, |it, env| it.image_changed(&changes, env));
+    }
+
+    /// Does nothing if the topic exists.
+    pub(super) fn create_topic(&mut self, name: &str, partitions: i32) {
+        let id = TopicId::from_u128((self.image.offset() + 1_000).unsigned_abs().into());
+        if self.partitions(name).is_none() {
+            self.change_image(|delta| {
+                delta.create_topic(id, name);
+                (0..partitions).for_each(|partition| _ = delta.add_partition(id, partition, &[1]));
+            });
+        }
+    }
+
+    fn delete_topic(&mut self, name: &str) {
+        if let Some(id) = self.image.topic_by_name(name).map(TopicView::id) {
+            self.change_image(|delta| _ = delta.delete_topic(id));
+        }
+    }
+
+    pub(super) fn create_internal_topics(&mut self) {
+        for (name, partitions) in std::mem::take(&mut self.topics_to_create) {
+            self.create_topic(&name, partitions);
+        }
+    }
+
+    pub(super) fn change_topic(&mut self, choice: u8) {
+        let mut all = vec![SOURCE.to_owned()];
+        all.extend(GROUPS.into_iter().flat_map(internal_topics));
+        let one = all[usize::from(choice / 4) % all.len()].clone();
+        match choice % 4 {
+            0 => self.delete_topic(&one),
+            1 => self.create_topic(SOURCE, i32::from(choice / 4 % 4) + 1),
+            2 => self.add_partition(&one),
+            _ => all.iter().for_each(|name| self.add_partition(name)),
+        }
+    }
+
+    fn add_partition(&mut self, name: &str) {
+        if let Some(topic) = self.image.topic_by_name(name) {
+            let (id, partition) = (topic.id(), topic.partition_count());
+            self.change_image(|delta| _ = delta.add_partition(id, partition, &[1]));
+        }
+    }
+
+    /// An administrator creates the source, and deletes the internal topics that do not fit it.
+    pub(super) fn repair_topics(&mut self) {
+        self.topics_to_create.clear();
+        self.create_topic(SOURCE, 2);
+        for topic in GROUPS.into_iter().flat_map(internal_topics) {
+            if self.partitions(&topic) != self.partitions(SOURCE) {
+                self.delete_topic(&topic);
+            }
+        }
+    }
+}

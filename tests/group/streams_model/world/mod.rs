@@ -1,0 +1,491 @@
+//! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another
+//! broker.
+
+mod cluster;
+mod requests;
+
+use super::checker::{self, Groups, deadlines, groups, remove_soft_state, without_timers};
+use super::client::{Client, SOURCE};
+use crate::mixed::{Record, compacted, replayed};
+use kafka_coordination::group::assignor::AssignorError;
+use kafka_coordination::group::streams::assignor::{
+    StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec,
+};
+use kafka_coordination::group::streams::{
+    DescriptionEpochs, DescriptionEvent, StreamsConfig, StreamsSettings, TaskRole,
+};
+use kafka_coordination::group::{
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
+};
+use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A planted fault that the checker has to find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    None,
+    /// A member acknowledges a revocation and keeps running the tasks.
+    RunsOn,
+    /// The coordinator takes each thread for a process of its own.
+    IgnoresProcesses,
+    /// As in Kafka, a response has the tasks only if its own request has changed them.
+    SendsTasksOnce,
+    /// Another broker serves the groups before it has read the log to its end.
+    ShortLoad,
+    /// A write that the log has refused is reported as appended.
+    KeepsRefused,
+    /// The assignor leaves the standbys out.
+    NoStandbys,
+    /// The coordinator does not know of the plugin.
+    NoPlugin,
+}
+
+/// An operation. Indexes are taken modulo the number of items.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Op {
+    /// A client sends a heartbeat, unless it waits for a response.
+    Heartbeat(u8),
+    /// A client revokes what it has to, sends a heartbeat, and the log catches up.
+    GoOn(u8),
+    /// Time passes, topics are created, and each client goes on. The bits select the clients whose
+    /// responses are lost.
+    Round(u8),
+    /// The response that a client waits for is lost.
+    Lose(u8),
+    /// A client crashes and restarts, maybe in another process.
+    Restart(u8, Option<u8>),
+    /// A client leaves; temporarily if it is static and the flag is set.
+    Leave(u8, bool),
+    /// All clients of a group leave.
+    Stop(u8),
+    Commit(u8),
+    /// A request that the coordinator has to refuse.
+    InvalidRequest(u8, u8),
+    /// Time passes, and each timer fires when it is due.
+    Pass(u16),
+    /// The clock of the broker is set.
+    SetClock(i16),
+    /// The log appends a write, or refuses it.
+    Written,
+    Refused(u8),
+    Replicated,
+    /// The internal topics that responses have asked for are created.
+    CreateTopics,
+    /// A topic is created, grows, or is deleted.
+    Topic(u8),
+    /// A group's `streams.num.standby.replicas` is set.
+    Standbys(u8, u8),
+    /// The barrier writes a group's stored epoch: -2, -1 or 0.
+    StoredEpoch(u8, u8),
+    /// Another broker loads the log. The number selects where the log ends, and the records that
+    /// compaction has removed.
+    Failover(u64),
+    Delete(u8),
+    /// A classic member joins, which converts an empty group.
+    ClassicJoin(u8),
+    ExpireOffsets,
+    /// A period without faults.
+    Converge,
+}
+
+const GROUPS: [&str; 2] = ["a", "b"];
+/// The group, the instance id and the first process of each client.
+pub(super) const CLIENTS: [(&str, Option<&str>, u8); 7] = [
+    ("a", Some("i0"), 0),
+    ("a", None, 0),
+    ("a", Some("i1"), 1),
+    ("a", None, 1),
+    ("a", None, 2),
+    ("b", Some("i0"), 0),
+    ("b", None, 1),
+];
+const SESSION_MS: i32 = 12_000;
+const STANDBYS_MAX: usize = 2;
+
+/// The kinds of calls that have invariants of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Call {
+    Heartbeat,
+    WriteDescriptionEpochs,
+    /// A refused write or a load, after which the groups may be as they were earlier.
+    Restore,
+    Other,
+}
+
+#[derive(Debug)]
+struct WithoutStandbys;
+
+impl TaskAssignor for WithoutStandbys {
+    fn name(&self) -> &'static str {
+        "faulty"
+    }
+
+    fn assign(&self, group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
+        StickyTaskAssignor.assign(&TaskGroupSpec::new(group.subtopologies, group.members))
+    }
+}
+
+pub(super) struct World {
+    config: GroupConfig,
+    fault: Fault,
+    coordinator: GroupCoordinator,
+    /// The groups after the last call.
+    live: Groups,
+    image: ClusterImage,
+    topics_to_create: BTreeMap<String, i32>,
+    standbys: [usize; GROUPS.len()],
+    now: i64,
+    skew: i64,
+    /// The groups may have reached the last epoch.
+    is_near_last_epoch: bool,
+    log: Vec<Record>,
+    /// The end offsets of the writes that are not committed yet.
+    ends: Vec<usize>,
+    high_watermark: usize,
+    /// The replay of the whole log, and of its committed part, each with the groups that it gave.
+    logged: (GroupCoordinator, Groups),
+    committed: (GroupCoordinator, Groups),
+    in_flight: Option<GroupWrite>,
+    clients: Vec<Client>,
+    /// The last request id or member id.
+    serial: u64,
+    /// The requests without a response.
+    open_requests: BTreeSet<u64>,
+    /// All that clients and the log have received, if it is recorded.
+    pub(super) transcript: Option<Vec<String>>,
+}
+
+impl World {
+    pub(super) fn new(fault: Fault, batch_max_bytes: usize, hash_seed: u64) -> Self {
+        let mut streams = StreamsConfig::default()
+            .with_session_timeout_ms(SESSION_MS, (1_000, 60_000))
+            .with_assignment_interval_ms(100, (0, 15_000))
+            .with_initial_rebalance_delay_ms(500)
+            .with_standby_replicas(1, STANDBYS_MAX as i32)
+            .with_description_plugin(fault != Fault::NoPlugin);
+        if fault == Fault::NoStandbys {
+            streams = streams.with_assignors(vec![Arc::new(WithoutStandbys)]);
+        }
+        let config = GroupConfig::default()
+            .with_hash_seed(hash_seed)
+            .with_batch_max_bytes(batch_max_bytes)
+            .with_offsets_retention_ms(20_000)
+            .with_streams_groups(streams);
+        let empty = || (GroupCoordinator::new(config.clone()), Groups::new());
+        let clients = (1..).zip(CLIENTS).map(|(serial, (group_id, instance_id, process))| {
+            let mut client = Client { group_id, instance_id, ..Client::default() };
+            client.restart(serial, process);
+            client
+        });
+        let mut world = Self {
+            coordinator: empty().0,
+            logged: empty(),
+            committed: empty(),
+            config,
+            fault,
+            live: Groups::new(),
+            image: ClusterImage::new(),
+            topics_to_create: BTreeMap::new(),
+            standbys: [1; GROUPS.len()],
+            now: 1_000_000,
+            skew: 0,
+            is_near_last_epoch: false,
+            log: Vec::new(),
+            ends: Vec::new(),
+            high_watermark: 0,
+            in_flight: None,
+            clients: clients.collect(),
+            serial: CLIENTS.len() as u64,
+            open_requests: BTreeSet::new(),
+            transcript: None,
+        };
+        world.call(Call::Restore, GroupCoordinator::loaded);
+        world.create_topic(SOURCE, 3);
+        world
+    }
+
+    /// Goes on with empty groups at this epoch, and a clock that is about to overflow.
+    pub(super) fn begin_near_the_end(&mut self, epoch: i32) {
+        for group in 0..GROUPS.len() as u8 {
+            self.happen(Op::GoOn(group * 5));
+            self.happen(Op::Stop(group));
+        }
+        for (key, value) in &mut self.log {
+            let mut record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
+            match &mut record.value {
+                StreamsRecordValue::Metadata(Some(it)) => it.epoch = epoch,
+                StreamsRecordValue::TargetAssignmentMetadata(Some(it)) => it.epoch = epoch,
+                _ => continue,
+            }
+            record.encode_value(value.insert(Vec::new()));
+        }
+        (self.is_near_last_epoch, self.skew) = (true, i64::MAX - self.now - 20_000);
+        self.fail_over(0);
+        (0..CLIENTS.len()).for_each(|client| self.restart(client, None));
+    }
+
+    pub(super) fn happen(&mut self, operation: Op) {
+        let client = |index: u8| usize::from(index) % CLIENTS.len();
+        let group = |index: u8| usize::from(index) % GROUPS.len();
+        match operation {
+            Op::Heartbeat(index) => self.heartbeat(client(index)),
+            Op::GoOn(index) => self.go_on(client(index), false),
+            Op::Round(losses) => self.round(600, losses),
+            Op::Lose(index) => self.clients[client(index)].on_failure(),
+            Op::Restart(index, process) => self.restart(client(index), process),
+            Op::Leave(index, is_temporary) => self.leave(client(index), is_temporary),
+            Op::Stop(index) => {
+                let clients =
+                    (0..CLIENTS.len()).filter(|&it| CLIENTS[it].0 == GROUPS[group(index)]);
+                clients.for_each(|client| self.leave(client, false));
+                self.catch_up();
+            }
+            Op::Commit(index) => self.commit(client(index)),
+            Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
+            Op::Pass(ms) => self.pass(ms.into()),
+            Op::SetClock(ms) => self.skew = self.skew.saturating_add(ms.into()),
+            Op::Written => self.append(Ok(())),
+            Op::Refused(code) => {
+                let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
+                self.append(Err(codes[usize::from(code % 8 == 0)]));
+            }
+            Op::Replicated => self.replicate(),
+            Op::CreateTopics => self.create_internal_topics(),
+            Op::Topic(choice) => self.change_topic(choice),
+            Op::Standbys(index, replicas) => {
+                self.standbys[group(index)] = usize::from(replicas) % (STANDBYS_MAX + 1);
+                self.configure();
+            }
+            Op::StoredEpoch(index, stored) => {
+                let epochs = DescriptionEpochs { stored: i32::from(stored % 3) - 2, failed: -1 };
+                self.call(Call::WriteDescriptionEpochs, |it, env| {
+                    it.write_description_epochs(0, &[(GROUPS[group(index)], epochs)], env);
+                });
+            }
+            Op::Failover(choice) => self.fail_over(choice),
+            Op::Delete(index) => {
+                let request = self.request_id();
+                self.call(Call::Other, |it, env| {
+                    it.delete_groups(request, &[GROUPS[group(index)]], env);
+                });
+            }
+            Op::ClassicJoin(index) => self.join_classic(GROUPS[group(index)]),
+            Op::ExpireOffsets => _ = self.call(Call::Other, |it, env| it.inspect().sweep(env)),
+            Op::Converge => self.converge(),
+        }
+    }
+
+    fn request_id(&mut self) -> RequestId {
+        self.serial += 1;
+        self.open_requests.insert(self.serial);
+        RequestId(self.serial)
+    }
+
+    /// Calls the coordinator and executes its outputs. Returns the responses.
+    fn execute(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<(u64, GroupResponse)> {
+        let env = &mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
+            image: &self.image,
+            random: &mut SeededRandom::new(self.serial),
+        };
+        call(&mut self.coordinator, env);
+        let mut responses = Vec::new();
+        while let Some(output) = self.coordinator.poll() {
+            if let Some(transcript) = &mut self.transcript {
+                transcript.push(format!("{output:?}"));
+            }
+            match output {
+                GroupOutput::Append(write) => assert!(self.in_flight.replace(write).is_none()),
+                GroupOutput::Respond { request, response } => {
+                    assert!(self.open_requests.remove(&request.0), "one response to each request");
+                    responses.push((request.0, response));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        responses
+    }
+
+    /// The same, and checks the groups. Clients get their responses.
+    fn call(
+        &mut self,
+        kind: Call,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<(u64, GroupResponse)> {
+        let responses = self.execute(call);
+        let before = std::mem::replace(&mut self.live, groups(&mut self.coordinator));
+        if kind != Call::Restore {
+            checker::check_step(&before, &self.live, kind == Call::WriteDescriptionEpochs);
+            self.check_new_targets(&before, kind);
+        }
+        self.check_events(&before);
+        self.check_log(kind);
+        self.live.values().for_each(checker::check_state);
+        let queued = self.coordinator.next_deadline();
+        assert!(deadlines(&self.live).all(|it| queued.is_some_and(|queued| queued <= it)), "GS-8");
+        for (request, response) in &responses {
+            self.deliver(*request, response);
+        }
+        self.check_running_tasks();
+        responses
+    }
+
+    /// GS-10. The end of the initial delay assigns as the last heartbeat has found topics and
+    /// configs, so any numbers may hold then.
+    fn check_new_targets(&self, before: &Groups, kind: Call) {
+        for (id, standbys) in GROUPS.into_iter().zip(self.standbys) {
+            let Some(group) = self.live.get(id).map(|it| &it.description) else { continue };
+            let former = before.get(id).map_or(1, |it| it.description.assignment_epoch);
+            if group.members.is_empty() || group.assignment_epoch == former {
+                continue;
+            }
+            let is_valid = if kind == Call::Heartbeat {
+                checker::is_target_for(group, self.ready_tasks(id).unwrap_or(0), standbys)
+            } else {
+                let active = group.members.iter().map(|it| it.target.active.len()).sum::<usize>();
+                (0..=STANDBYS_MAX).any(|it| checker::is_target_for(group, active as i32 / 2, it))
+            };
+            assert!(is_valid, "GS-10: {group:?}");
+        }
+    }
+
+    /// GS-11: the barrier learns of each change.
+    fn check_events(&mut self, before: &Groups) {
+        let events = std::iter::from_fn(|| self.coordinator.poll_description_event());
+        let events: Vec<_> = events.collect();
+        for id in GROUPS {
+            let epochs = |groups: &Groups| groups.get(id).map(|it| it.description.topology_epochs);
+            let has_event = events.contains(&DescriptionEvent::Changed { group_id: id.into() });
+            let is_known = has_event || epochs(before) == epochs(&self.live);
+            assert!(is_known || self.fault == Fault::NoPlugin, "GS-11: no event for {id}");
+        }
+    }
+
+    /// GS-5, GS-6, GS-13.
+    fn check_log(&mut self, kind: Call) {
+        if self.in_flight.is_none() {
+            let invariant = if kind == Call::Restore { "GS-5, GS-6" } else { "GS-5" };
+            assert_eq!(without_timers(self.live.clone()), self.logged.1, "{invariant}");
+            return;
+        }
+        for id in GROUPS {
+            let mut described = self.coordinator.describe_streams_group(id).ok();
+            described.iter_mut().for_each(remove_soft_state);
+            let committed = self.committed.1.get(id).map(|it| &it.description);
+            assert_eq!(described.as_ref(), committed, "GS-5: the committed view");
+            let epochs = self.coordinator.committed_topology_epochs(id);
+            assert_eq!(epochs, committed.map(|it| it.topology_epochs), "GS-5");
+        }
+    }
+
+    /// GS-13: what a compaction of the whole log would leave of members belongs to members.
+    fn check_member_records(&self) {
+        let latest: BTreeMap<_, _> = self.log.iter().map(|(key, value)| (key, value)).collect();
+        for (key, value) in latest.into_iter().filter(|(_, value)| value.is_some()) {
+            if let Ok(StreamsGroupRecord { group_id, value }) =
+                StreamsGroupRecord::decode(key, value.as_deref())
+                && let StreamsRecordValue::TargetAssignmentMember(id, _)
+                | StreamsRecordValue::CurrentMemberAssignment(id, _) = value
+            {
+                assert!(self.coordinator.has_streams_member(group_id, id), "GS-13: {id}");
+            }
+        }
+    }
+
+    /// GS-1. A client that its group has removed cannot know that it has to stop.
+    fn check_running_tasks(&self) {
+        for client in &self.clients {
+            if let Some(member) = self.member(client) {
+                let mut running = client.running.active.iter();
+                let is_held = running.all(|task| member.holds(TaskRole::Active, task));
+                assert!(is_held, "GS-1: {client:?} {member:?}");
+            }
+        }
+    }
+
+    fn pass(&mut self, ms: i64) {
+        let goal = self.now + ms;
+        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= goal) {
+            self.now = self.now.max(due.as_millis());
+            self.call(Call::Other, GroupCoordinator::handle_timeout);
+        }
+        self.now = goal;
+    }
+
+    fn append(&mut self, result: Result<(), ErrorCode>) {
+        let Some(write) = self.in_flight.take() else { return };
+        let start = self.log.len();
+        if result.is_ok() {
+            let records = write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
+            self.log.extend(records);
+            self.ends.push(self.log.len());
+            replay(&mut self.logged, &self.log[start..]);
+        }
+        let kind = if result.is_ok() { Call::Other } else { Call::Restore };
+        let result = if self.fault == Fault::KeepsRefused { Ok(()) } else { result };
+        self.call(kind, |it, env| it.appended(write.id(), result.map(|()| start as i64), env));
+    }
+
+    /// The oldest write that is appended is committed.
+    fn replicate(&mut self) {
+        if !self.ends.is_empty() {
+            let end = self.ends.remove(0);
+            replay(&mut self.committed, &self.log[self.high_watermark..end]);
+            self.high_watermark = end;
+            self.call(Call::Other, |it, env| it.committed(end as i64, env));
+        }
+    }
+
+    fn catch_up(&mut self) {
+        while self.in_flight.is_some() || !self.ends.is_empty() {
+            self.append(Ok(()));
+            self.replicate();
+        }
+    }
+
+    fn configure(&mut self) {
+        for (id, replicas) in GROUPS.into_iter().zip(self.standbys) {
+            let mut settings = StreamsSettings::default();
+            settings.standby_replicas = Some(replicas as i32);
+            self.coordinator.configure_streams(id, settings);
+        }
+    }
+
+    fn fail_over(&mut self, choice: u64) {
+        for (request, response) in self.execute(GroupCoordinator::close) {
+            self.deliver(request, &response);
+        }
+        assert!(self.open_requests.is_empty(), "one response to each request");
+        self.ends.insert(0, self.high_watermark);
+        self.log.truncate(self.ends[(choice >> 1) as usize % self.ends.len()]);
+        (self.ends, self.high_watermark, self.in_flight) = (Vec::new(), self.log.len(), None);
+        self.logged = (GroupCoordinator::new(self.config.clone()), Groups::new());
+        replay(&mut self.logged, &self.log);
+        self.committed = self.logged.clone();
+        let mut old = replayed(&self.config, compacted(&self.log, choice, true));
+        assert_eq!(groups(&mut old), self.logged.1, "GS-5: a log without old tombstones");
+        let mut kept = compacted(&self.log, choice, false);
+        if self.fault == Fault::ShortLoad {
+            kept.truncate(kept.len() * 3 / 4);
+        }
+        self.coordinator = replayed(&self.config, kept);
+        self.configure();
+        self.live.clear();
+        self.call(Call::Restore, GroupCoordinator::loaded);
+        self.check_member_records();
+    }
+}
+
+fn replay((coordinator, replayed): &mut (GroupCoordinator, Groups), records: &[Record]) {
+    for (key, value) in records {
+        coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
+    }
+    *replayed = groups(coordinator);
+}

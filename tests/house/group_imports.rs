@@ -1,0 +1,83 @@
+//! The parts of `group` import each other without a cycle, and the shared ones know no group type.
+
+use super::{library_lines, source};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// The parts that each part imports. A part is a file or a directory in `src/group`.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// What a file, with its path from `src/group`, names directly below `group`.
+fn imported(path: &Path, text: &str) -> BTreeSet<String> {
+    let module = path.with_extension("");
+    let depth = module.components().count() - usize::from(module.ends_with("mod"));
+    let prefixes = ["crate::group::".to_owned(), "super::".repeat(depth)];
+    let mut names = BTreeSet::new();
+    for (_, line) in library_lines(text) {
+        for (at, prefix) in prefixes.iter().flat_map(|prefix| line.match_indices(prefix.as_str())) {
+            let rest = &line[at + prefix.len()..];
+            let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
+            names.insert(rest[..end.unwrap_or(rest.len())].to_owned());
+        }
+    }
+    names
+}
+
+fn imports_of_group() -> Imports {
+    let mut imports = Imports::new();
+    for (path, text) in source() {
+        let Ok(path) = path.strip_prefix("group") else { continue };
+        let part = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
+        if part != "mod" && !path.ends_with("tests.rs") {
+            let others = imported(path, &text).into_iter().filter(|name| name != part);
+            imports.entry(part.to_owned()).or_default().extend(others);
+        }
+    }
+    imports
+}
+
+/// All that a part imports, directly or not.
+fn reached<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
+    let (mut reached, mut next) = (BTreeSet::new(), vec![part]);
+    while let Some(part) = next.pop() {
+        let names = imports.get(part).into_iter().flatten().map(String::as_str);
+        next.extend(names.filter(|&name| reached.insert(name)));
+    }
+    reached
+}
+
+#[test]
+fn the_parts_of_group_have_no_import_cycle() {
+    let imports = imports_of_group();
+    for (part, names) in &imports {
+        // A name that `group` re-exports would hide the part that it is from.
+        let hidden = names.iter().find(|name| !imports.contains_key(*name));
+        assert_eq!(hidden, None, "group::{part} must import this from its part");
+        assert!(!reached(&imports, part).contains(part.as_str()), "group::{part} imports itself");
+    }
+}
+
+#[test]
+fn the_shared_parts_of_group_know_no_group_type() {
+    let imports = imports_of_group();
+    assert!(reached(&imports, "consumer").is_superset(&["modern", "runtime"].into()));
+    assert!(reached(&imports, "offsets").contains("runtime"));
+    for part in ["runtime", "modern", "offsets", "assignor"] {
+        for group_type in ["classic", "consumer", "streams"] {
+            assert!(!reached(&imports, part).contains(group_type), "{part} imports {group_type}");
+        }
+    }
+}
+
+#[test]
+fn the_search_for_import_cycles_finds_them() {
+    let found = |path: &str, text| Vec::from_iter(imported(Path::new(path), text));
+    assert_eq!(found("a/b.rs", "use super::c::X;\nuse crate::group::d::Y;\n"), ["d"]);
+    assert_eq!(found("a/b.rs", "fn f() -> super::super::c::X;\n// crate::group::d\n"), ["c"]);
+    assert_eq!(found("a/mod.rs", "use super::c::X;\nuse crate::group_record::Y;\n"), ["c"]);
+    assert_eq!(found("a.rs", "use super::{c, d};\n"), [""]);
+    let edges = [("a", "b"), ("b", "c"), ("c", "a"), ("d", "a")];
+    let imports = edges.map(|(from, to)| (from.to_owned(), [to.to_owned()].into())).into();
+    assert!(reached(&imports, "a").contains("a"));
+    assert!(!reached(&imports, "d").contains("d"));
+}

@@ -1,0 +1,102 @@
+//! What an operator sees of a replica: stats, `tracing` events and config errors.
+
+use crate::events::events;
+use crate::following::{control, diverging, records, truncate};
+use crate::host::{Host, config, key, voter};
+use crate::peers::fetch_of;
+use crate::random::Least;
+use kafka_coordination::kraft::log::ControlRecord;
+use kafka_coordination::kraft::message::RemoveVoter;
+use kafka_coordination::kraft::voter_changes::ChangeConfig;
+use kafka_coordination::kraft::voters::{Endpoints, ListenerName, VoterSet};
+use kafka_coordination::kraft::{ReplicaConfig, ReplicaConfigError, ReplicaRole};
+
+fn info_events(run: impl FnOnce()) -> Vec<String> {
+    events(run).iter().filter_map(|event| Some(event.strip_prefix("INFO ")?.to_owned())).collect()
+}
+
+#[test]
+fn an_election_and_a_resignation_are_logged_and_counted() {
+    let mut host = Host::unattached();
+    let logged = info_events(|| host.elect(&[2]));
+    assert_eq!(logged, ["election started epoch=6", "leader elected epoch=6 leader_id=1"]);
+    // Voter 2 commits the log, and observer 4 fetches it.
+    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_of(4, (13, 6), 6));
+    let stats = host.replica.stats();
+    assert_eq!((stats.role, stats.epoch, stats.leader_id), (ReplicaRole::Leader, 6, Some(1)));
+    assert_eq!((stats.high_watermark, stats.log_end_offset), (13, 13));
+    assert_eq!((stats.voters, stats.observers), (3, 1));
+    assert_eq!((stats.elections, stats.leader_changes, stats.truncations), (1, 1, 0));
+
+    // No majority fetches within the check-quorum timeout.
+    assert_eq!(info_events(|| host.after(3_000)), ["leader resigned epoch=6"]);
+    let stats = host.replica.stats();
+    assert_eq!((stats.observers, stats.delayed_fetches, stats.leader_changes), (0, 0, 1));
+}
+
+#[test]
+fn a_follower_logs_voter_changes_and_truncations_and_no_plain_fetch() {
+    let mut host = Host::follower();
+    assert_eq!(info_events(|| host.fetch(2, records(Vec::new(), 5))), [""; 0]);
+    let voters = ControlRecord::Voters(VoterSet::new([1, 2].map(voter)));
+    let logged = info_events(|| host.fetch(2, records(vec![control(10, 5, vec![voters])], 5)));
+    let [one, two, three] = [1, 2, 3].map(key);
+    assert_eq!(logged, [format!("voters changed offset=10 voters=[{one}, {two}]")]);
+    assert_eq!(host.replica.stats().voters, 2);
+
+    host.fetch(2, diverging(10, 4));
+    let logged = info_events(|| assert_eq!(truncate(&mut host), 10));
+    let restored = format!("voters changed offset=-1 voters=[{one}, {two}, {three}]");
+    assert_eq!(logged, ["log truncated from=11 to=10", &restored]);
+    let stats = host.replica.stats();
+    assert_eq!((stats.voters, stats.truncations, stats.elections), (3, 1, 0));
+}
+
+#[test]
+fn a_leader_logs_the_voter_that_it_removes() {
+    let mut host = Host::leader();
+    host.serve(&fetch_of(2, (13, 6), 6));
+    let request = RemoveVoter { cluster_id: None, voter: key(3) };
+    let logged = info_events(|| {
+        let id = host.request_id();
+        host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
+        host.tick();
+    });
+    assert_eq!(logged, [format!("voters changed offset=13 voters=[{}, {}]", key(1), key(2))]);
+}
+
+#[test]
+fn a_config_that_cannot_work_is_invalid() {
+    let error = |change: fn(&mut ReplicaConfig)| {
+        let mut config = config();
+        change(&mut config);
+        config.validate().err().map(|error| match error {
+            ReplicaConfigError::OutOfRange { name, .. } => name.to_owned(),
+            other => format!("{other:?}"),
+        })
+    };
+    assert_eq!(error(|_| {}), None);
+    assert_eq!(error(|it| it.fetch_max_wait_ms = 1_999), None);
+    assert_eq!(error(|it| it.quorum.local_id = Some(-1)).unwrap(), "local_id");
+    assert_eq!(error(|it| it.quorum.election_timeout_ms = 0).unwrap(), "election_timeout_ms");
+    assert_eq!(error(|it| it.quorum.fetch_timeout_ms = 500).unwrap(), "fetch_timeout_ms");
+    assert_eq!(error(|it| it.request_timeout_ms = 500).unwrap(), "request_timeout_ms");
+    assert_eq!(error(|it| it.fetch_max_bytes = 0).unwrap(), "fetch_max_bytes");
+    assert_eq!(error(|it| it.fetch_snapshot_max_bytes = -1).unwrap(), "fetch_snapshot_max_bytes");
+    assert_eq!(error(|it| it.max_batch_bytes = 61).unwrap(), "max_batch_bytes");
+    assert_eq!(error(|it| it.max_batches = 0).unwrap(), "max_batches");
+    assert_eq!(error(|it| it.quorum.local_endpoints = Endpoints::empty()).unwrap(), "NoEndpoint");
+    let broker = |it: &mut ReplicaConfig| {
+        (it.can_become_voter, it.quorum.local_endpoints) = (false, Endpoints::empty());
+    };
+    assert_eq!(error(broker), None);
+    assert_eq!(
+        error(|it| (it.auto_join, it.can_become_voter) = (true, false)).unwrap(),
+        "AutoJoin"
+    );
+
+    let changes = ChangeConfig::new("cluster", ListenerName::new("CONTROLLER"));
+    assert_eq!(changes.validate(), Ok(()));
+    changes.with_request_timeout_ms(0).validate().unwrap_err();
+}

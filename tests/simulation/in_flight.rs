@@ -1,0 +1,87 @@
+//! The in-flight requests of a replica, as its host sees them.
+
+use kafka_coordination::Monotonic;
+use kafka_coordination::kraft::Correlation;
+use kafka_coordination::kraft::message::Request;
+use std::collections::BTreeMap;
+
+/// A request in flight.
+#[derive(Clone, Debug)]
+struct InFlight {
+    correlation: Correlation,
+    request: Request,
+    sent: Monotonic,
+}
+
+/// Whether the replica expects a response.
+#[derive(Clone, Debug)]
+pub(crate) enum Expectation {
+    /// It expects the response to this request.
+    Yes(Request),
+    /// The request may have timed out.
+    Perhaps,
+    /// The response is stale: another request went to the node since, or the replica has changed
+    /// its role.
+    No,
+}
+
+/// By the id of the destination.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flights(BTreeMap<i32, InFlight>);
+
+const fn is_fetch(request: &Request) -> bool {
+    matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_))
+}
+
+impl Flights {
+    /// Records a sent request. No other is in flight to the same node, and no other fetch to any
+    /// node. A probe is abandoned when its voter change is preempted.
+    pub(crate) fn sent(
+        &mut self,
+        to: i32,
+        correlation: Correlation,
+        request: &Request,
+        now: Monotonic,
+        timeout_ms: u32,
+    ) -> Result<(), String> {
+        let mut waiting = self.0.iter().filter(|(_, in_flight)| {
+            now.millis_since(in_flight.sent) < i64::from(timeout_ms)
+                && !matches!(in_flight.request, Request::ApiVersions)
+        });
+        let clash = waiting.find(|(node, in_flight)| {
+            **node == to || is_fetch(request) && is_fetch(&in_flight.request)
+        });
+        if let Some((node, in_flight)) = clash {
+            return Err(format!("{request:?} goes to {to}, and {:?} to {node}", in_flight.request));
+        }
+        self.0.insert(to, InFlight { correlation, request: request.clone(), sent: now });
+        Ok(())
+    }
+
+    /// Records a received response.
+    pub(crate) fn answered(
+        &mut self,
+        correlation: Correlation,
+        now: Monotonic,
+        timeout_ms: u32,
+    ) -> Expectation {
+        let index = self.0.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
+        let Some(to) = index.map(|(to, _)| *to) else { return Expectation::No };
+        let Some(in_flight) = self.0.remove(&to) else { return Expectation::No };
+        if now.millis_since(in_flight.sent) < i64::from(timeout_ms) {
+            Expectation::Yes(in_flight.request)
+        } else {
+            Expectation::Perhaps
+        }
+    }
+
+    /// The requests in flight, with their ids.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Correlation, &Request)> {
+        self.0.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
+    }
+
+    /// The replica has changed its role: it waits for nothing.
+    pub(crate) fn forget(&mut self) {
+        self.0.clear();
+    }
+}

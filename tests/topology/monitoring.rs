@@ -1,0 +1,46 @@
+//! What an operator sees of a manager: stats and config errors.
+
+use crate::one::{Least, One, PUSH, at, drain, heartbeat, manager};
+use kafka_coordination::topology::{
+    BackoffConfig, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
+};
+
+#[test]
+fn stats_follow_windows_operations_and_calls() {
+    let mut manager = manager(Fencing::Tokens, Some(10_000));
+    let mut group = One::new(-1, Life::Live);
+    manager.observe("g", group.0.as_ref());
+    let idle = manager.stats();
+    assert_eq!((idle.operations, idle.plugin_calls, idle.backoff_windows), (0, 0, 0));
+
+    assert!(manager.heartbeat(&heartbeat(), &group, &mut Least, at(0)));
+    manager.push(&PUSH, &group, &mut Least, at(0));
+    drain(&mut manager, &mut group, at(0));
+    let busy = manager.stats();
+    assert_eq!((busy.operations, busy.plugin_calls, busy.backoff_windows), (1, 1, 1));
+
+    manager.handle_timeout(&group, &mut Least, at(10_000));
+    drain(&mut manager, &mut group, at(10_000));
+    manager.observe("g", One::new(-2, Life::Empty).0.as_ref());
+    let after = manager.stats();
+    assert_eq!((after.operations, after.plugin_calls, after.cleanup_candidates), (0, 0, 1));
+    assert_ne!(after.counters, idle.counters);
+}
+
+#[test]
+fn a_config_that_would_be_clamped_is_invalid() {
+    let error = |config: TopologyConfig| match config.validate() {
+        Err(TopologyConfigError::OutOfRange { name, .. }) => Some(name),
+        _ => None,
+    };
+    let default = TopologyConfig::default;
+    let lifetime =
+        |lifetime_ms| default().with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms }));
+    assert_eq!(default().validate(), Ok(()));
+    assert_eq!(lifetime(5).with_call_timeout_ms(5).validate(), Ok(()));
+    assert_eq!(error(lifetime(5).with_call_timeout_ms(4)), Some("call_timeout_ms"));
+    assert_eq!(error(default().with_call_timeout_ms(0)), Some("call_timeout_ms"));
+    assert_eq!(error(lifetime(0)), Some("lifetime_ms"));
+    let backoff = BackoffConfig::default().with_max_ms(29_999);
+    assert_eq!(error(default().with_backoff(backoff)), Some("backoff.max_ms"));
+}

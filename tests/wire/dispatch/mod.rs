@@ -1,0 +1,348 @@
+//! Requests become calls of the `broker` layer, and their replies one response.
+
+mod host;
+mod requests;
+mod streams;
+
+use host::{Host, PARTITIONS, log};
+use kafka_coordination::broker::{GroupShard, Shard as _};
+use kafka_coordination::group::GroupConfig;
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::wire::dispatch::{
+    APIS, Exchange, FEATURES, Operation, Resource, api_versions_response, find_coordinator,
+};
+use kafka_coordination::wire::request_versions;
+use kafka_coordination::wire::transaction::AdmissionBatch;
+use kafka_coordination::{ErrorCode, Timestamp, partition_of};
+use kafka_protocol::messages::{
+    ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
+    DescribeTransactionsRequest, FindCoordinatorRequest, ListGroupsRequest,
+    ListTransactionsRequest, MetadataRequest, RequestKind, ResponseKind,
+};
+use requests::{
+    add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, init, join, markers,
+    of_groups, of_transactions, text, txn_commit,
+};
+
+const OK: ErrorCode = ErrorCode::None;
+
+/// Serves a request, and unpacks its response.
+macro_rules! serve {
+    ($host:expr, $api:ident, $version:expr, $request:expr) => {
+        match $host.serve($version, $request) {
+            ResponseKind::$api(response) => response,
+            other => panic!("{other:?}"),
+        }
+    };
+}
+
+fn start_producer(host: &mut Host, id: &str) -> ProducerKey {
+    let response = serve!(host, InitProducerId, 5, init(Some(id)));
+    assert_eq!(response.error_code, 0);
+    ProducerKey::new(*response.producer_id, response.producer_epoch)
+}
+
+fn offsets(host: &mut Host, group: &str) -> Vec<i64> {
+    let response = serve!(host, OffsetFetch, 9, fetch(&[group]));
+    let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|it| it.committed_offset).collect()
+}
+
+#[test]
+fn offsets_of_a_transaction_count_only_if_it_commits() {
+    // Old clients add the group's partition themselves, and new ones leave that to the broker.
+    for (version, commits) in [(3, false), (3, true), (5, false), (5, true)] {
+        let mut host = Host::new();
+        let producer = start_producer(&mut host, "t");
+        if version == 3 {
+            let refused = host.serve(version, txn_commit("g", producer, 7));
+            assert_eq!(codes(&refused), [ErrorCode::InvalidTxnState]);
+            assert_eq!(codes(&host.serve(3, add_offsets("g", producer))), [OK]);
+        }
+        // Only the first commit needs the transaction coordinator.
+        for (offset, calls) in [(8, 3), (9, 1)] {
+            assert_eq!(codes(&host.serve(version, txn_commit("g", producer, offset))), [OK]);
+            assert_eq!(host.calls, calls);
+        }
+        assert!(offsets(&mut host, "g").is_empty());
+        assert_eq!(codes(&host.serve(version, end(producer, commits))), [OK]);
+        assert_eq!(offsets(&mut host, "g"), commits.then_some(9).as_slice());
+        let batches = &host.offset_batches;
+        assert!(batches.iter().all(|it| it.is_transactional && it.producer_id == producer.id));
+        assert_eq!(
+            batches.iter().map(|it| it.is_control).collect::<Vec<_>>(),
+            [false, false, true]
+        );
+    }
+}
+
+#[test]
+fn a_request_with_many_groups_is_split_by_coordinator() {
+    let mut host = Host::new();
+    let groups = ["a", "b", "c", "d"];
+    assert_eq!(groups.map(|id| partition_of(id, PARTITIONS)), [1, 2, 0, 1]);
+    for (offset, group) in (0..).zip(groups) {
+        assert_eq!(codes(&host.serve(9, commit(group, "orders", offset))), [OK]);
+    }
+    host.groups.remove(&2);
+    let elsewhere = ErrorCode::NotCoordinator;
+
+    let fetched = serve!(host, OffsetFetch, 9, fetch(&groups));
+    let first = |index: usize| fetched.groups[index].topics[0].partitions[0].committed_offset;
+    assert_eq!([0, 2, 3].map(first), [0, 2, 3]);
+    assert_eq!(codes(&fetched.into()), [OK, elsewhere, OK, OK]);
+
+    let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
+    assert_eq!(
+        listed.groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(),
+        ["c", "a", "d"]
+    );
+
+    let ids = ["a", "b", "c", "d", "a"].map(text).to_vec();
+    let described = host.serve(6, DescribeGroupsRequest::default().with_groups(ids.clone()));
+    assert_eq!((codes(&described), host.calls), (vec![OK, OK, OK, elsewhere], 3));
+    let deleted =
+        serve!(host, DeleteGroups, 2, DeleteGroupsRequest::default().with_groups_names(ids));
+    assert_eq!(deleted.results[3].group_id.as_str(), "b");
+    assert_eq!((codes(&deleted.into()), host.calls), (vec![OK, OK, OK, elsewhere], 3));
+    assert!(offsets(&mut host, "d").is_empty());
+
+    // A list would be incomplete while a partition loads.
+    host.groups.insert(2, (GroupShard::new(GroupConfig::default(), 0), log(GroupShard::TOPIC, 2)));
+    let listed = host.serve(5, ListGroupsRequest::default());
+    assert_eq!(codes(&listed), [ErrorCode::CoordinatorLoadInProgress]);
+}
+
+#[test]
+fn members_join_with_their_client_id_and_address() {
+    let mut host = Host::new();
+    assert_eq!(serve!(host, JoinGroup, 3, join("g")).generation_id, 1);
+    let describe = DescribeGroupsRequest::default().with_groups(vec![text("g")]);
+    let described =
+        serve!(host, DescribeGroups, 6, describe.with_include_authorized_operations(true));
+    let member = &described.groups[0].members[0];
+    assert_eq!((&*member.client_id, &*member.client_host), ("client", "/10.0.0.1"));
+    assert_eq!(described.groups[0].authorized_operations, 3400);
+
+    assert_eq!(serve!(host, ConsumerGroupHeartbeat, 1, consumer_join("h", "orders")).error_code, 0);
+    let by_regex = consumer_join("i", "orders").with_subscribed_topic_regex(Some(text("o.*")));
+    assert_eq!(codes(&host.serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
+}
+
+#[test]
+fn a_broker_without_the_coordinator_refuses_each_api() {
+    let mut host = Host::new();
+    host.transactions.clear();
+    for (version, request) in of_transactions() {
+        assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
+    }
+    host.groups.clear();
+    for (version, request) in of_groups() {
+        assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
+    }
+    assert_eq!(*serve!(host, InitProducerId, 5, init(None)).producer_id, 1_000);
+    assert_eq!(codes(&host.serve(5, init(Some("")))), [ErrorCode::InvalidRequest]);
+}
+
+#[test]
+fn a_missing_or_empty_reply_is_no_success() {
+    let host = Host::new();
+    for (version, request) in of_groups().into_iter().chain(of_transactions()) {
+        for reply in [None, Some(OK)] {
+            let mut exchange = host.exchange(version, request.clone());
+            let (id, _) = exchange.next_call().unwrap();
+            if let Some(code) = reply {
+                exchange.complete(id, code.into());
+                exchange.complete(id, ErrorCode::NotCoordinator.into());
+            }
+            assert_eq!(exchange.is_complete(), reply.is_some());
+            let response = host.with_context(version, |context| exchange.into_response(context));
+            let expected = match reply {
+                Some(_) => ErrorCode::UnknownServerError,
+                None => ErrorCode::CoordinatorNotAvailable,
+            };
+            assert_eq!(codes(&response), [expected], "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn a_call_on_the_wrong_partition_writes_nothing() {
+    let mut host = Host::new();
+    let other = host.groups.remove(&0).unwrap();
+    host.groups.insert(partition_of("a", PARTITIONS), other);
+    assert_eq!(codes(&host.serve(9, commit("a", "orders", 1))), [ErrorCode::NotCoordinator]);
+    assert_eq!(host.offset_batches, []);
+}
+
+#[test]
+fn an_unauthorized_request_reaches_no_coordinator() {
+    let mut host = Host::new();
+    let producer = ProducerKey::new(0, 0);
+    let mut check = |authorizer, requests: Vec<(i16, RequestKind)>, code: ErrorCode| {
+        host.authorizer = authorizer;
+        for (version, request) in requests {
+            let response = host.serve(version, request.clone());
+            assert_eq!((codes(&response), host.calls), (vec![code], 0), "{request:?}");
+        }
+    };
+    let mut requests = of_groups();
+    requests.push((4, add_offsets("g", producer).into()));
+    check(|_, it| it != Resource::Group("g"), requests, ErrorCode::GroupAuthorizationFailed);
+
+    let code = ErrorCode::TransactionalIdAuthorizationFailed;
+    check(|_, it| it != Resource::TransactionalId("t"), of_transactions(), code);
+    let two_phase = vec![(5, init(Some("t")).with_enable_2_pc(true).into())];
+    check(|it, _| it != Operation::TwoPhaseCommit, two_phase, code);
+
+    let requests = vec![
+        (1, consumer_join("g", "orders").into()),
+        (9, commit("g", "orders", 1).into()),
+        (5, txn_commit("g", producer, 1).into()),
+        (3, add_partitions(producer, &["orders"]).into()),
+    ];
+    check(|_, it| it != Resource::Topic("orders"), requests, ErrorCode::TopicAuthorizationFailed);
+
+    let requests = vec![
+        (5, init(None).into()),
+        (4, add_partitions(producer, &["orders"]).into()),
+        (1, markers("orders", &[0]).into()),
+    ];
+    let code = ErrorCode::ClusterAuthorizationFailed;
+    check(|_, it| !matches!(it, Resource::Cluster | Resource::AnyTopic), requests, code);
+}
+
+#[test]
+fn responses_hide_what_the_client_may_not_describe() {
+    let mut host = Host::new();
+    for (id, topic, offset) in [("g", "orders", 1), ("g", "secret", 2), ("secret", "orders", 3)] {
+        assert_eq!(codes(&host.serve(9, commit(id, topic, offset))), [OK]);
+    }
+    assert_eq!(codes(&host.serve(1, consumer_join("h", "secret"))), [OK]);
+    let producer = start_producer(&mut host, "t");
+    assert_eq!(codes(&host.serve(3, add_partitions(producer, &["orders", "secret"]))), [OK, OK]);
+    start_producer(&mut host, "secret");
+    host.authorizer = |_, resource| match resource {
+        Resource::Topic(it) | Resource::Group(it) | Resource::TransactionalId(it) => it != "secret",
+        _ => false,
+    };
+
+    assert_eq!(offsets(&mut host, "g"), [1]);
+    let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
+    assert_eq!(listed.groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["g", "h"]);
+    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![text("h")]);
+    assert_eq!(codes(&host.serve(1, describe)), [ErrorCode::TopicAuthorizationFailed]);
+    let listed = serve!(host, ListTransactions, 2, ListTransactionsRequest::default());
+    assert_eq!(
+        listed.transaction_states.iter().map(|it| &**it.transactional_id).collect::<Vec<_>>(),
+        ["t"]
+    );
+    let describe =
+        DescribeTransactionsRequest::default().with_transactional_ids(vec![text("t"); 2]);
+    let described = serve!(host, DescribeTransactions, 0, describe).transaction_states;
+    let topics = described.iter().flat_map(|it| &it.topics);
+    assert_eq!(topics.map(|it| it.topic.as_str()).collect::<Vec<_>>(), ["orders"]);
+}
+
+#[test]
+fn transactions_are_listed_by_the_hosts_patterns() {
+    let mut host = Host::new();
+    for id in ["pay-1", "pay-2", "ship"] {
+        start_producer(&mut host, id);
+    }
+    let list =
+        |it| ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(it)));
+    assert_eq!(serve!(host, ListTransactions, 2, list("pay.*")).transaction_states.len(), 2);
+    assert_eq!(codes(&host.serve(2, list("("))), [ErrorCode::InvalidRegularExpression]);
+}
+
+#[test]
+fn another_broker_verifies_each_partition() {
+    let mut host = Host::new();
+    let producer = start_producer(&mut host, "t");
+    let added = host.serve(3, add_partitions(producer, &["orders", "missing"]));
+    assert_eq!(
+        codes(&added),
+        [ErrorCode::OperationNotAttempted, ErrorCode::UnknownTopicOrPartition]
+    );
+    assert_eq!(codes(&host.serve(3, add_partitions(producer, &["orders"]))), [OK]);
+    let verified = host.serve(5, add_partitions(producer, &["secret", "orders"]));
+    assert_eq!(codes(&verified), [ErrorCode::TransactionAbortable, OK]);
+}
+
+#[test]
+fn markers_go_to_the_log_or_through_the_group_coordinator() {
+    let mut host = Host::new();
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    assert_eq!(codes(&host.serve(1, markers("orders", &[2, 1, -1, 1]))), [unknown, OK, unknown]);
+    host.groups.remove(&1);
+    let written = host.serve(1, markers(GroupShard::TOPIC, &[0, 1]));
+    assert_eq!(codes(&written), [OK, ErrorCode::NotLeaderOrFollower]);
+    assert_eq!((host.markers.len(), host.offset_batches.len()), (1, 1));
+}
+
+#[test]
+fn a_coordinator_is_the_leader_of_the_keys_partition() {
+    let mut host = Host::new();
+    host.authorizer = |_, resource| resource != Resource::Group("c");
+    let find = |version, request| {
+        host.with_context(version, |context| {
+            find_coordinator(request, context, |topic, partition| match partition {
+                1 => Ok((7, topic, 9092)),
+                _ => Err(ErrorCode::CoordinatorNotAvailable),
+            })
+        })
+    };
+    let request = FindCoordinatorRequest::default().with_key(text("a"));
+    let found = find(6, request.clone().with_coordinator_keys(["a", "b", "c"].map(text).to_vec()));
+    let found = found.coordinators.iter().map(|it| (it.error_code, *it.node_id, it.port));
+    assert_eq!(found.collect::<Vec<_>>(), [(0, 7, 9092), (15, -1, -1), (30, -1, -1)]);
+    assert_eq!(&*find(3, request.clone().with_key_type(1)).host, "__transaction_state");
+    assert_eq!(find(3, request.with_key_type(2)).error_code, ErrorCode::InvalidRequest.code());
+}
+
+#[test]
+fn the_advertised_versions_are_those_that_decode() {
+    for (key, versions) in APIS {
+        assert_eq!(request_versions(key as i16), Some(versions), "{key:?}");
+    }
+    let apis = || [(ApiKey::Produce, 3..=13)];
+    let (old, new) =
+        (api_versions_response(3, apis(), &FEATURES), api_versions_response(4, apis(), &FEATURES));
+    assert_eq!((old.supported_features.len(), old.finalized_features.len()), (0, 2));
+    assert_eq!((new.supported_features.len(), new.api_keys[0].min_version), (2, 0));
+
+    let other = RequestKind::Metadata(MetadataRequest::default());
+    let returned = Host::new().with_context(12, |it| Exchange::new(other.clone(), it).unwrap_err());
+    assert_eq!(*returned, other);
+}
+
+#[test]
+fn a_batched_admission_gets_only_the_result_of_its_own_producer() {
+    let mut host = Host::new();
+    let (fenced, producer) = (start_producer(&mut host, "t"), start_producer(&mut host, "t"));
+    let other = start_producer(&mut host, "u");
+    // Version 5 of TxnOffsetCommit adds its partition, and version 4 verifies it.
+    let mut batch = AdmissionBatch::default();
+    for (id, producer, partition, version) in [
+        ("t", fenced, 0, 5),
+        ("t", producer, 0, 4),
+        ("t", producer, 1, 5),
+        ("t", producer, 2, 5),
+        ("u", other, 0, 4),
+    ] {
+        let mut log = log(GroupShard::TOPIC, partition);
+        let admission = log.offset_commit_admission(producer, version, Timestamp::from_millis(0));
+        batch.push(id, &admission.unwrap().unwrap(), ());
+    }
+    let results =
+        |response: Option<&_>| batch.clone().results(response).map(|it| it.1).collect::<Vec<_>>();
+    let (stale, retry) = (ErrorCode::InvalidProducerEpoch, ErrorCode::NetworkException);
+    let response = serve!(host, AddPartitionsToTxn, 5, batch.request());
+    assert_eq!(results(Some(&response)), [stale, retry, OK, OK, ErrorCode::TransactionAbortable]);
+    assert_eq!(results(None), [stale, retry, retry, retry, retry]);
+
+    let refusal = ErrorCode::ClusterAuthorizationFailed;
+    let refused = response.with_error_code(refusal.code());
+    assert_eq!(results(Some(&refused)), [stale, retry, refusal, refusal, refusal]);
+}
