@@ -23,12 +23,13 @@ use kafka_coordination::wire::dispatch::{
     APIS, Call, Context, Exchange, FEATURES, Reply, TransactionCall, api_versions_response,
     find_coordinator,
 };
-use kafka_protocol::messages::fetch_response::AbortedTransaction;
 // ]
 use kafka_coordination::fetch::{FetchCache, FetchContext, PartitionRead};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
+use kafka_coordination::wire::fetch::{
+    FetchSender, ResponseBuilder, partition_result, with_request,
+};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_coordination::{
     Clock, ErrorCode, RequestId, SeededRandom, SystemClock, TopicId, TopicName, TopicPartition,
@@ -353,11 +354,12 @@ impl Broker {
     }
 
     fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let isolation = IsolationLevel::from_id(request.isolation_level);
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
                 let partition = TopicPartition::new(topic.name.as_str(), wanted.partition_index);
                 let offset = self.log(&partition).and_then(|log| match wanted.timestamp {
-                    -1 => Ok(log.state.latest_offset(isolation(request.isolation_level))),
+                    -1 => Ok(log.state.latest_offset(isolation)),
                     -2 => Ok(log.state.start_offset()),
                     _ => Err(ErrorCode::UnsupportedForMessageFormat),
                 });
@@ -379,45 +381,19 @@ impl Broker {
         request: &FetchRequest,
     ) -> (Vec<PartitionRead>, Vec<(TopicId, TopicName, PartitionData)>) {
         let mut room = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
+        let isolation = IsolationLevel::from_id(request.isolation_level);
         let read = self.sessions.visit(context).map(|wanted| {
             let topic = wanted.topic.cloned().unwrap_or_else(|| "".into());
             let log = self.logs.get(&TopicPartition::new(topic.clone(), wanted.partition));
             let max_bytes = usize::try_from(wanted.params.max_bytes).unwrap_or(0).min(room);
             let fetched = log.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|log| {
-                let level = isolation(request.isolation_level);
-                log.state.fetch(wanted.params.fetch_offset, level, |offsets| {
+                log.state.fetch(wanted.params.fetch_offset, isolation, |offsets| {
                     let end = if room == 0 { offsets.start } else { offsets.end };
                     log.batches.read(offsets.start..end, max_bytes)
                 })
             });
-            let data = PartitionData::default().with_partition_index(wanted.partition);
-            let (read, data) = match fetched {
-                Err(error) => {
-                    (PartitionRead::failed(wanted.slot, error), data.with_error_code(error.code()))
-                }
-                Ok(fetched) => {
-                    room = room.saturating_sub(fetched.records.len());
-                    // [
-                    let aborted = fetched.aborted_transactions.into_iter().flatten().map(|it| {
-                        let aborted = AbortedTransaction::default();
-                        aborted
-                            .with_producer_id(it.producer_id.into())
-                            .with_first_offset(it.first_offset)
-                    });
-                    let data = data
-                        .with_aborted_transactions(Some(aborted.collect()))
-                        .with_last_stable_offset(fetched.last_stable_offset);
-                    // ]
-                    let read = PartitionRead::new(wanted.slot, fetched.high_watermark, 0)
-                        .with_records(fetched.records.len().try_into().unwrap_or(u32::MAX));
-                    (
-                        read,
-                        data.with_high_watermark(fetched.high_watermark)
-                            .with_log_start_offset(0)
-                            .with_records(Some(fetched.records)),
-                    )
-                }
-            };
+            room = room.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
+            let (read, data) = partition_result(&wanted, fetched);
             (read, (wanted.topic_id, topic, data))
         });
         read.unzip()
@@ -597,10 +573,6 @@ fn describe(topic: TopicView<'_>) -> MetadataResponseTopic {
 
 fn code<T>(result: Result<T, ErrorCode>) -> i16 {
     result.map_or_else(ErrorCode::code, |_| 0)
-}
-
-const fn isolation(level: i8) -> IsolationLevel {
-    if level == 0 { IsolationLevel::ReadUncommitted } else { IsolationLevel::ReadCommitted }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -60,6 +60,13 @@ pub enum IsolationLevel {
     ReadCommitted,
 }
 
+impl IsolationLevel {
+    /// The level of a request's `isolation_level`. Every id but 1 is `ReadUncommitted`.
+    pub const fn from_id(id: i8) -> Self {
+        if id == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
+    }
+}
+
 /// A partition's part of a `Fetch` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]

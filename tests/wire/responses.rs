@@ -2,8 +2,13 @@
 
 use crate::filled;
 use bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::fetch::{ResponseBuilder, error_response};
-use kafka_coordination::{ErrorCode, TopicId};
+use kafka_coordination::broker::{self, IsolationLevel, PartitionLog};
+use kafka_coordination::fetch::{FetchCache, PartitionRead};
+use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::wire::fetch::{
+    FetchSender, ResponseBuilder, error_response, partition_result, with_request,
+};
+use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicName, TopicPartition};
 use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
@@ -228,4 +233,37 @@ fn a_top_level_error_is_repeated_for_each_partition_before_topic_ids() {
             }
         }
     }
+}
+
+#[test]
+fn a_read_of_the_layer_is_converted_for_the_session_and_for_the_response() {
+    let (mut cache, no_names) = (FetchCache::default(), |_| None::<TopicName>);
+    let context = with_request(&filled::fetch(6), 6, FetchSender::default(), |request| {
+        cache.begin(request, &no_names, Monotonic::from_millis(0))
+    });
+    let partition = cache.visit(&context).nth(1).unwrap();
+    let mut log = PartitionLog::new(TopicPartition::new("foo", 1), ProducerConfig::default());
+    log.advance_start_offset(3);
+    let records = Bytes::from_static(b"records");
+    let fetch = |offset, level| log.fetch(offset, level, |it| (records.clone(), it.end));
+
+    let (read, data) = partition_result(&partition, fetch(3, IsolationLevel::ReadUncommitted));
+    assert_eq!(read, PartitionRead::new(partition.slot, 3, 3).with_records(7));
+    assert_eq!(data, error_free(1, 3).with_log_start_offset(3).with_records(Some(records.clone())));
+
+    let mut fetched = fetch(3, IsolationLevel::ReadCommitted).unwrap();
+    fetched.aborted_transactions = Some(vec![broker::AbortedTransaction {
+        producer_id: 7,
+        first_offset: 1,
+        last_offset: 2,
+        last_stable_offset: 3,
+    }]);
+    let (read, data) = partition_result(&partition, Ok(fetched));
+    assert_eq!(read.aborted_transactions(), Some(1));
+    let aborted = AbortedTransaction::default().with_producer_id(7.into()).with_first_offset(1);
+    assert_eq!(data.aborted_transactions, Some(vec![aborted]));
+
+    let (read, data) = partition_result(&partition, fetch(2, IsolationLevel::ReadCommitted));
+    assert_eq!(read, PartitionRead::failed(partition.slot, ErrorCode::OffsetOutOfRange));
+    assert_eq!((data.partition_index, data.error_code, data.high_watermark), (1, 1, -1));
 }

@@ -5,7 +5,8 @@
 //! | request | [`decode_request`](super::decode_request), then [`with_request`] | [`RequestBuilder`], then [`encode_request`](super::encode_request) |
 //! | response | [`ResponseBuilder`], then [`encode_response`](super::encode_response) | [`decode_fetch_response`](super::decode_fetch_response), then [`response_head`] and [`answered_topics`] |
 //!
-//! A broker responds to a request that it cannot serve at all with [`error_response`].
+//! [`partition_result`] converts what the `broker` layer has read. A broker responds to a request
+//! that it cannot serve at all with [`error_response`].
 //!
 //! # A fetch, from bytes to bytes
 //!
@@ -97,7 +98,11 @@ mod response;
 mod versions;
 
 pub use request::{FetchSender, RequestBuilder, replica_id, with_request};
-pub use response::{ResponseBuilder, answered_topics, error_response, response_head};
+#[cfg(feature = "cluster")]
+pub(super) use response::aborted_transactions;
+pub use response::{
+    ResponseBuilder, answered_topics, error_response, partition_result, response_head,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]

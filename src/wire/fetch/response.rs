@@ -1,14 +1,16 @@
 //! Fetch responses.
 
+use crate::broker::{self, Fetched};
 use crate::error_code::ErrorCode;
-use crate::fetch::{AnsweredTopic, FetchAnswer, ResponseHead};
+use crate::fetch::{AnsweredTopic, FetchAnswer, FetchPartition, PartitionRead, ResponseHead};
 use crate::topic::TopicId;
 use alloc::borrow::ToOwned;
 use alloc::vec;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::{
-    EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-    SnapshotId,
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
+    PartitionData, SnapshotId,
 };
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
@@ -119,15 +121,58 @@ pub fn error_response(
     }
     for topic in &request.topics {
         for partition in &topic.partitions {
-            let failed = PartitionData::default()
-                .with_partition_index(partition.partition)
-                .with_error_code(error.code())
-                .with_high_watermark(-1)
-                .with_aborted_transactions(None);
-            response.push(TopicId::ZERO, &topic.topic, failed);
+            response.push(TopicId::ZERO, &topic.topic, failed(partition.partition, error));
         }
     }
     response.finish()
+}
+
+/// Converts the result of [`PartitionLog::fetch`](broker::PartitionLog::fetch) for a partition
+/// that the cache has named: for [`FetchCache::finish`](crate::fetch::FetchCache::finish), and for
+/// [`ResponseBuilder::push`].
+pub fn partition_result(
+    partition: &FetchPartition<'_>,
+    fetched: Result<Fetched<Bytes>, ErrorCode>,
+) -> (PartitionRead, PartitionData) {
+    let &FetchPartition { slot, partition, .. } = partition;
+    let fetched = match fetched {
+        Ok(fetched) => fetched,
+        Err(error) => return (PartitionRead::failed(slot, error), failed(partition, error)),
+    };
+    let mut read = PartitionRead::new(slot, fetched.high_watermark, fetched.log_start_offset)
+        .with_records(fetched.records.len().try_into().unwrap_or(u32::MAX));
+    if let Some(aborted) = &fetched.aborted_transactions {
+        read = read.with_aborted_transactions(aborted.len().try_into().unwrap_or(u32::MAX));
+    }
+    let data = PartitionData::default()
+        .with_partition_index(partition)
+        .with_high_watermark(fetched.high_watermark)
+        .with_last_stable_offset(fetched.last_stable_offset)
+        .with_log_start_offset(fetched.log_start_offset)
+        .with_aborted_transactions(
+            fetched.aborted_transactions.as_deref().map(aborted_transactions),
+        )
+        .with_records(Some(fetched.records));
+    (read, data)
+}
+
+fn failed(partition: i32, error: ErrorCode) -> PartitionData {
+    PartitionData::default()
+        .with_partition_index(partition)
+        .with_error_code(error.code())
+        .with_high_watermark(-1)
+        .with_aborted_transactions(None)
+}
+
+pub(in crate::wire) fn aborted_transactions(
+    transactions: &[broker::AbortedTransaction],
+) -> Vec<AbortedTransaction> {
+    let convert = |it: &broker::AbortedTransaction| {
+        AbortedTransaction::default()
+            .with_producer_id(it.producer_id.into())
+            .with_first_offset(it.first_offset)
+    };
+    transactions.iter().map(convert).collect()
 }
 
 /// A response of this version but for its topics, for

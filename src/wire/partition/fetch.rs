@@ -10,13 +10,13 @@ use crate::leader_epoch::OffsetAndEpoch;
 use crate::partition::{FetchedPartition, ListOffsetsTarget};
 use crate::time::Monotonic;
 use crate::topic::TopicIdPartition;
-use crate::wire::fetch::{RequestBuilder, answered_topics, replica_id, response_head};
+use crate::wire::fetch::{
+    RequestBuilder, aborted_transactions, answered_topics, replica_id, response_head,
+};
 use crate::wire::text;
 use alloc::vec;
 use core::ops::RangeInclusive;
-use kafka_protocol::messages::fetch_response::{
-    AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
-};
+use kafka_protocol::messages::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
@@ -33,24 +33,13 @@ pub fn fetch_origin(request: &FetchRequest, version: i16) -> FetchOrigin {
     if replica_id >= 0 {
         return FetchOrigin::follower(version, replica_id, request.replica_state.replica_epoch);
     }
-    let isolation = match request.isolation_level {
-        1 => IsolationLevel::ReadCommitted,
-        _ => IsolationLevel::ReadUncommitted,
-    };
+    let isolation = IsolationLevel::from_id(request.isolation_level);
     FetchOrigin::consumer(version, isolation, &request.rack_id)
 }
 
 /// One partition for [`ResponseBuilder::push`](crate::wire::fetch::ResponseBuilder::push), without
 /// its records.
 pub fn partition_data<R>(partition: i32, result: &FetchResult<R>) -> PartitionData {
-    let aborted = result.aborted_transactions.as_ref().map(|transactions| {
-        let transactions = transactions.iter().map(|it| {
-            AbortedTransaction::default()
-                .with_producer_id(it.producer_id.into())
-                .with_first_offset(it.first_offset)
-        });
-        transactions.collect()
-    });
     let diverging = result.diverging_epoch.unwrap_or(OffsetAndEpoch::new(-1, -1));
     let (leader_id, leader_epoch) = result.current_leader.unwrap_or((-1, -1));
     PartitionData::default()
@@ -59,7 +48,7 @@ pub fn partition_data<R>(partition: i32, result: &FetchResult<R>) -> PartitionDa
         .with_high_watermark(result.high_watermark)
         .with_last_stable_offset(result.last_stable_offset)
         .with_log_start_offset(result.log_start_offset)
-        .with_aborted_transactions(aborted)
+        .with_aborted_transactions(result.aborted_transactions.as_deref().map(aborted_transactions))
         .with_preferred_read_replica(result.preferred_read_replica.unwrap_or(-1).into())
         .with_diverging_epoch(
             EpochEndOffset::default().with_epoch(diverging.epoch).with_end_offset(diverging.offset),
