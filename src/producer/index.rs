@@ -8,149 +8,153 @@ use core::mem;
 
 use foldhash::fast::FixedState;
 
-/// Numbers by the hashes of the things that they stand for.
+/// A hash table from the hashes of keys to slots. The keys themselves are in the slots.
 ///
-/// Open addressing with linear probing. A look-up among many usually reads one cache line: hash and
-/// number lie together, and a thing is looked at only if its whole hash is right. Places are in the
-/// order of their hashes, so that a table grows by copying from front to back.
+/// Open addressing with linear probing. A lookup in a large table usually reads one cache line: a
+/// bucket has both hash and slot, and a key is compared only if all 32 bits of its hash match.
+/// Buckets are in the order of their hashes, so a table grows by copying from front to back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    places: Vec<Position>,
+    buckets: Vec<Bucket>,
     len: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C, align(8))]
-struct Position {
+struct Bucket {
     hash: u32,
-    number: u32,
+    slot: u32,
 }
 
-/// A place without a number.
-const FREE: Position = Position { hash: 0, number: u32::MAX };
+const EMPTY: Bucket = Bucket { hash: 0, slot: u32::MAX };
 
-/// The fewest places of an index that is not empty.
-const LEAST: usize = 8;
+/// The fewest buckets of an index that has allocated.
+const MIN_BUCKETS: usize = 8;
 
 impl Index {
-    /// An index for that many numbers.
-    pub(super) fn with_capacity(numbers: usize) -> Self {
-        let places = if numbers == 0 { 0 } else { (numbers + numbers / 2).max(LEAST) };
-        Self { places: vec![FREE; places], len: 0 }
+    pub(super) fn with_capacity(slots: usize) -> Self {
+        let buckets = if slots == 0 { 0 } else { (slots + slots / 2).max(MIN_BUCKETS) };
+        Self { buckets: vec![EMPTY; buckets], len: 0 }
     }
 
-    /// The part of a hash that an index goes by.
+    /// The 32 bits of a key's hash that an index uses.
     #[inline]
-    pub(super) fn hash(hasher: &FixedState, it: impl Hash) -> u32 {
-        u32::try_from(hasher.hash_one(it) >> u32::BITS).unwrap_or_default()
+    pub(super) fn hash(hasher: &FixedState, key: impl Hash) -> u32 {
+        u32::try_from(hasher.hash_one(key) >> u32::BITS).unwrap_or_default()
     }
 
-    /// Where the search for a hash starts.
+    /// The position at which probing for a hash starts.
     #[inline]
     fn home(&self, hash: u32) -> usize {
-        let home = (u64::from(hash) * self.places.len() as u64) >> u32::BITS;
+        let home = (u64::from(hash) * self.buckets.len() as u64) >> u32::BITS;
         usize::try_from(home).unwrap_or_default()
     }
 
     #[inline]
-    const fn after(&self, at: usize) -> usize {
-        if at + 1 == self.places.len() { 0 } else { at + 1 }
+    const fn after(&self, position: usize) -> usize {
+        if position + 1 == self.buckets.len() { 0 } else { position + 1 }
     }
 
-    /// The first number with this hash that `is_it`.
+    /// The first slot with this hash for which `matches` is true.
     #[inline]
-    pub(super) fn find(&self, hash: u32, is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        self.position_of(hash, is_it).map(|(_, number)| number)
+    pub(super) fn find(&self, hash: u32, matches: impl FnMut(u32) -> bool) -> Option<u32> {
+        self.probe(hash, matches).ok().map(|(_, slot)| slot)
     }
 
-    /// The first number with this hash that `is_it`, and its place.
+    /// The position and the slot of the first match, or else the position of the first empty bucket.
     #[inline(always)]
-    fn position_of(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<(usize, u32)> {
-        let mut at = self.home(hash);
-        // Ends, as a quarter of the places is free.
-        loop {
-            let place = self.places.get(at)?;
-            if place.number == FREE.number {
-                return None;
+    fn probe(
+        &self,
+        hash: u32,
+        mut matches: impl FnMut(u32) -> bool,
+    ) -> Result<(usize, u32), usize> {
+        let mut position = self.home(hash);
+        // Ends, as a quarter of the buckets is empty.
+        while let Some(bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
+            if bucket.hash == hash && matches(bucket.slot) {
+                return Ok((position, bucket.slot));
             }
-            if place.hash == hash && is_it(place.number) {
-                return Some((at, place.number));
-            }
-            at = self.after(at);
+            position = self.after(position);
         }
+        Err(position)
     }
 
-    /// Adds a number that is not there: below 2^32 - 1, as more things would not fit into memory.
+    /// Inserts a slot that is not in the index. Slots are below 2^32 - 1, as more would not fit
+    /// into memory.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u32, number: u32) {
-        if 4 * self.len >= 3 * self.places.len() {
+    pub(super) fn insert(&mut self, hash: u32, slot: u32) {
+        self.try_insert(hash, slot, |_| false);
+    }
+
+    /// Inserts a slot unless `matches` is true for one with this hash. Returns whether it did.
+    #[inline]
+    pub(super) fn try_insert(
+        &mut self,
+        hash: u32,
+        slot: u32,
+        matches: impl FnMut(u32) -> bool,
+    ) -> bool {
+        if 4 * self.len >= 3 * self.buckets.len() {
             self.grow();
         }
-        self.put(Position { hash, number });
+        let Err(position) = self.probe(hash, matches) else { return false };
+        self.set(position, Bucket { hash, slot });
         self.len += 1;
+        true
     }
 
     #[cold]
     fn grow(&mut self) {
-        let places = vec![FREE; (self.places.len() / 2 * 3).max(LEAST)];
-        for place in mem::replace(&mut self.places, places) {
-            if place.number != FREE.number {
-                self.put(place);
+        let buckets = vec![EMPTY; (self.buckets.len() / 2 * 3).max(MIN_BUCKETS)];
+        for bucket in mem::replace(&mut self.buckets, buckets) {
+            if bucket.slot != EMPTY.slot
+                && let Err(position) = self.probe(bucket.hash, |_| false)
+            {
+                self.set(position, bucket);
             }
         }
+    }
+
+    /// Records that a key has moved to another slot.
+    pub(super) fn relocate(&mut self, hash: u32, from: u32, to: u32) {
+        if let Ok((position, _)) = self.probe(hash, |slot| slot == from) {
+            self.set(position, Bucket { hash, slot: to });
+        }
+    }
+
+    /// Removes a slot, if it is in the index.
+    pub(super) fn remove(&mut self, hash: u32, slot: u32) {
+        let Ok((mut gap, _)) = self.probe(hash, |it| it == slot) else { return };
+        self.len -= 1;
+        let mut position = self.after(gap);
+        while let Some(&bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
+            // Backward shift: a bucket moves into the gap unless its probing starts after the gap.
+            if self.distance(self.home(bucket.hash), position) >= self.distance(gap, position) {
+                self.set(gap, bucket);
+                gap = position;
+            }
+            position = self.after(position);
+        }
+        self.set(gap, EMPTY);
     }
 
     #[inline]
-    fn put(&mut self, place: Position) {
-        let mut at = self.home(place.hash);
-        while let Some(other) = self.places.get_mut(at) {
-            if other.number == FREE.number {
-                *other = place;
-                return;
-            }
-            at = self.after(at);
+    fn set(&mut self, position: usize, bucket: Bucket) {
+        if let Some(it) = self.buckets.get_mut(position) {
+            *it = bucket;
         }
     }
 
-    /// Gives a thing another number.
-    pub(super) fn renumber(&mut self, hash: u32, from: u32, to: u32) {
-        if let Some((at, _)) = self.position_of(hash, |number| number == from) {
-            self.set(at, Position { hash, number: to });
-        }
-    }
-
-    /// Removes a number, if it is there.
-    pub(super) fn remove(&mut self, hash: u32, number: u32) {
-        let Some((mut gap, _)) = self.position_of(hash, |it| it == number) else { return };
-        self.len -= 1;
-        let mut at = self.after(gap);
-        while let Some(&place) = self.places.get(at).filter(|place| place.number != FREE.number) {
-            // What lies behind the gap moves into it, unless its search starts behind the gap.
-            if self.distance(self.home(place.hash), at) >= self.distance(gap, at) {
-                self.set(gap, place);
-                gap = at;
-            }
-            at = self.after(at);
-        }
-        self.set(gap, FREE);
-    }
-
-    fn set(&mut self, at: usize, place: Position) {
-        if let Some(it) = self.places.get_mut(at) {
-            *it = place;
-        }
-    }
-
-    /// How many steps a search takes from one place to another.
+    /// How many probes lead from one position to another.
     const fn distance(&self, from: usize, to: usize) -> usize {
-        if from <= to { to - from } else { to + self.places.len() - from }
+        if from <= to { to - from } else { to + self.buckets.len() - from }
     }
 }
 
 /// How many elements a page has. A power of two.
 const PAGE: usize = 4096;
 
-/// Elements by number, from 0 up, in pages: they grow without copying what they hold.
+/// A vector in pages, which grows without copying its elements.
 ///
 /// A vector that doubles wastes up to half of its memory; this one wastes at most an eighth, or
 /// four elements.
@@ -179,7 +183,7 @@ impl<T: Copy> Pages<T> {
         self.pages.get_mut(at / PAGE)?.get_mut(at % PAGE)
     }
 
-    /// Appends an element behind the `len` that there are.
+    /// Appends an element after the `len` existing ones.
     #[inline]
     pub(super) fn push(&mut self, len: usize, element: T) {
         let page = len / PAGE;
@@ -194,7 +198,7 @@ impl<T: Copy> Pages<T> {
         }
     }
 
-    /// Drops all elements from number `len` on, and the pages that are then empty.
+    /// Drops all elements from index `len` on, and the pages that are then empty.
     pub(super) fn truncate(&mut self, len: usize) {
         self.pages.truncate(len.div_ceil(PAGE));
         if let Some(page) = self.pages.get_mut(len / PAGE) {
@@ -210,44 +214,44 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Hashes of few values, so that they collide, at both ends of the range, so that searches
-        /// go around.
+        /// Hashes of few values, so that they collide, at both ends of the range, so that probing
+        /// wraps around.
         #[test]
         fn an_index_does_what_a_map_does(
             steps in prop::collection::vec((0_u32..3, any::<bool>(), 0_u32..40), 0..300),
         ) {
-            let hash_of = |number: u32| match number % 5 {
-                0 => u32::MAX - number / 10,
-                1 => number / 10,
-                _ => number.wrapping_mul(0x9e37_79b9),
+            let hash_of = |slot: u32| match slot % 5 {
+                0 => u32::MAX - slot / 10,
+                1 => slot / 10,
+                _ => slot.wrapping_mul(0x9e37_79b9),
             };
             let (mut index, mut map) = (Index::default(), BTreeMap::new());
-            for (step, is_high, number) in steps {
-                let number = if is_high { number + 1000 } else { number };
-                let hash = hash_of(number % 1000);
+            for (step, is_high, slot) in steps {
+                let slot = if is_high { slot + 1000 } else { slot };
+                let hash = hash_of(slot % 1000);
                 match step {
                     0 => {
-                        index.remove(hash, number);
-                        map.remove(&number);
+                        index.remove(hash, slot);
+                        map.remove(&slot);
                     }
-                    1 if map.contains_key(&number) => {
-                        let other = (number + 1000) % 2000;
+                    1 if map.contains_key(&slot) => {
+                        let other = (slot + 1000) % 2000;
                         if !map.contains_key(&other) {
-                            index.renumber(hash, number, other);
-                            map.remove(&number);
+                            index.relocate(hash, slot, other);
+                            map.remove(&slot);
                             map.insert(other, hash);
                         }
                     }
-                    _ if !map.contains_key(&number) => {
-                        index.insert(hash, number);
-                        map.insert(number, hash);
+                    _ if !map.contains_key(&slot) => {
+                        index.insert(hash, slot);
+                        map.insert(slot, hash);
                     }
                     _ => {}
                 }
                 prop_assert_eq!(index.len, map.len());
-                for number in (0..40).chain(1000..1040) {
-                    let found = index.find(hash_of(number % 1000), |it| it == number);
-                    prop_assert_eq!(found, map.get(&number).map(|_| number));
+                for slot in (0..40).chain(1000..1040) {
+                    let found = index.find(hash_of(slot % 1000), |it| it == slot);
+                    prop_assert_eq!(found, map.get(&slot).map(|_| slot));
                 }
             }
         }

@@ -220,8 +220,8 @@ impl ProducerStates {
             if let Some(first_offset) = entry.current_transaction() {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
-            let heard_of = entry.last_timestamp().min(now);
-            let stamp = stamp_of(&self.config, &entry, heard_of);
+            let last_seen = entry.last_timestamp().min(now);
+            let stamp = stamp_of(&self.config, &entry, last_seen);
             if !table.insert(producer_id, &entry, stamp) {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
             }

@@ -108,11 +108,11 @@ impl ProducerTable {
     /// Adds a producer. Returns `false` if it is there already.
     #[inline]
     pub(super) fn insert(&mut self, producer_id: i64, entry: &ProducerEntry, stamp: i64) -> bool {
-        if self.find(producer_id).is_some() {
+        let (len, hash, slots) = (self.len(), self.hash(producer_id), &self.slots);
+        let matches = |slot| slots.get(slot as usize).is_some_and(|it| it.id == producer_id);
+        if !self.index.try_insert(hash, as_slot(len), matches) {
             return false;
         }
-        let len = self.len();
-        self.index.insert(self.hash(producer_id), as_slot(len));
         let last = len.checked_sub(1).and_then(|last| self.id(as_slot(last)));
         self.is_sorted &= last.is_none_or(|last| last < producer_id);
         if len == self.stamps.capacity() {
@@ -189,7 +189,7 @@ impl ProducerTable {
         let (Some(removed), Some(moved)) = (self.id(slot), self.id(last)) else { return };
         self.index.remove(self.hash(removed), slot);
         if slot < last {
-            self.index.renumber(self.hash(moved), last, slot);
+            self.index.relocate(self.hash(moved), last, slot);
             self.relocate(end, slot as usize);
             self.is_sorted = false;
         }
@@ -221,7 +221,7 @@ impl ProducerTable {
         slots
     }
 
-    /// Whether all lies where it belongs.
+    /// Asserts that the index finds each producer in its slot.
     #[cfg(test)]
     fn check(&self) {
         for slot in 0..as_slot(self.len()) {
@@ -232,8 +232,8 @@ impl ProducerTable {
     }
 }
 
-fn as_slot(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
+fn as_slot(index: usize) -> u32 {
+    u32::try_from(index).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
