@@ -116,9 +116,10 @@ impl<C: PartialEq> MarkerBatch<C> {
     /// response the markers are lost. O(n log n), with n partitions in the batch and the response.
     ///
     /// A response names producers, not markers. So each marker is judged by its own partitions. A
-    /// partition that the response leaves out counts as refused with `UNKNOWN_SERVER_ERROR`, and
-    /// its marker is sent again after a pause. Deviation: Kafka applies the results of one marker
-    /// to another of the same producer, and fails if the response leaves out a producer.
+    /// partition that the response leaves out, or for which it has different results of one
+    /// producer, counts as refused with `UNKNOWN_SERVER_ERROR`, and its marker is sent again after
+    /// a pause. Deviation: Kafka applies the results of one marker to another of the same producer,
+    /// and fails if the response leaves out a producer.
     pub fn outcomes<'b>(
         &'b self,
         response: Option<&'b WriteTxnMarkersResponse>,
@@ -129,7 +130,10 @@ impl<C: PartialEq> MarkerBatch<C> {
             for topic in &marker.topics {
                 for partition in &topic.partitions {
                     let key = (*marker.producer_id, topic.name.as_str(), partition.partition_index);
-                    errors.insert(key, error_of(partition.error_code));
+                    let error = error_of(partition.error_code);
+                    if *errors.entry(key).or_insert(error) != error {
+                        errors.insert(key, ErrorCode::UnknownServerError);
+                    }
                 }
             }
         }

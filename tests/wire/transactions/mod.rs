@@ -421,6 +421,12 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
     let expected =
         [("one", vec![(0, responded(ErrorCode::None))]), ("other", vec![(1, responded(moved))])];
     assert_eq!(outcomes(&batch, Some(&response)), expected);
+
+    // Of two results for one producer and partition, it is unknown which is this marker's.
+    for results in [[Ok(()), Err(moved)], [Err(moved), Ok(())]] {
+        let response = markers_response(results.map(|result| (4_000, "orders", 0, result)));
+        assert_eq!(outcomes(&batch, Some(&response))[0], ("one", vec![(0, responded(missing))]));
+    }
 }
 
 #[test]
