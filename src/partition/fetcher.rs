@@ -32,7 +32,8 @@ impl PendingFetch {
 /// same leader.
 ///
 /// With one `fetch::FetcherSession` for each leader, apply [`removed`](Self::removed) and then
-/// [`changed`](Self::changed) to it. Without a session, or with a new one, send [`all`](Self::all).
+/// [`changed`](Self::changed) to it, and check [`has_readded`](Self::has_readded). Without a
+/// session, or with a new one, send [`all`](Self::all).
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartitions<'a> {
     partitions: &'a PartitionTable,
@@ -72,6 +73,16 @@ impl<'a> FetchPartitions<'a> {
     /// in a new leader epoch is also among the [`changed`](Self::changed) ones. O(1) each.
     pub fn removed(self) -> impl Iterator<Item = (TopicIdPartition, &'a TopicName)> {
         self.fetcher.sent.removed.iter().map(|(id, topic)| (*id, topic))
+    }
+
+    /// Whether a partition is among both the [`removed`](Self::removed) and the
+    /// [`changed`](Self::changed) ones. O(log n) for each removed partition.
+    ///
+    /// Send a full request then. The leader's session counts its high watermark as reported, but
+    /// another leader may have lowered the follower's in between.
+    pub fn has_readded(self) -> bool {
+        let mut removed = self.removed().filter_map(|(id, _)| self.partitions.find(id));
+        removed.any(|it| it.is_ready() && self.fetcher.members.contains(&it.key))
     }
 
     fn positions(

@@ -192,6 +192,18 @@ fn a_follower_asks_again_for_the_high_watermark_of_a_diverging_response() {
 }
 
 #[test]
+fn a_follower_requests_the_high_watermark_again_when_its_leader_returns() {
+    let mut follower = Follower::new(9);
+    assert_eq!(follower.fetch(1, None, &batch(0, false)), Some(true));
+    assert_eq!(follower.fetch(1, None, &[]), Some(false));
+    // Broker 3 may report a lower high watermark, and broker 2's session would not repeat its own.
+    follower.broker.apply(&[change(Some(3), &[1, 2, 3])]);
+    follower.broker.apply(&[change(Some(2), &[1, 2, 3])]);
+    assert_eq!(follower.fetch(1, None, &[]), Some(true));
+    assert_eq!(follower.fetch(1, None, &[]), Some(false));
+}
+
+#[test]
 fn a_follower_that_diverges_below_the_leaders_start_keeps_no_record_there() {
     for (leader_start_offset, expected) in [(2, (2, 2, 2)), (1, (0, 0, 2))] {
         let mut follower = Follower::new(9);

@@ -126,6 +126,10 @@ impl Replication {
     ///
     /// O(partitions that have changed since the last request), without allocation, while the
     /// session has the same partitions.
+    ///
+    /// Deviation: the request is a full one if a partition has left the session and returned since
+    /// the last one. Kafka's follower may keep the lower high watermark of the leader in between
+    /// until the next write.
     #[must_use = "fetching from this leader stalls until the request is finished"]
     pub fn begin_fetch(
         &mut self,
@@ -148,6 +152,9 @@ impl Replication {
         });
         let session = self.sessions.entry(leader_id);
         let session = session.or_insert_with(|| FetcherSession::new(self.hash_seed));
+        if partitions.has_readded() {
+            session.handle_error();
+        }
         let plan = session.update(partitions.removed(), changed);
         Some((ReplicaFetch { pending, verdict: None }, plan))
     }
