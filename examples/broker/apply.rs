@@ -6,10 +6,10 @@
 //! and then the steps are executed. In between, a new leader responds `NOT_LEADER_OR_FOLLOWER`.
 
 use crate::broker::{Broker, lock};
+use crate::config::{TopicConfig, overrides_in};
 use crate::log::Recovered;
 use crate::log_manager::Unopened;
 use crate::partition::Partition;
-use crate::settings::{Settings, given_in};
 use crate::topics::{Topic, Topics};
 use kafka_coordination::broker::{MetadataStep, ReplicaChange};
 use kafka_coordination::metadata::{
@@ -32,9 +32,8 @@ impl Broker {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
-        for (change, settings) in self.opened(update.image(), &steps) {
-            let log =
-                self.logs.verify(change.id, &change.topic, &settings.log, &high_watermarks)?;
+        for (change, config) in self.opened(update.image(), &steps) {
+            let log = self.logs.verify(change.id, &change.topic, &config.log, &high_watermarks)?;
             verified.push((change.id, log));
         }
         let mut replicas = ReplicaChanges::new();
@@ -52,12 +51,12 @@ impl Broker {
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replicas) = (self.topics(), ReplicaChanges::new());
-        for (ReplicaChange { id, topic, .. }, settings) in self.opened(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
             // A replica whose storage has failed is opened again from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
             }
-            let log = self.logs.verify(*id, topic, &settings.log, &BTreeMap::new());
+            let log = self.logs.verify(*id, topic, &config.log, &BTreeMap::new());
             if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replicas)) {
                 error!(%topic, partition = id.partition, "the replica stays offline: {error}");
                 replicas.entry(id.topic_id).or_default().push((id.partition, None));
@@ -93,13 +92,13 @@ impl Broker {
         &'a self,
         image: &'a ClusterImage,
         steps: &'a [MetadataStep],
-    ) -> impl Iterator<Item = (&'a ReplicaChange, Arc<Settings>)> {
+    ) -> impl Iterator<Item = (&'a ReplicaChange, Arc<TopicConfig>)> {
         let mut by_topic = BTreeMap::new();
         steps.iter().filter_map(move |step| {
             let MetadataStep::Open(change) = step else { return None };
-            let settings = by_topic.entry(change.id.topic_id);
-            let settings = settings.or_insert_with(|| self.settings_of(image, &change.topic));
-            Some((change, Arc::clone(settings)))
+            let config = by_topic.entry(change.id.topic_id);
+            let config = config.or_insert_with(|| self.topic_config(image, &change.topic));
+            Some((change, Arc::clone(config)))
         })
     }
 
@@ -134,7 +133,7 @@ impl Broker {
         self.topics.set(&topics);
         for step in steps {
             match step {
-                MetadataStep::DeleteStrayLogs => self.set_stray_logs_aside(topics.image()),
+                MetadataStep::DeleteStrayLogs => self.rename_stray_logs(topics.image()),
                 MetadataStep::Remove { id, reason, .. } => {
                     before.partition_by_id(id).inspect(|partition| partition.remove(reason));
                     if let Some(Err(error)) = self.store.as_ref().map(|it| it.delete_log(id)) {
@@ -199,10 +198,10 @@ impl Broker {
             }
         }
         for view in ids.into_iter().filter_map(|id| image.topic_by_id(id)) {
-            let (id, settings) = (view.id(), self.settings_of(image, view.name()));
+            let (id, config) = (view.id(), self.topic_config(image, view.name()));
             let mut entries = topics.by_id(id).map(|it| it.replicas.clone()).unwrap_or_default();
             for partition in entries.iter().flatten() {
-                partition.log().update_config(settings.log.clone());
+                partition.log().update_config(config.log.clone());
             }
             entries.resize(usize::try_from(view.partition_count()).unwrap_or(0), None);
             for (index, replica) in replicas.remove(&id).into_iter().flatten() {
@@ -211,19 +210,19 @@ impl Broker {
                     *entry = replica;
                 }
             }
-            topics.put(Topic { id, name: view.name().into(), settings, replicas: entries });
+            topics.put(Topic { id, name: view.name().into(), config, replicas: entries });
         }
         topics
     }
 
-    fn settings_of(&self, image: &ClusterImage, topic: &str) -> Arc<Settings> {
-        let given = given_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(Settings::restore(&self.defaults.at(image, self.node.id), given))
+    fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
+        let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
+        Arc::new(TopicConfig::restore(&self.defaults.at(image, self.node.id), overrides))
     }
 
-    fn set_stray_logs_aside(&self, image: &ClusterImage) {
+    fn rename_stray_logs(&self, image: &ClusterImage) {
         let is_stray = |id| self.replicas.inspect(|replication| replication.is_stray(image, id));
-        if let Some(Err(error)) = self.store.as_ref().map(|it| it.set_stray_logs_aside(is_stray)) {
+        if let Some(Err(error)) = self.store.as_ref().map(|it| it.rename_stray_logs(is_stray)) {
             // If the replica returns to this broker, its leader's epochs decide what stays.
             warn!("logs of other brokers' replicas stay: {error}");
         }

@@ -1,10 +1,10 @@
 //! The command line. The doc comments of the fields are its help.
 
+use crate::config::group::DEFAULT_HEARTBEAT_MS;
+use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::Stall;
 use crate::faults::Share;
 use crate::metadata::MISSING_FEATURES;
-use crate::settings::group::DEFAULT_HEARTBEAT_MS;
-use crate::settings::statics::{self, Statics};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgAction, Parser, value_parser};
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// One of Kafka's broker configs, such as log.retention.hours=24; may be
     /// repeated, and overrides an option of the same meaning. Those that have
     /// no effect are named at the start
-    #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = statics::parse)]
+    #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = static_config::parse)]
     pub(crate) config: Vec<(String, String)>,
 
     /// Where to listen; port 0 picks a free one
@@ -195,23 +195,23 @@ impl Args {
     }
 
     /// The static configs.
-    pub(crate) fn statics(&self) -> Statics {
+    pub(crate) fn static_config(&self) -> StaticConfig {
         self.config.iter().cloned().collect()
     }
 
-    /// Overrides each option whose config is given.
+    /// Overrides each option whose config is set.
     pub(crate) fn with_configs(mut self) -> Self {
-        let statics = self.statics();
-        statics.set("auto.create.topics.enable", &mut self.auto_create);
-        let rack = statics.get("broker.rack").filter(|rack: &String| !rack.is_empty());
+        let static_config = self.static_config();
+        static_config.set("auto.create.topics.enable", &mut self.auto_create);
+        let rack = static_config.get("broker.rack").filter(|rack: &String| !rack.is_empty());
         self.cluster.rack = rack.or_else(|| self.cluster.rack.take());
-        statics.set("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
-        statics.set("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
-        statics.set("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
-        statics.set("log.retention.check.interval.ms", &mut self.retention_check_ms);
-        statics.set("max.connections", &mut self.connections);
-        statics.set("max.incremental.fetch.session.cache.slots", &mut self.sessions);
-        statics.set("num.partitions", &mut self.partitions);
+        static_config.set("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
+        static_config.set("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
+        static_config.set("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
+        static_config.set("log.retention.check.interval.ms", &mut self.retention_check_ms);
+        static_config.set("max.connections", &mut self.connections);
+        static_config.set("max.incremental.fetch.session.cache.slots", &mut self.sessions);
+        static_config.set("num.partitions", &mut self.partitions);
         self
     }
 }
@@ -229,17 +229,17 @@ pub(crate) struct Endpoint {
     pub(crate) port: u16,
 }
 
-fn listen_address(text: &str) -> Result<String, &'static str> {
-    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Ok(text.to_owned());
+fn listen_address(argument: &str) -> Result<String, &'static str> {
+    if !argument.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(argument.to_owned());
     }
-    let port: u16 = text.parse().map_err(|_| "expected a port up to 65535, or HOST:PORT")?;
+    let port: u16 = argument.parse().map_err(|_| "expected a port up to 65535, or HOST:PORT")?;
     Ok(format!("127.0.0.1:{port}"))
 }
 
-fn endpoint(text: &str) -> Result<Endpoint, &'static str> {
+fn endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     const EXPECTED: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
-    let (host, port) = text.rsplit_once(':').ok_or(EXPECTED)?;
+    let (host, port) = argument.rsplit_once(':').ok_or(EXPECTED)?;
     let port = port.parse().ok().filter(|port| *port > 0).ok_or(EXPECTED)?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
@@ -254,38 +254,43 @@ fn endpoint(text: &str) -> Result<Endpoint, &'static str> {
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-fn cluster_id(text: &str) -> Result<String, &'static str> {
-    let is_legal = (1..=255).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
-    is_legal.then(|| text.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
+fn cluster_id(argument: &str) -> Result<String, &'static str> {
+    let is_legal =
+        (1..=255).contains(&argument.len()) && argument.bytes().all(|it| it.is_ascii_graphic());
+    is_legal.then(|| argument.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
 }
 
 /// Kafka compares the names of listeners in upper case.
-fn listener_name(text: &str) -> Result<String, &'static str> {
+fn listener_name(argument: &str) -> Result<String, &'static str> {
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
-    let is_legal = (1..=255).contains(&text.len()) && text.bytes().all(is_legal);
-    is_legal.then(|| text.to_ascii_uppercase()).ok_or("expected a name such as PLAINTEXT")
+    let is_legal = (1..=255).contains(&argument.len()) && argument.bytes().all(is_legal);
+    is_legal.then(|| argument.to_ascii_uppercase()).ok_or("expected a name such as PLAINTEXT")
 }
 
-fn topic(text: &str) -> Result<(String, Option<i32>), &'static str> {
-    Ok(match text.rsplit_once(':') {
+fn topic(argument: &str) -> Result<(String, Option<i32>), &'static str> {
+    Ok(match argument.rsplit_once(':') {
         Some((name, count)) => (name.to_owned(), Some(partitions(count)?)),
-        None => (text.to_owned(), None),
+        None => (argument.to_owned(), None),
     })
 }
 
-fn partitions(text: &str) -> Result<i32, &'static str> {
-    text.parse().ok().filter(|count| *count > 0).ok_or("expected a partition count of 1 or more")
+fn partitions(argument: &str) -> Result<i32, &'static str> {
+    argument
+        .parse()
+        .ok()
+        .filter(|count| *count > 0)
+        .ok_or("expected a partition count of 1 or more")
 }
 
-fn heartbeat(text: &str) -> Result<i32, &'static str> {
-    let interval = text.parse().ok().filter(|ms| (0..45_000).contains(ms));
+fn heartbeat(argument: &str) -> Result<i32, &'static str> {
+    let interval = argument.parse().ok().filter(|ms| (0..45_000).contains(ms));
     interval.ok_or("expected milliseconds below the session timeout of 45000")
 }
 
 /// Bytes, with an optional suffix: `64K`, `1g`, `2GiB`.
-fn size<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
-    let number = text.trim_end_matches(|it: char| it.is_ascii_alphabetic());
-    let shift = match text.split_at(number.len()).1.to_ascii_uppercase().as_str() {
+fn size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
+    let number = argument.trim_end_matches(|it: char| it.is_ascii_alphabetic());
+    let shift = match argument.split_at(number.len()).1.to_ascii_uppercase().as_str() {
         "" | "B" => Some(0),
         "K" | "KB" | "KIB" => Some(10),
         "M" | "MB" | "MIB" => Some(20),
@@ -298,8 +303,8 @@ fn size<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
     bytes.ok_or("expected a number of bytes, such as 1048576, 512M or 1G")
 }
 
-fn on_or_off(text: &str) -> Result<bool, &'static str> {
-    match text {
+fn on_or_off(argument: &str) -> Result<bool, &'static str> {
+    match argument {
         "on" => Ok(true),
         "off" => Ok(false),
         _ => Err("expected on or off"),
@@ -342,8 +347,10 @@ mod tests {
         assert_eq!(args.topics, [("demo".to_owned(), None)]);
         assert_eq!(args.listen, "127.0.0.1:9092");
         assert_eq!((args.memory_bytes, args.segment_bytes), (Some(1 << 30), 64 << 10));
-        for (text, host) in [("kafka-1.example:19092", "kafka-1.example"), ("[::1]:19092", "::1")] {
-            let advertised = parse(&format!("--advertised {text}")).unwrap().advertised;
+        for (argument, host) in
+            [("kafka-1.example:19092", "kafka-1.example"), ("[::1]:19092", "::1")]
+        {
+            let advertised = parse(&format!("--advertised {argument}")).unwrap().advertised;
             assert_eq!(advertised, Some(Endpoint { host: host.to_owned(), port: 19_092 }));
         }
     }
@@ -355,7 +362,7 @@ mod tests {
                     --config log.preallocate=true";
         let args = parse(line).unwrap().with_configs();
         assert_eq!((args.partitions, args.auto_create), (4, false));
-        assert!(args.statics().ignored().eq(["log.preallocate", "ssl.key.password"]));
+        assert!(args.static_config().ignored().eq(["log.preallocate", "ssl.key.password"]));
         assert!(!format!("{args:?}").contains("secret"));
     }
 

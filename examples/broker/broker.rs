@@ -2,22 +2,22 @@
 
 use crate::api::InternalTopicCreator;
 use crate::args::Args;
-use crate::budget::Part;
+use crate::budget::Allocation;
+use crate::config::Defaults;
 use crate::coordinator::Coordinators;
 use crate::faults::Faults;
 use crate::fetch::Sessions;
 use crate::log_manager::LogManager;
 use crate::memory::Limits;
 use crate::metadata::{MetadataSource, Node};
+use crate::network::Network;
 use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
-use crate::settings::Defaults;
-use crate::stats::{Cached, Stats};
+use crate::stats::{StateStats, Stats};
 use crate::storage::Store;
 use crate::tasks::Tasks;
 use crate::topics::{CurrentTopics, Topics};
-use crate::traffic::Traffic;
 use kafka_coordination::broker::Replication;
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, Timestamp};
 use std::error::Error;
@@ -30,7 +30,7 @@ pub(crate) struct Broker {
     pub(crate) limits: Limits,
     pub(crate) node: Node,
     pub(crate) stats: Stats,
-    pub(crate) traffic: Traffic,
+    pub(crate) network: Network,
     pub(crate) faults: Faults,
     pub(crate) coordinators: Coordinators,
     pub(crate) internal_topics: InternalTopicCreator,
@@ -40,7 +40,7 @@ pub(crate) struct Broker {
     pub(crate) defaults: Defaults,
     pub(crate) topics: CurrentTopics,
     /// What the topics take of the memory for records.
-    pub(crate) topic_memory: Mutex<Part>,
+    pub(crate) topic_memory: Mutex<Allocation>,
     pub(crate) logs: LogManager,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) source: MetadataSource,
@@ -53,9 +53,9 @@ impl Broker {
         let (mut random, limits) = (HostRandom::new(), Limits::of(&args));
         let store = args.data_dir.as_deref().map(Store::open).transpose()?.map(Arc::new);
         let (source, node) = MetadataSource::open(&args, store.as_deref(), &mut random)?;
-        let producers = args.statics().producers()?.with_hash_seed(random.draw());
+        let producers = args.static_config().producers()?.with_hash_seed(random.draw());
         let logs = LogManager::new(&limits, store.clone(), args.is_member(), producers);
-        let (mut config, clock) = (args.statics().replication(), SystemClock::new());
+        let (mut config, clock) = (args.static_config().replication(), SystemClock::new());
         let room = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(room);
         let replication = Replication::new(config, node.id, random.draw(), clock.monotonic())?;
@@ -70,10 +70,10 @@ impl Broker {
             limits,
             node,
             stats: Stats::default(),
-            traffic: Traffic::new(&limits),
+            network: Network::new(&limits),
             random: Mutex::new(random),
             topics: CurrentTopics::default(),
-            topic_memory: Mutex::new(Part::of(&logs.clients.records)),
+            topic_memory: Mutex::new(Allocation::of(&logs.clients.records)),
             logs,
             replicas: Replicas::new(replication, sessions, clock),
             source,
@@ -109,9 +109,9 @@ impl Broker {
     }
 
     /// What the fetch session cache and the groups hold.
-    pub(crate) fn cached(&self) -> Cached {
+    pub(crate) fn state_stats(&self) -> StateStats {
         let stats = self.replicas.sessions.stats();
-        Cached {
+        StateStats {
             sessions: stats.sessions,
             partitions: stats.partitions,
             evictions: stats.evictions(),
@@ -120,8 +120,8 @@ impl Broker {
     }
 }
 
-/// Locks a mutex. A task that panicked while it held the lock left whole values behind: every critical section of this
-/// broker makes its change in one step.
+/// Locks a mutex, ignoring poison. A task that panicked left consistent values behind: every
+/// critical section of this broker makes its change in one step.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,9 @@
-//! A bounded number of bytes, of which many take their parts.
+//! A memory budget: a limit in bytes that many allocations share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// How many bytes there are, and how many of them are taken.
+/// A limit, and the bytes in use.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     max: usize,
@@ -30,18 +30,18 @@ impl Budget {
 
 /// The bytes that one holder has taken. They are free again when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct Allocation {
     budget: Arc<Budget>,
     bytes: usize,
 }
 
-impl Part {
-    /// A part of a budget, without any bytes yet.
+impl Allocation {
+    /// An empty allocation from a budget.
     pub(crate) fn of(budget: &Arc<Budget>) -> Self {
         Self { budget: Arc::clone(budget), bytes: 0 }
     }
 
-    /// Takes more bytes. Whether there are so many is the caller's question.
+    /// Adds bytes. The caller checks the limit.
     pub(crate) fn take(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.budget.taken.fetch_add(bytes, Ordering::Relaxed);
@@ -58,7 +58,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for Allocation {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -91,12 +91,13 @@ pub(crate) fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Err
 
 /// The error for something valid that does not fit into memory.
 pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
-    let text = format!("{what} exceeds {limit} bytes, the limit that --memory-bytes leaves for it");
-    io::Error::new(io::ErrorKind::OutOfMemory, text)
+    let message =
+        format!("{what} exceeds {limit} bytes, the limit that --memory-bytes leaves for it");
+    io::Error::new(io::ErrorKind::OutOfMemory, message)
 }
 
-/// Decompresses with a window, or a snappy block, of at most `limit` bytes. An LZ4 block has at most
-/// 4 MiB.
+/// Decompresses with a window, or a snappy block, of at most `limit` bytes. An LZ4 block has at
+/// most 4 MiB.
 pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -> Decoder<'_> {
     Chunks::new(match compression {
         Compression::Gzip => Box::new(gzip(input)),

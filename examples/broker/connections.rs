@@ -1,8 +1,8 @@
-//! How many clients are connected at once, and who has to leave when there are more.
+//! The limit on connections (`max.connections`), and which one is closed beyond it.
 //!
-//! Each connection is a file to the system, which lets a process have only so many open. Some of them are left to the
-//! logs. When all places are taken, the client that has been silent for the longest time makes room for a new one: it
-//! connects again as soon as it has something to ask.
+//! Each connection takes a file descriptor, and some descriptors are left to the logs. At the
+//! limit, the connection that has been idle for the longest time is closed for a new one. Its
+//! client reconnects with its next request.
 
 use crate::broker::lock;
 use crate::console::RateLimitedWarning;
@@ -13,98 +13,98 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// How long a client must have been silent to be asked to leave.
-const SILENCE: Duration = Duration::from_secs(1);
-/// How often it is looked for one who may leave while a client waits for a place.
-const AGAIN: Duration = Duration::from_millis(100);
+/// How long a connection must have been idle to be closed.
+const MIN_IDLE: Duration = Duration::from_secs(1);
+/// How often an idle connection is looked for while a new one waits.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a client waits until that is logged.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();
 
-/// The places for connections.
+/// The open connections.
 #[derive(Debug)]
 pub(crate) struct Connections {
     count: usize,
-    places: Arc<Semaphore>,
-    taken: Mutex<HashMap<u64, Arc<Presence>>>,
+    slots: Arc<Semaphore>,
+    open: Mutex<HashMap<u64, Arc<Activity>>>,
 }
 
 #[derive(Debug, Default)]
-struct Presence {
-    /// Since when the client has asked for nothing; none while it is served.
-    silent_since: Mutex<Option<Instant>>,
-    must_leave: Notify,
+struct Activity {
+    /// Since when the connection is idle; `None` while a request is handled.
+    idle_since: Mutex<Option<Instant>>,
+    must_close: Notify,
 }
 
-/// A place that is taken, until this is dropped.
+/// A connection's slot, which is freed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Connection {
     connections: Arc<Connections>,
-    number: u64,
-    presence: Arc<Presence>,
-    _place: OwnedSemaphorePermit,
+    id: u64,
+    activity: Arc<Activity>,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Connections {
-    /// So many places, or as many as there may be files.
-    pub(crate) fn new(wanted: usize) -> Arc<Self> {
+    /// Allows `max` connections, or fewer if the limit on open files is lower.
+    pub(crate) fn new(max: usize) -> Arc<Self> {
         let files = machine::open_files();
-        let count = wanted.min(files - (files / 4).min(1_000)).max(1);
-        let places = Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
-        Arc::new(Self { count, places, taken: Mutex::default() })
+        let count = max.min(files - (files / 4).min(1_000)).max(1);
+        let slots = Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        Arc::new(Self { count, slots, open: Mutex::default() })
     }
 
-    /// Gives a place to a connection of that number, once there is one.
-    pub(crate) async fn admit(self: &Arc<Self>, number: u64) -> Option<Connection> {
+    /// Waits for a free slot, and assigns it to the connection with this id.
+    pub(crate) async fn admit(self: &Arc<Self>, id: u64) -> Option<Connection> {
         let waits_since = Instant::now();
-        let place = loop {
-            if self.places.available_permits() == 0 {
-                self.make_room();
+        let slot = loop {
+            if self.slots.available_permits() == 0 {
+                self.close_idlest();
             }
-            let free = Arc::clone(&self.places).acquire_owned();
-            if let Ok(place) = timeout(AGAIN, free).await {
-                break place.ok()?;
+            let free = Arc::clone(&self.slots).acquire_owned();
+            if let Ok(slot) = timeout(RETRY_INTERVAL, free).await {
+                break slot.ok()?;
             }
-            if waits_since.elapsed() >= PATIENCE {
+            if waits_since.elapsed() >= WARN_AFTER {
                 FULL.warn(format_args!(
                     "clients have to wait, for {} are connected and busy (--connections, ulimit -n)",
                     self.count
                 ));
             }
         };
-        let presence = Arc::new(Presence::default());
-        lock(&self.taken).insert(number, Arc::clone(&presence));
-        Some(Connection { connections: Arc::clone(self), number, presence, _place: place })
+        let activity = Arc::new(Activity::default());
+        lock(&self.open).insert(id, Arc::clone(&activity));
+        Some(Connection { connections: Arc::clone(self), id, activity, _slot: slot })
     }
 
-    /// Asks the client to leave that has been silent for the longest time.
-    fn make_room(&self) {
-        let taken = lock(&self.taken);
-        let silent = taken.values().filter_map(|it| Some(((*lock(&it.silent_since))?, it)));
-        let longest = silent.min_by_key(|(since, _)| *since);
-        if let Some((_, presence)) = longest.filter(|(since, _)| since.elapsed() >= SILENCE) {
-            presence.must_leave.notify_one();
+    /// Closes the connection that has been idle for the longest time.
+    fn close_idlest(&self) {
+        let open = lock(&self.open);
+        let idle = open.values().filter_map(|it| Some(((*lock(&it.idle_since))?, it)));
+        let longest = idle.min_by_key(|(since, _)| *since);
+        if let Some((_, activity)) = longest.filter(|(since, _)| since.elapsed() >= MIN_IDLE) {
+            activity.must_close.notify_one();
         }
     }
 }
 
 impl Connection {
-    /// Waits for the client's next bytes; `None` if the connection has to close instead.
-    pub(crate) async fn listen<T>(&self, request: impl Future<Output = T>) -> Option<T> {
-        *lock(&self.presence.silent_since) = Some(Instant::now());
-        let heard = tokio::select! {
+    /// Waits for the next request; `None` if the connection has to close instead.
+    pub(crate) async fn next_request<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        *lock(&self.activity.idle_since) = Some(Instant::now());
+        let received = tokio::select! {
             biased;
             request = request => Some(request),
-            () = self.presence.must_leave.notified() => None,
+            () = self.activity.must_close.notified() => None,
         };
-        *lock(&self.presence.silent_since) = None;
-        heard
+        *lock(&self.activity.idle_since) = None;
+        received
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.connections.taken).remove(&self.number);
+        lock(&self.connections.open).remove(&self.id);
     }
 }

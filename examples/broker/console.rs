@@ -99,7 +99,7 @@ pub(crate) fn print(line: impl Display) {
 }
 
 /// Queues a line for standard output.
-pub(crate) fn say(line: impl Display) {
+pub(crate) fn print_async(line: impl Display) {
     STDOUT.send(format!("{line}\n"));
 }
 

@@ -1,4 +1,4 @@
-//! Faults on demand: responses that get lost, by which clients must send their batches again.
+//! Fault injection: dropped responses, after which clients must retry their batches.
 
 use crate::broker::lock;
 use kafka_coordination::Random;
@@ -6,18 +6,18 @@ use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
 use std::sync::Mutex;
 
-/// What a whole is, of which a share is lost.
+/// The denominator of a [`Share`].
 const MILLION: NonZeroU32 = NonZeroU32::new(1_000_000).unwrap();
 
-/// Which share of something is lost, in millionths.
+/// A probability, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share(u32);
 
 impl Share {
     /// A number from 0 to 1.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no number from 0 to 1");
-        let share: f64 = text.parse().map_err(|_| wrong())?;
+    pub(crate) fn parse(argument: &str) -> Result<Self, String> {
+        let wrong = || format!("{argument:?} is no number from 0 to 1");
+        let share: f64 = argument.parse().map_err(|_| wrong())?;
         if !(0.0..=1.0).contains(&share) {
             return Err(wrong());
         }

@@ -4,14 +4,14 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The largest request taken. A client's batches together are a few megabytes at most.
+/// The largest request that is accepted. A client's batches together are a few megabytes at most.
 pub(crate) const MAX_REQUEST: usize = 32 << 20;
 
-/// What is set aside for a frame before its bytes arrive: the length is the client's claim, so the rest is taken only
-/// as the bytes come in.
+/// The buffer for a frame before its bytes arrive. The length is untrusted, so the rest is
+/// allocated only as bytes are received.
 const FIRST_ALLOCATION: usize = 16 << 10;
 
-/// A frame that is coming in.
+/// A frame that is being received.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) len: usize,
@@ -34,7 +34,7 @@ impl Incoming {
         Ok(Some(Self { len, bytes: BytesMut::new() }))
     }
 
-    /// Takes what comes next; how many bytes, which is none once the frame is whole.
+    /// Reads more of the frame. Returns the number of bytes read, which is 0 once it is complete.
     pub(crate) async fn take(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -55,7 +55,7 @@ impl Incoming {
     }
 }
 
-/// The error for a length that no request has. Most often the peer speaks another protocol.
+/// The error for a length that no request has. Most often the peer uses another protocol.
 fn invalid_length(claimed: i32, max: usize) -> io::Error {
     let reason = match &claimed.to_be_bytes() {
         [0x16, 0x03, ..] => "a TLS handshake, but the broker has only plaintext".to_owned(),

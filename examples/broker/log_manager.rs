@@ -136,8 +136,8 @@ impl LogManager {
         let Some(offsets) = offsets else { return Ok(()) };
         let offsets =
             offsets.iter().map(|(topic, index, offset)| (topic.as_str(), *index, *offset));
-        let text = encode_offsets(offsets).map_err(io::Error::other);
-        let written = text.and_then(|text| store.write_high_watermarks(&text));
+        let content = encode_offsets(offsets).map_err(io::Error::other);
+        let written = content.and_then(|content| store.write_high_watermarks(&content));
         *has_failed = written.is_err();
         written
     }

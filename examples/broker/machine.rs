@@ -1,4 +1,4 @@
-//! What the machine has, and how much of it the broker takes unless that is configured.
+//! The machine's memory and file descriptors, from which the broker derives its default limits.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ pub(crate) fn memory() -> usize {
     let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
     let limits =
         limits.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    let all = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total(&text));
+    let all = fs::read_to_string("/proc/meminfo").ok().and_then(|content| total(&content));
     all.into_iter().chain(limits).min().map_or(MEMORY, |bytes: usize| bytes / 2)
 }
 
@@ -22,7 +22,7 @@ fn total(meminfo: &str) -> Option<usize> {
     line.trim().strip_suffix("kB")?.trim_end().parse::<usize>().ok()?.checked_mul(1_024)
 }
 
-/// How many files and connections the process may have open, as many as the system lets it ask for.
+/// How many files and connections the process may have open, after raising the soft limit.
 pub(crate) fn open_files() -> usize {
     let limit = rlimit::increase_nofile_limit(FILES as u64).ok();
     limit.and_then(|limit| limit.try_into().ok()).unwrap_or(FILES)

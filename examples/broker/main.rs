@@ -1,16 +1,20 @@
-//! A Kafka-compatible broker in one process, and the reference for how to embed `kafka-coordination`.
+//! A Kafka-compatible broker in one process, and the reference for how to embed
+//! `kafka-coordination`.
 //!
 //! ```text
 //! cargo run --release --example broker --features wire -- --listen 127.0.0.1:9092 --topic demo:12
 //! ```
 //!
-//! Ordinary clients produce to it, also idempotently and in transactions, and consume from it, by themselves or in groups;
-//! see `--help` for what else it can do. Where to start reading, by the machine of the crate that is embedded:
+//! Ordinary clients produce to it, also idempotently and in transactions, and consume from it, by
+//! themselves or in groups; see `--help` for what else it can do. Where to start reading, by state
+//! machine:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
-//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `apply.rs` for changes of the metadata;
+//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `apply.rs` for changes of
+//!   the metadata;
 //! - membership of a Kafka cluster: `metadata/member.rs`;
-//! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the life of a coordinator.
+//! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
+//!   a coordinator.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -18,39 +22,40 @@
     reason = "a program, which has the standard library"
 )]
 
-mod admission;
 mod api;
+mod api_error;
 mod apply;
 mod args;
+mod batch_fields;
 mod broker;
 mod budget;
 mod compression;
+mod config;
 mod connections;
 mod console;
 mod coordinator;
 mod faults;
 mod fetch;
-mod fields;
 mod frame;
 mod internal;
 mod log;
 mod log_manager;
 mod machine;
 mod memory;
+mod memory_pool;
 mod metadata;
 mod metrics;
+mod network;
 mod partition;
 mod pattern;
 mod peers;
-mod pool;
 mod producer_ids;
 mod random;
 mod records;
-mod refusal;
+mod request_memory;
 mod scheduler;
 mod self_test;
 mod server;
-mod settings;
 mod signals;
 mod stats;
 mod storage;
@@ -58,8 +63,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod topics;
-mod torn;
-mod traffic;
+mod torn_write;
 mod varint;
 
 use args::{Args, Endpoint};
@@ -68,7 +72,7 @@ use clap::Parser;
 use kafka_coordination::ErrorCode;
 use metadata::member::{self, Stop};
 use metadata::{MetadataSource, Quorum};
-use signals::{Asked, Signals};
+use signals::{Signal, Signals};
 use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::net::SocketAddr;
@@ -94,11 +98,11 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     if args.self_test {
-        let held = self_test::run().await?;
-        return Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        let has_passed = self_test::run().await?;
+        return Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     console::init_logging(args.verbose, args.is_member());
-    for name in args.statics().ignored() {
+    for name in args.static_config().ignored() {
         warn!("--config {name} is ignored: it has no effect on this broker");
     }
     if let Some(path) = args.data_dir.as_ref().filter(|path| path.exists() && !path.is_dir()) {
@@ -133,7 +137,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     tokio::spawn(server::run(Arc::clone(&broker), listener, is_ready));
     let serve = || {
         log_start(&broker);
-        console::say(format_args!("listening on {address}"));
+        console::print_async(format_args!("listening on {address}"));
         let _the_server_never_ends = ready.send(());
     };
     if let MetadataSource::Quorum(quorum) = &broker.source {
@@ -144,9 +148,9 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     }
     // Scripts read the last counters. A person sees them only on request.
     if broker.args.stats_json || !io::stdout().is_terminal() {
-        console::say(broker.stats.json(broker.cached()));
+        console::print_async(broker.stats.json(broker.state_stats()));
     } else if broker.args.stats {
-        console::say(broker.stats.line(broker.cached()));
+        console::print_async(broker.stats.line(broker.state_stats()));
     }
     info!("stopped");
     Ok(ExitCode::SUCCESS)
@@ -199,7 +203,7 @@ fn create_topic(broker: &Broker, name: &str, partitions: Option<i32>) -> Result<
         }
         return Ok(());
     }
-    if let Some(other) = broker.topics().find_similar(name) {
+    if let Some(other) = broker.topics().find_collision(name) {
         return Err(format!("it differs from {other} only in dots and underscores"));
     }
     let created = broker.create_topic(name, partitions.unwrap_or(broker.args.partitions));
@@ -222,7 +226,7 @@ fn log_start(broker: &Broker) {
     );
 }
 
-/// Prints counters when asked to, until the process gets SIGINT or SIGTERM.
+/// Prints counters as the options and SIGUSR1 demand, until the process gets SIGINT or SIGTERM.
 async fn report(broker: &Broker, signals: &mut Signals) {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -230,15 +234,15 @@ async fn report(broker: &Broker, signals: &mut Signals) {
         tokio::select! {
             _ = second.tick() => {
                 if broker.args.stats {
-                    console::say(broker.stats.line(broker.cached()));
+                    console::print_async(broker.stats.line(broker.state_stats()));
                 }
                 if broker.args.stats_json {
-                    console::say(broker.stats.json(broker.cached()));
+                    console::print_async(broker.stats.json(broker.state_stats()));
                 }
             }
-            asked = signals.next() => match asked {
-                Asked::Report => console::say(broker.stats.json(broker.cached())),
-                Asked::End => break,
+            signal = signals.next() => match signal {
+                Signal::PrintStats => console::print_async(broker.stats.json(broker.state_stats())),
+                Signal::Shutdown => break,
             },
         }
     }

@@ -68,7 +68,8 @@ impl Limits {
 }
 
 /// Makes glibc return large buffers to the system when they are freed, and share one heap among the
-/// threads. By default each heap keeps tens of megabytes, more than a small `--memory-bytes` allows.
+/// threads. By default each heap keeps tens of megabytes, more than a small `--memory-bytes`
+/// allows.
 ///
 /// Safe code can configure the allocator only through the environment, so the process replaces
 /// itself, under the same id. If that fails, or the user has configured glibc, it goes on as it is.

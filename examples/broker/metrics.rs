@@ -15,7 +15,7 @@ const MAX_SCRAPES: usize = 16;
 const MAX_REQUEST: u64 = 16 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves `GET /metrics` for ever.
+/// Serves `GET /metrics` forever.
 pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
     let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
     while let Ok(permit) = Arc::clone(&scrapes).acquire_owned().await {
@@ -49,15 +49,15 @@ async fn serve(broker: &Broker, mut stream: TcpStream) -> io::Result<()> {
 
 /// Names that end in `_total` are counters, the others gauges.
 fn render(broker: &Broker) -> String {
-    let mut text = String::new();
+    let mut body = String::new();
     let mut add = |name: &str, value: &dyn std::fmt::Display, help: &str| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let _infallible = write!(
-            text,
+            body,
             "# HELP kafka_{name} {help}\n# TYPE kafka_{name} {kind}\nkafka_{name} {value}\n"
         );
     };
-    let (cached, stats) = (broker.cached(), &broker.stats);
+    let (state_stats, stats) = (broker.state_stats(), &broker.stats);
     let (mut leaders, mut under_replicated, mut under_min_isr) = (0, 0, 0);
     broker.replicas.inspect(|replication| {
         for partition in replication.manager().partitions().filter(|it| it.is_leader()) {
@@ -78,15 +78,19 @@ fn render(broker: &Broker) -> String {
     let (ids, open) = broker.coordinators.transaction_counts();
     add("transactional_ids", &ids, "Transactional ids that this broker coordinates.");
     add("open_transactions", &open, "Their transactions that are not complete.");
-    add("groups", &cached.groups.groups, "Groups that this broker coordinates.");
-    add("group_members", &cached.groups.members, "Members of those groups.");
-    add("group_offsets", &cached.groups.offsets, "Committed offsets of those groups.");
-    add("fetch_sessions", &cached.sessions, "Fetch sessions in the cache.");
-    add("fetch_session_partitions", &cached.partitions, "Partitions of those sessions.");
-    add("fetch_session_evictions_total", &cached.evictions, "Fetch sessions that were evicted.");
+    add("groups", &state_stats.groups.groups, "Groups that this broker coordinates.");
+    add("group_members", &state_stats.groups.members, "Members of those groups.");
+    add("group_offsets", &state_stats.groups.offsets, "Committed offsets of those groups.");
+    add("fetch_sessions", &state_stats.sessions, "Fetch sessions in the cache.");
+    add("fetch_session_partitions", &state_stats.partitions, "Partitions of those sessions.");
+    add(
+        "fetch_session_evictions_total",
+        &state_stats.evictions,
+        "Fetch sessions that were evicted.",
+    );
     add("records_appended_total", &stats.records_appended.value(), "Records from producers.");
     let records = &broker.logs.clients.records;
     add("memory_free_bytes", &records.left(), "What is left of --memory-bytes.");
     add("metadata_lag", &broker.metadata_lag(), "Committed metadata records not applied yet.");
-    text
+    body
 }

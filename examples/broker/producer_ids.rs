@@ -34,7 +34,7 @@ impl ProducerIds {
         }
     }
 
-    /// Requests blocks for the broker with this id and epoch, for ever.
+    /// Requests blocks for the broker with this id and epoch, forever.
     pub(crate) async fn request_blocks(
         &self,
         broker: &Broker,

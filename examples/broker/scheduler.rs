@@ -18,7 +18,7 @@ const CHECKPOINT_MS: i32 = 5_000;
 static NOT_DELETED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CHECKPOINTED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// Runs each task at its interval, for ever.
+/// Runs each task at its interval, forever.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let args = &broker.args;
     tokio::join!(

@@ -1,14 +1,14 @@
 //! Accepting connections, and serving each one's requests in order.
 
-use crate::admission;
 use crate::api::RequestOutcome;
 use crate::broker::Broker;
 use crate::connections::{Connection, Connections};
 use crate::console::RateLimitedWarning;
-use crate::pool::Reservation;
+use crate::memory_pool::Reservation;
+use crate::network;
+use crate::request_memory;
 use crate::stats::Client;
 use crate::tasks;
-use crate::traffic;
 use kafka_protocol::messages::ApiKey;
 use std::io;
 use std::net::SocketAddr;
@@ -20,18 +20,19 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
-/// From so many bytes on work takes a millisecond or more.
+/// Work on this many bytes takes a millisecond or more.
 const LARGE: usize = 256 << 10;
 
-/// How often a connection with unread requests is looked at for its end while a fetch waits.
-const HANG_UP_CHECK: Duration = Duration::from_secs(1);
+/// How often a connection with unread requests is checked for a disconnect while a fetch waits.
+const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
 
-/// What an idle connection takes of the memory.
+/// The memory of an idle connection.
 const CONNECTION_BYTES: usize = 3 << 10;
 
 static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// Does work on so many bytes. If these are many, the other connections that this thread serves go on with another one.
+/// Runs work on `bytes` bytes. Large work runs in `block_in_place`, so that the other connections
+/// of this thread move to another one.
 pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     let is_multi = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
     if bytes >= LARGE && Handle::try_current().is_ok_and(is_multi) {
@@ -41,11 +42,11 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Who is at the other end of a connection.
+/// The client at the other end of a connection.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// The address by which the client has reached the broker, so one by which it can reach it again.
-    pub(crate) reached_at: SocketAddr,
+    /// The local address of the connection, at which the client is known to reach the broker.
+    pub(crate) local_address: SocketAddr,
     /// The client's own address.
     pub(crate) from: SocketAddr,
     /// The program that connected, from its `ApiVersions` request.
@@ -65,8 +66,8 @@ impl Peer {
     }
 }
 
-/// Runs the timer of the replicas and the tasks of the coordinators, and serves clients once `ready`
-/// has completed.
+/// Runs the timer of the replicas and the tasks of the coordinators, and serves clients once
+/// `ready` has completed.
 pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener, ready: impl Future) {
     tokio::join!(
         async {
@@ -78,11 +79,11 @@ pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener, ready: impl 
     );
 }
 
-/// Accepts connections for ever.
+/// Accepts connections forever.
 async fn accept(broker: Arc<Broker>, listener: TcpListener) {
     let connections =
         Connections::new(broker.args.connections.min(broker.limits.connections / CONNECTION_BYTES));
-    for number in 0.. {
+    for id in 0.. {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -91,11 +92,11 @@ async fn accept(broker: Arc<Broker>, listener: TcpListener) {
                 continue;
             }
         };
-        let Some(connection) = connections.admit(number).await else { return };
+        let Some(connection) = connections.admit(id).await else { return };
         let broker = Arc::clone(&broker);
         tokio::spawn(async move {
             if let Err(error) = serve(&broker, &connection, stream).await {
-                // The other errors are the peer's own hanging up, or were logged with their request.
+                // The other errors are disconnects by the peer, or were logged with their request.
                 if let Some(reason) = error.get_ref() {
                     tracing::warn!(%client, "connection closed: {reason}");
                 }
@@ -109,45 +110,47 @@ async fn accept(broker: Arc<Broker>, listener: TcpListener) {
 async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut peer = Peer {
-        reached_at: stream.local_addr()?,
+        local_address: stream.local_addr()?,
         from: stream.peer_addr()?,
         client: broker.stats.client("", ""),
         response: None,
         work: None,
     };
     loop {
-        let request = broker.traffic.read(&mut stream);
-        let Some((request, received)) = connection.listen(request).await.transpose()?.flatten()
+        let request = broker.network.read(&mut stream);
+        let Some((request, received)) =
+            connection.next_request(request).await.transpose()?.flatten()
         else {
             return Ok(());
         };
         // A peer that sends its last records and leaves at once has them stored.
-        let may_abort = admission::api_key(&request) != Some(ApiKey::Produce);
+        let may_abort = request_memory::api_key(&request) != Some(ApiKey::Produce);
         let reply = tokio::select! {
             biased;
             // Boxed, so that an idle connection is small.
-            reply = Box::pin(admission::handle(broker, &mut peer, request, received)) => reply,
+            reply = Box::pin(request_memory::handle(broker, &mut peer, request, received)) => reply,
             // Dropping the request's future aborts a waiting fetch.
-            () = hung_up(&stream), if may_abort => return Ok(()),
+            () = disconnected(&stream), if may_abort => return Ok(()),
         };
         let reservation = peer.response.take();
         match reply {
             RequestOutcome::Reply(frame) => {
                 let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
-                traffic::write(&mut stream, frame, reservation).await?;
+                network::write(&mut stream, frame, reservation).await?;
             }
-            RequestOutcome::Silence => {}
-            RequestOutcome::HangUp => return Ok(()),
+            RequestOutcome::NoResponse => {}
+            RequestOutcome::Disconnect => return Ok(()),
             RequestOutcome::Close => return Err(io::ErrorKind::InvalidData.into()),
         }
     }
 }
 
-/// Completes when the peer has closed the connection. It reads nothing: the next requests stay where they are.
-async fn hung_up(stream: &TcpStream) {
+/// Completes when the peer has closed the connection. It reads nothing: the next requests stay
+/// where they are.
+async fn disconnected(stream: &TcpStream) {
     loop {
         match stream.ready(Interest::READABLE).await {
-            Ok(ready) if !ready.is_read_closed() => sleep(HANG_UP_CHECK).await,
+            Ok(ready) if !ready.is_read_closed() => sleep(DISCONNECT_CHECK).await,
             _ => return,
         }
     }

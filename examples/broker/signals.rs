@@ -2,14 +2,14 @@
 
 use std::io;
 
-/// What a signal asks for.
+/// The meaning of a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// To print the counters.
-    #[cfg_attr(windows, expect(dead_code, reason = "no signal of Windows asks for it"))]
-    Report,
-    /// To end.
-    End,
+pub(crate) enum Signal {
+    /// Print the counters.
+    #[cfg_attr(windows, expect(dead_code, reason = "Windows has no such signal"))]
+    PrintStats,
+    /// Shut down.
+    Shutdown,
 }
 
 /// The signals, received from the moment this exists.
@@ -33,11 +33,11 @@ impl Signals {
     }
 
     /// The next one. May be dropped without missing any.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(crate) async fn next(&mut self) -> Signal {
         tokio::select! {
-            _ = self.interrupt.recv() => Asked::End,
-            _ = self.terminate.recv() => Asked::End,
-            _ = self.user.recv() => Asked::Report,
+            _ = self.interrupt.recv() => Signal::Shutdown,
+            _ = self.terminate.recv() => Signal::Shutdown,
+            _ = self.user.recv() => Signal::PrintStats,
         }
     }
 }
@@ -54,8 +54,8 @@ impl Signals {
     }
 
     /// The next one. May be dropped without missing any.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(crate) async fn next(&mut self) -> Signal {
         self.0.recv().await;
-        Asked::End
+        Signal::Shutdown
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 /// The most client programs that are counted apart: their names are the clients' choice.
 const MAX_CLIENTS: usize = 64;
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -26,7 +26,7 @@ impl Counter {
     }
 }
 
-/// What fetches came to.
+/// Fetches by their kind.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     pub(crate) full: Counter,
@@ -55,13 +55,13 @@ pub(crate) struct Client {
     pub(crate) sessions_by_id: Counter,
     pub(crate) sessions_by_name: Counter,
     pub(crate) partitions_returned: Counter,
-    /// Session errors given to it on purpose.
-    pub(crate) given_70: Counter,
-    pub(crate) given_71: Counter,
+    /// Injected session errors.
+    pub(crate) injected_70: Counter,
+    pub(crate) injected_71: Counter,
     pub(crate) records_appended: Counter,
     /// Batches that it has sent again, and that were acknowledged with the offsets they had.
     pub(crate) duplicates: Counter,
-    /// Answers to its produce requests that were dropped on purpose.
+    /// Responses to its produce requests that were dropped on purpose.
     pub(crate) responses_dropped: Counter,
     /// The names and versions of the APIs called.
     apis: Mutex<BTreeMap<&'static str, BTreeSet<i16>>>,
@@ -81,8 +81,8 @@ impl Client {
             "sessions_by_id": self.sessions_by_id.value(),
             "sessions_by_name": self.sessions_by_name.value(),
             "partitions_returned": self.partitions_returned.value(),
-            "given_70": self.given_70.value().min(1),
-            "given_71": self.given_71.value().min(1),
+            "given_70": self.injected_70.value().min(1),
+            "given_71": self.injected_71.value().min(1),
             "records_appended": self.records_appended.value(),
             "duplicates": self.duplicates.value(),
             "responses_dropped": self.responses_dropped.value(),
@@ -95,7 +95,7 @@ impl Client {
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     pub(crate) logs: Counter,
-    /// Batches that no snapshot knew of.
+    /// Batches that no snapshot covers.
     pub(crate) batches_replayed: Counter,
     pub(crate) snapshots_loaded: Counter,
     /// Bytes at the end of logs that were no whole batch.
@@ -135,9 +135,9 @@ pub(crate) struct Stats {
     clients: Mutex<BTreeMap<(String, String), Arc<Client>>>,
 }
 
-/// The counters of the fetch session cache.
+/// The statistics of the fetch session cache and of the groups.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cached {
+pub(crate) struct StateStats {
     pub(crate) sessions: u64,
     pub(crate) partitions: u64,
     pub(crate) evictions: u64,
@@ -156,8 +156,8 @@ impl Stats {
     }
 
     /// One line for a reader.
-    pub(crate) fn line(&self, cached: Cached) -> String {
-        let Cached { sessions, partitions, evictions, .. } = cached;
+    pub(crate) fn line(&self, state_stats: StateStats) -> String {
+        let StateStats { sessions, partitions, evictions, .. } = state_stats;
         format!(
             "sessions {sessions}  partitions cached {partitions}  evictions {evictions}  \
              fetches full {} incremental {} sessionless {} error {}  partitions read {} returned {}  \
@@ -174,20 +174,20 @@ impl Stats {
     }
 
     /// Everything, on one line for a program.
-    pub(crate) fn json(&self, cached: Cached) -> String {
+    pub(crate) fn json(&self, state_stats: StateStats) -> String {
         let clients: Vec<_> = lock(&self.clients)
             .iter()
             .filter(|(_, client)| !lock(&client.apis).is_empty())
             .map(|(key, client)| client.json(key))
             .collect();
         let all = json!({
-            "sessions": cached.sessions,
-            "partitions_cached": cached.partitions,
-            "evictions": cached.evictions,
+            "sessions": state_stats.sessions,
+            "partitions_cached": state_stats.partitions,
+            "evictions": state_stats.evictions,
             "fetches": self.fetches.json(),
             "partitions_read": self.partitions_read.value(),
             "partitions_returned": self.partitions_returned.value(),
-            "groups": groups_json(cached.groups),
+            "groups": groups_json(state_stats.groups),
             "records_appended": self.records_appended.value(),
             "duplicates": self.duplicates.value(),
             "responses_dropped": self.responses_dropped.value(),

@@ -31,7 +31,7 @@ impl Tasks {
     }
 }
 
-/// Runs the tasks for ever. Dropping the future aborts them.
+/// Runs the tasks forever. Dropping the future aborts them.
 pub(crate) async fn run(broker: &Arc<Broker>) {
     let (mut queue, mut running) = (broker.tasks.receiver.lock().await, JoinSet::new());
     loop {

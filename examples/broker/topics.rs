@@ -4,8 +4,8 @@
 //! sees no later changes, so that all its decisions rest on one image.
 
 use crate::broker::lock;
+use crate::config::{ConfigOverrides, TopicConfig};
 use crate::partition::Partition;
-use crate::settings::{ConfigOverrides, Settings};
 use kafka_coordination::metadata::{
     BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage, TopicNames,
     TopicView,
@@ -19,7 +19,7 @@ const MAX_PARTITIONS: usize = 100_000;
 /// The longest name of a topic.
 pub(crate) const MAX_NAME: usize = 249;
 
-/// What a topic, a partition without records, and a config beside its text take of the memory.
+/// What a topic, a partition without records, and a config beside its value take in memory.
 const TOPIC_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = size_of::<Partition>() + 768;
 const CONFIG_BYTES: usize = 128;
@@ -29,7 +29,7 @@ const CONFIG_BYTES: usize = 128;
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) config: Arc<TopicConfig>,
     /// One entry for each partition of the topic.
     pub(crate) replicas: Vec<Option<Arc<Partition>>>,
 }
@@ -48,7 +48,7 @@ impl Topic {
 
     /// The memory that it takes without records.
     pub(crate) fn memory(&self) -> usize {
-        topic_memory(self.replicas.iter().flatten().count(), self.settings.given())
+        topic_memory(self.replicas.iter().flatten().count(), self.config.overrides())
     }
 }
 
@@ -98,7 +98,7 @@ impl Topics {
         self.image.topics()
     }
 
-    /// The cluster's metadata, for the machines of the crate.
+    /// The cluster's metadata, for the state machines of the crate.
     pub(crate) fn image(&self) -> &ClusterImage {
         &self.image
     }
@@ -147,17 +147,18 @@ impl Topics {
     }
 
     /// A topic whose name collides with this one: Kafka's metrics treat `.` and `_` as equal.
-    pub(crate) fn find_similar(&self, name: &str) -> Option<&str> {
-        let is_joint = |byte: u8| matches!(byte, b'.' | b'_');
-        if !name.bytes().any(is_joint) {
+    pub(crate) fn find_collision(&self, name: &str) -> Option<&str> {
+        let is_separator = |byte: u8| matches!(byte, b'.' | b'_');
+        if !name.bytes().any(is_separator) {
             return None;
         }
-        let is_similar = |other: &&str| {
+        let collides = |other: &&str| {
             let mut pairs = other.bytes().zip(name.bytes());
             other.len() == name.len()
-                && pairs.all(|(one, other)| one == other || is_joint(one) && is_joint(other))
+                && pairs
+                    .all(|(one, other)| one == other || is_separator(one) && is_separator(other))
         };
-        self.views().map(TopicView::name).find(is_similar)
+        self.views().map(TopicView::name).find(collides)
     }
 
     /// Whether a topic of this name and size may be created.
@@ -168,7 +169,7 @@ impl Topics {
         if self.image.topic_by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
         }
-        if self.find_similar(name).is_some() {
+        if self.find_collision(name).is_some() {
             return Err(ErrorCode::InvalidTopicException);
         }
         self.check_room(0, partitions)
@@ -221,10 +222,10 @@ pub(crate) fn missing(name: &str) -> ErrorCode {
     }
 }
 
-/// Why no topic can have this name, in Kafka's words.
+/// Validates a topic name. The error is Kafka's message.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let why = match name {
+    let reason = match name {
         "" => "the empty string is not allowed".to_owned(),
         "." | ".." => format!("'{name}' is not allowed"),
         _ if name.len() > MAX_NAME => {
@@ -235,5 +236,5 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
         ),
         _ => return Ok(()),
     };
-    Err(format!("Topic name is invalid: {why}"))
+    Err(format!("Topic name is invalid: {reason}"))
 }

@@ -1,4 +1,4 @@
-//! Numbers of variable size: seven bits a byte, the lowest first.
+//! Varints: seven bits a byte, the lowest first.
 
 use bytes::BufMut;
 use std::io::{self, Read};
@@ -15,12 +15,12 @@ pub(crate) fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
     }
 }
 
-/// Writes a number of a record: positive and negative ones take turns.
+/// Writes a zigzag varint, as records have them.
 pub(crate) fn put_signed(bytes: &mut impl BufMut, value: i64) {
     put_unsigned(bytes, (value << 1 ^ value >> 63).cast_unsigned());
 }
 
-/// Reads a number of a record that has so many bits.
+/// Reads a zigzag varint of a type with `bits` bits.
 pub(crate) fn read_signed(source: &mut impl Read, bits: u32) -> io::Result<i64> {
     let mut value = 0;
     for shift in (0..bits).step_by(7) {

@@ -61,13 +61,13 @@ mod server;
 mod signals;
 mod status;
 mod storage;
-#[path = "../broker/torn.rs"]
-mod torn;
+#[path = "../broker/torn_write.rs"]
+mod torn_write;
 
 use args::Args;
 use client::Failure;
 use node::{Input, Node};
-use signals::{Asked, Signals};
+use signals::{Signal, Signals};
 use std::io::{self, Write};
 use std::process::ExitCode;
 use tokio::net::TcpListener;
@@ -132,8 +132,8 @@ async fn serve(args: Args) -> Result<bool, Failure> {
             requested = signals.next() => requested,
         };
         let input = match requested {
-            Asked::Report => Input::Report,
-            Asked::End => Input::ShutDown,
+            Signal::PrintStats => Input::Report,
+            Signal::Shutdown => Input::ShutDown,
         };
         // If the channel is closed, the node has just ended.
         drop(inputs.send(input).await);

@@ -1,4 +1,4 @@
-//! `ApiVersions`: what a client asks first, and where it names its software.
+//! `ApiVersions`: a client's first request, which also names its software.
 
 use super::{SERVED, cluster};
 use crate::broker::Broker;
@@ -28,8 +28,9 @@ pub(super) fn handle(
 ) -> ApiVersionsResponse {
     let refused = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
     if version >= FIRST_WITH_SOFTWARE {
-        let (name, of) = (&request.client_software_name, &request.client_software_version);
-        if !is_name(name) || !is_name(of) {
+        let (name, software_version) =
+            (&request.client_software_name, &request.client_software_version);
+        if !is_name(name) || !is_name(software_version) {
             return refused(ErrorCode::InvalidRequest);
         }
         if version >= FIRST_WITH_INTENDED_NODE {
@@ -41,7 +42,7 @@ pub(super) fn handle(
                 _ => return refused(ErrorCode::RebootstrapRequired),
             }
         }
-        peer.client = broker.stats.client(shortened(name), shortened(of));
+        peer.client = broker.stats.client(shortened(name), shortened(software_version));
         peer.client.connections.add(1);
     }
     let mut apis: Vec<_> = SERVED.iter().map(api_version).collect();
@@ -65,7 +66,8 @@ pub(super) fn handle(
         .with_finalized_features_epoch(topics.image().offset())
 }
 
-/// The response, in version 0, to a version that is not served: the client retries in one that is (KIP-35).
+/// The response, in version 0, to a version that is not served: the client retries in one that is
+/// (KIP-35).
 pub(super) fn unsupported() -> ResponseKind {
     let own = SERVED.iter().filter(|served| served.key == ApiKey::ApiVersions);
     ApiVersionsResponse::default()
@@ -74,7 +76,7 @@ pub(super) fn unsupported() -> ResponseKind {
         .into()
 }
 
-fn api_version(served: &super::Served) -> ApiVersion {
+fn api_version(served: &super::ServedApi) -> ApiVersion {
     // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from version
     // 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
     let min = if served.key == ApiKey::Produce { 0 } else { *served.versions.start() };
@@ -88,11 +90,11 @@ fn shortened(name: &str) -> &str {
     name.get(..MAX_NAME).unwrap_or(name)
 }
 
-/// Whether the text is what KIP-511 lets a client call itself: letters, digits, `-` and `.`, the latter two not at an
-/// end.
-fn is_name(text: &str) -> bool {
+/// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, the
+/// latter two not at an end.
+fn is_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
-    let bytes = text.as_bytes();
+    let bytes = name.as_bytes();
     bytes.iter().copied().all(inner)
         && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.last().is_some_and(u8::is_ascii_alphanumeric)

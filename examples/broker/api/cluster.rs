@@ -91,10 +91,10 @@ pub(super) fn find_coordinator(
 /// else the local address of the client's connection.
 fn advertise(broker: &Broker, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
     if *port == 0 {
-        let (name, number) = match &broker.args.advertised {
+        let (name, advertised_port) = match &broker.args.advertised {
             Some(endpoint) => (endpoint.host.clone(), endpoint.port),
-            None => (peer.reached_at.ip().to_string(), peer.reached_at.port()),
+            None => (peer.local_address.ip().to_string(), peer.local_address.port()),
         };
-        (*host, *port) = (StrBytes::from_string(name), number.into());
+        (*host, *port) = (StrBytes::from_string(name), advertised_port.into());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::RequestOutcome;
 use crate::fetch::Fetched;
-use crate::traffic::Frame;
+use crate::network::Frame;
 use crate::varint::put_unsigned;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, encode_response};
@@ -18,7 +18,7 @@ pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutco
     reply(message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
 
-/// The same for a fetch. Its records are not copied: they go out as they lie in their logs.
+/// The same for a fetch. Its records are not copied: the frame shares their bytes with the logs.
 pub(super) fn encode_fetch(request: Preamble, fetched: Fetched) -> RequestOutcome {
     let response = ResponseKind::from(fetched.response);
     let bytes = message(request, &response);
@@ -40,10 +40,11 @@ fn reply(pieces: Option<Vec<Bytes>>) -> RequestOutcome {
     pieces.and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
 }
 
-/// Puts the records of each partition into the bytes of a response that was encoded with empty ones.
+/// Puts the records of each partition into the bytes of a response that was encoded with empty
+/// ones.
 ///
-/// They are the last field of a partition, partitions that of a topic, and topics that of the response, each followed by
-/// the number of its tagged fields, 0, where the version has any.
+/// They are the last field of a partition, partitions that of a topic, and topics that of the
+/// response, each followed by the number of its tagged fields, 0, where the version has any.
 fn with_records(
     version: i16,
     response: &FetchResponse,
@@ -96,8 +97,8 @@ mod tests {
     use kafka_coordination::{ErrorCode, TopicId};
 
     /// The bytes that are sent.
-    fn sent(answer: RequestOutcome) -> Bytes {
-        let RequestOutcome::Reply(mut frame) = answer else { panic!("{answer:?}") };
+    fn sent(outcome: RequestOutcome) -> Bytes {
+        let RequestOutcome::Reply(mut frame) = outcome else { panic!("{outcome:?}") };
         frame.copy_to_bytes(frame.remaining())
     }
 

@@ -63,7 +63,7 @@ fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
     Some(Box::new(move |id| pattern.matches(id)))
 }
 
-/// The refusals that are this broker's or its cluster's, and not a coordinator's.
+/// The checks that depend on this broker or its cluster, and not on a coordinator.
 fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     match request {
         RequestKind::JoinGroup(join)
@@ -96,7 +96,8 @@ const fn names_group(request: &RequestKind) -> bool {
 /// Members can leave a full broker, and transactions can end on it.
 fn priority(broker: &Broker, topics: &Topics, request: &RequestKind) -> Priority {
     let releases = match request {
-        // The deletion of a streams group writes the barrier of its description before its tombstones.
+        // The deletion of a streams group writes the barrier of its description before its
+        // tombstones.
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
         // A new producer aborts the open transaction of its predecessor.

@@ -1,6 +1,6 @@
 //! `DeleteRecords`: raises the log start offsets of partitions, and waits for their replicas.
 
-use super::each_once::each_partition_once;
+use super::dedup::dedup_partitions;
 use crate::internal::is_internal;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
@@ -10,15 +10,17 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 pub(super) async fn handle(topics: Topics, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let deleted = each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
-        let partitions = partitions.map(|(wanted, _)| {
-            let deleted = match topics.partition(&name, wanted.partition_index) {
+    let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let deleted = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
+        let partitions = partitions.map(|(requested, _)| {
+            let deleted = match topics.partition(&name, requested.partition_index) {
                 Err(error @ ErrorCode::UnknownTopicOrPartition) => Err(error),
                 _ if is_internal(&name) => Err(ErrorCode::InvalidTopicException),
-                found => found.and_then(|it| it.delete_records(wanted.offset, request.timeout_ms)),
+                found => {
+                    found.and_then(|it| it.delete_records(requested.offset, request.timeout_ms))
+                }
             };
-            (wanted.partition_index, deleted)
+            (requested.partition_index, deleted)
         });
         (partitions.collect::<Vec<_>>(), name)
     });

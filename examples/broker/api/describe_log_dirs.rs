@@ -9,9 +9,9 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 
-/// The name of the one place where logs are that is no directory.
+/// The name of the log directory of a broker without `--data-dir`.
 const MEMORY: &str = "memory";
-/// How large the disk is, which this broker does not ask.
+/// The size of the disk, which this broker does not query.
 const UNKNOWN: i64 = -1;
 
 pub(super) fn handle(
@@ -26,16 +26,16 @@ pub(super) fn handle(
             });
             all.filter(|topic| !topic.partitions.is_empty()).collect()
         }
-        Some(wanted) => {
-            // Once each: a description is longer than its mention.
+        Some(requested) => {
+            // Duplicates are removed, or a small request could produce a huge response.
             let mut seen = BTreeSet::new();
-            let wanted = wanted.iter().filter_map(|wanted| {
-                let topic = topics.by_name(&wanted.topic)?;
-                let partitions = wanted.partitions.iter().copied();
+            let requested = requested.iter().filter_map(|requested| {
+                let topic = topics.by_name(&requested.topic)?;
+                let partitions = requested.partitions.iter().copied();
                 let new = partitions.filter(|partition| seen.insert((topic.id, *partition)));
                 Some(describe(topic, new))
             });
-            wanted.filter(|topic| !topic.partitions.is_empty()).collect()
+            requested.filter(|topic| !topic.partitions.is_empty()).collect()
         }
     };
     let directory = data_dir.map(|path| {

@@ -1,6 +1,6 @@
 //! `DescribeProducers`: the producers of partitions, on a leader or a follower.
 
-use super::each_once::each_partition_once;
+use super::dedup::dedup_partitions;
 use crate::topics::{Topics, missing};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerEntry;
@@ -13,9 +13,9 @@ pub(super) fn handle(
     topics: &Topics,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
-    // Once each: a description is longer than its mention.
-    let answered = each_partition_once(wanted, |index| *index).map(|(name, partitions)| {
+    let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+    // Duplicates are removed, or a small request could produce a huge response.
+    let responses = dedup_partitions(requested, |index| *index).map(|(name, partitions)| {
         let partitions = partitions.map(|(partition, _)| {
             let described = describe(topics, &name, partition);
             let response = PartitionResponse::default().with_partition_index(partition);
@@ -26,7 +26,7 @@ pub(super) fn handle(
         });
         TopicResponse::default().with_partitions(partitions.collect()).with_name(name)
     });
-    DescribeProducersResponse::default().with_topics(answered.collect())
+    DescribeProducersResponse::default().with_topics(responses.collect())
 }
 
 fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerState>, ErrorCode> {

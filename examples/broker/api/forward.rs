@@ -2,9 +2,9 @@
 //! decoded, and no response is.
 
 use super::{RequestOutcome, close, codec, configs};
+use crate::network::Frame;
 use crate::peers::Controller;
 use crate::server::Peer;
-use crate::traffic::Frame;
 use bytes::Bytes;
 use kafka_coordination::wire::{Preamble, decode_request};
 use kafka_protocol::messages::ApiKey;
@@ -18,7 +18,7 @@ pub(super) async fn handle(
     let api_key = preamble.api_key;
     if [ApiKey::AlterConfigs as i16, ApiKey::IncrementalAlterConfigs as i16].contains(&api_key)
         && let Ok((_, decoded)) = decode_request(request.clone())
-        && let Some(response) = configs::alter::refusal(decoded)
+        && let Some(response) = configs::alter::reject_invalid(decoded)
     {
         return codec::encode(preamble, &response);
     }

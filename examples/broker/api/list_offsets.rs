@@ -1,7 +1,7 @@
 //! `ListOffsets` and `OffsetForLeaderEpoch`: offsets by timestamp and by epoch, and the ends of a
 //! log.
 
-use super::each_once::each_partition_once;
+use super::dedup::dedup_partitions;
 use crate::partition::Partition;
 use crate::topics::Topics;
 use kafka_coordination::broker::{IsolationLevel, ListOffsetsQuery};
@@ -36,10 +36,11 @@ pub(super) fn handle(
         _ => IsolationLevel::ReadUncommitted,
     };
     let replica_id = request.replica_id.0;
-    let wanted = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let listed = each_partition_once(wanted, |it| it.partition_index).map(|(name, partitions)| {
-        let partitions = partitions.map(|(wanted, is_repeated)| {
-            let current_leader_epoch = Some(wanted.current_leader_epoch).filter(|it| *it != NONE);
+    let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let listed = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
+        let partitions = partitions.map(|(requested, is_repeated)| {
+            let current_leader_epoch =
+                Some(requested.current_leader_epoch).filter(|it| *it != NONE);
             let query = |spec| ListOffsetsQuery {
                 version,
                 replica_id,
@@ -49,16 +50,16 @@ pub(super) fn handle(
             };
             let found = if is_repeated {
                 Err(ErrorCode::InvalidRequest)
-            } else if is_supported(wanted.timestamp, version) {
-                let partition = topics.partition(&name, wanted.partition_index);
-                partition.and_then(|partition| find(partition, wanted.timestamp, query))
+            } else if is_supported(requested.timestamp, version) {
+                let partition = topics.partition(&name, requested.partition_index);
+                partition.and_then(|partition| find(partition, requested.timestamp, query))
             } else {
                 Err(ErrorCode::UnsupportedVersion)
             };
             let nothing = (NONE.into(), OffsetAndEpoch::new(NONE.into(), NONE));
             let (timestamp, at) = found.ok().flatten().unwrap_or(nothing);
             ListOffsetsPartitionResponse::default()
-                .with_partition_index(wanted.partition_index)
+                .with_partition_index(requested.partition_index)
                 .with_error_code(found.err().unwrap_or(ErrorCode::None).code())
                 .with_timestamp(timestamp)
                 .with_offset(at.offset)

@@ -6,10 +6,10 @@ mod cluster;
 mod codec;
 mod configs;
 mod coordinators;
+mod dedup;
 mod delete_records;
 mod describe_log_dirs;
 mod describe_producers;
-mod each_once;
 mod forward;
 mod internal_topics;
 mod list_offsets;
@@ -18,11 +18,11 @@ pub(crate) mod produce;
 mod streams;
 mod topics;
 
-use crate::admission;
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
+use crate::network::Frame;
+use crate::request_memory;
 use crate::server::{Peer, block_if_large};
-use crate::traffic::Frame;
 use bytes::Bytes;
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
@@ -34,29 +34,29 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use tracing::warn;
 
-/// What becomes of a request.
+/// The result of handling a request.
 #[derive(Debug)]
 pub(crate) enum RequestOutcome {
-    /// This frame goes back.
+    /// Send this response.
     Reply(Frame),
-    /// The client wants no response.
-    Silence,
-    /// The response is lost on purpose, and with it the connection.
-    HangUp,
-    /// The bytes make no sense, or leave no other way to report the error.
+    /// The client expects no response (`acks=0`).
+    NoResponse,
+    /// Drop the response and close the connection, for `--drop-responses`.
+    Disconnect,
+    /// Close the connection: the request is malformed, or no response can carry its error.
     Close,
 }
 
 /// An API as the broker serves it.
 #[derive(Debug)]
-struct Served {
+struct ServedApi {
     key: ApiKey,
     name: &'static str,
     versions: RangeInclusive<i16>,
 }
 
 /// The APIs that are served and advertised, beside those of streams groups.
-const SERVED: [Served; 39] = [
+const SERVED: [ServedApi; 39] = [
     served(ApiKey::Produce, "Produce", 3..=13),
     served(ApiKey::Fetch, "Fetch", 4..=18),
     served(ApiKey::ListOffsets, "ListOffsets", 1..=11),
@@ -98,11 +98,12 @@ const SERVED: [Served; 39] = [
     served(ApiKey::DescribeTopicPartitions, "DescribeTopicPartitions", 0..=0),
 ];
 
-const fn served(key: ApiKey, name: &'static str, versions: RangeInclusive<i16>) -> Served {
-    Served { key, name, versions }
+const fn served(key: ApiKey, name: &'static str, versions: RangeInclusive<i16>) -> ServedApi {
+    ServedApi { key, name, versions }
 }
 
-/// Answers one request. Whatever its bytes are, decoding them takes no more memory than a few times their number.
+/// Handles one request. Decoding takes at most a few times its size in memory, whatever it
+/// contains.
 pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
     let Ok(preamble) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
@@ -132,12 +133,12 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let header = detached(header);
-    if !admission::keys_fit(broker, &request) {
+    if !request_memory::keys_fit(broker, &request) {
         return RequestOutcome::Close;
     }
     // A few compressed bytes can be any amount of work.
-    let (decoder, bytes) = if admission::needs_codec(broker, &request) {
-        (broker.traffic.decoders.acquire().await.ok(), usize::MAX)
+    let (decoder, bytes) = if request_memory::needs_codec(broker, &request) {
+        (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)
     };
@@ -173,8 +174,10 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
         ResponseKind::Produce(response) if silent && produce::has_error(&response) => {
             RequestOutcome::Close
         }
-        _ if silent => RequestOutcome::Silence,
-        ResponseKind::Produce(_) if produce::loses_response(broker, peer) => RequestOutcome::HangUp,
+        _ if silent => RequestOutcome::NoResponse,
+        ResponseKind::Produce(_) if produce::loses_response(broker, peer) => {
+            RequestOutcome::Disconnect
+        }
         response => codec::encode(preamble, &response),
     }
 }
@@ -187,10 +190,10 @@ fn detached(mut header: RequestHeader) -> RequestHeader {
 }
 
 fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
-    let Broker { args, replicas, topics, traffic, stats, node, .. } = broker;
+    let Broker { args, replicas, topics, network, stats, node, .. } = broker;
     let faults =
         SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
-    FetchHandler { replicas, topics, traffic, stats, faults, listener: &node.listener }
+    FetchHandler { replicas, topics, network, stats, faults, listener: &node.listener }
 }
 
 /// Closes the connection over a request that cannot get a response.
@@ -236,9 +239,9 @@ async fn respond(
         }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
         RequestKind::DescribeConfigs(request) => configs::describe::handle(broker, request).into(),
-        RequestKind::AlterConfigs(request) => configs::alter::entirely(broker, request).into(),
+        RequestKind::AlterConfigs(request) => configs::alter::legacy(broker, request).into(),
         RequestKind::IncrementalAlterConfigs(request) => {
-            configs::alter::incrementally(broker, request).into()
+            configs::alter::incremental(broker, request).into()
         }
         request => return coordinators::respond(broker, peer, header, request).await,
     })

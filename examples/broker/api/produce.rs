@@ -1,13 +1,13 @@
 //! `Produce`: each batch is validated, admitted to its transaction if it starts one, and appended.
 //! With `acks=all` the response then waits for the high watermark of each partition.
 
-use super::configs::text;
-use super::each_once::each_partition_once;
+use super::configs::string;
+use super::dedup::dedup_partitions;
+use crate::api_error::ApiError;
 use crate::broker::Broker;
 use crate::internal::is_internal;
 use crate::partition::{Commit, Partition, Written};
 use crate::records::Codec;
-use crate::refusal::Refusal;
 use crate::server::{Peer, block_if_large};
 use crate::stats::Client;
 use crate::storage::Priority;
@@ -79,7 +79,7 @@ pub(super) async fn append(
     let (topics, checked) = (broker.topics(), check(&request));
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
     let (mut response, mut entries) = (ProduceResponse::default(), Vec::new());
-    for ((name, id), partitions) in each_partition_once(data, |it| it.index) {
+    for ((name, id), partitions) in dedup_partitions(data, |it| it.index) {
         let topic = checked.clone().and_then(|()| find(&topics, version, &name, id.into()));
         let partitions = partitions.enumerate().map(|(position, (data, _))| match &topic {
             Ok(topic) => {
@@ -88,7 +88,7 @@ pub(super) async fn append(
                 entries.push(Entry { position, topic, index: data.index, records });
                 PartitionProduceResponse::default()
             }
-            Err(refusal) => refused(refusal.clone()).with_index(data.index),
+            Err(error) => error_response(error.clone()).with_index(data.index),
         });
         let partitions =
             TopicProduceResponse::default().with_partition_responses(partitions.collect());
@@ -148,13 +148,13 @@ impl<'a> Appender<'a> {
         let partition = match entry.topic.partition(entry.index) {
             Err(code @ ErrorCode::UnknownTopicOrPartition) => Err(code.into()),
             _ if is_internal(&entry.topic.name) => {
-                let text = "clients do not write to the log of a coordinator";
-                Err(Refusal::new(ErrorCode::InvalidTopicException, text))
+                let message = "clients do not write to the log of a coordinator";
+                Err(ApiError::new(ErrorCode::InvalidTopicException, message))
             }
-            partition => partition.map_err(Refusal::from),
+            partition => partition.map_err(ApiError::from),
         };
-        let partition = partition.map_err(|it| self.respond(entry, refused(it))).ok()?;
-        let (validator, now) = (&entry.topic.settings.validator, self.broker.timestamp());
+        let partition = partition.map_err(|it| self.respond(entry, error_response(it))).ok()?;
+        let (validator, now) = (&entry.topic.config.validator, self.broker.timestamp());
         let codec = &mut Codec(self.broker.limits.codec);
         let batch = validator.validate_with(&entry.records, self.version, now, codec);
         let batch = batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()?;
@@ -202,8 +202,8 @@ impl<'a> Appender<'a> {
         self.respond(entry, response);
     }
 
-    /// What Kafka's log refuses comes with the log start offset. By it a producer tells lost
-    /// records from deleted ones.
+    /// What Kafka's log refuses comes with the log start offset. A producer uses it to distinguish
+    /// lost records from deleted ones.
     fn refuse_in_log(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
         if error.code() == ErrorCode::KafkaStorageError && self.broker.store.is_some() {
             // Obsolete records of the coordinators may be what fills the disk.
@@ -218,12 +218,12 @@ impl<'a> Appender<'a> {
     }
 
     fn refuse(&mut self, entry: &Entry<'_>, error: &LogError, log_start_offset: i64) {
-        let mut response = refused(Refusal::of(error.code(), error));
+        let mut response = error_response(ApiError::of(error.code(), error));
         if let LogError::Records { errors, .. } = error {
             let errors = errors.iter().take(self.record_errors_left).map(|error| {
                 BatchIndexAndErrorMessage::default()
                     .with_batch_index(error.index)
-                    .with_batch_index_error_message(Some(text(error.reason)))
+                    .with_batch_index_error_message(Some(string(error.reason)))
             });
             response.record_errors = errors.collect();
             self.record_errors_left -= response.record_errors.len();
@@ -254,7 +254,7 @@ impl Produced {
             }
         }
         if version >= FIRST_WITH_LEADER && has_error(&response) {
-            name_leaders(&mut response, &broker.topics(), &broker.node.listener);
+            add_current_leaders(&mut response, &broker.topics(), &broker.node.listener);
         }
         response
     }
@@ -268,7 +268,7 @@ fn partition_at(
 }
 
 /// Adds the current leader to each partition that this broker does not lead.
-fn name_leaders(response: &mut ProduceResponse, topics: &Topics, listener: &str) {
+fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener: &str) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         let id = topics.by_name(&topic.name).map_or_else(|| topic.topic_id.into(), |it| it.id);
@@ -286,9 +286,9 @@ fn name_leaders(response: &mut ProduceResponse, topics: &Topics, listener: &str)
     response.node_endpoints.extend(nodes.map(|node| {
         NodeEndpoint::default()
             .with_node_id(node.id.into())
-            .with_host(text(node.host.to_owned()))
+            .with_host(string(node.host.to_owned()))
             .with_port(node.port.into())
-            .with_rack(node.rack.map(|rack| text(rack.to_owned())))
+            .with_rack(node.rack.map(|rack| string(rack.to_owned())))
     }));
 }
 
@@ -309,9 +309,9 @@ pub(super) fn has_error(response: &ProduceResponse) -> bool {
 }
 
 /// Refuses requests of which no partition can succeed.
-fn check(request: &ProduceRequest) -> Result<(), Refusal> {
+fn check(request: &ProduceRequest) -> Result<(), ApiError> {
     if !(-1..=1).contains(&request.acks) {
-        return Err(Refusal::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1"));
+        return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1"));
     }
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let headers = batches.filter_map(|data| {
@@ -320,15 +320,15 @@ fn check(request: &ProduceRequest) -> Result<(), Refusal> {
     });
     let transactional: Vec<_> = headers.filter(|header| header.is_transactional).collect();
     if !transactional.is_empty() && request.transactional_id.is_none() {
-        let text = "transactional batches need a transactional id";
-        return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, text));
+        let message = "transactional batches need a transactional id";
+        return Err(ApiError::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
     }
     let with_producer = transactional.iter().filter(|header| header.producer_id >= 0);
     let mut producers = with_producer.map(|header| (header.producer_id, header.producer_epoch));
     let first = producers.next();
     if producers.any(|producer| Some(producer) != first) {
-        let text = "a request's transactional batches must be of one producer";
-        return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, text));
+        let message = "a request's transactional batches must be of one producer";
+        return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, message));
     }
     Ok(())
 }
@@ -338,13 +338,13 @@ fn find<'a>(
     version: i16,
     name: &str,
     id: TopicId,
-) -> Result<&'a Topic, Refusal> {
+) -> Result<&'a Topic, ApiError> {
     let (topic, unknown) = if version >= FIRST_WITH_IDS {
         let topic = topics.by_id(id);
-        (topic, Refusal::new(ErrorCode::UnknownTopicId, "no topic has this id"))
+        (topic, ApiError::new(ErrorCode::UnknownTopicId, "no topic has this id"))
     } else {
         let topic = topics.by_name(name);
-        (topic, Refusal::new(ErrorCode::UnknownTopicOrPartition, "no topic has this name"))
+        (topic, ApiError::new(ErrorCode::UnknownTopicOrPartition, "no topic has this name"))
     };
     topic.map(AsRef::as_ref).ok_or(unknown)
 }
@@ -363,9 +363,9 @@ fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
         )
 }
 
-fn refused(refusal: Refusal) -> PartitionProduceResponse {
+fn error_response(error: ApiError) -> PartitionProduceResponse {
     PartitionProduceResponse::default()
-        .with_error_code(refusal.code.code())
-        .with_error_message(Some(text(refusal.text)))
+        .with_error_code(error.code.code())
+        .with_error_message(Some(string(error.message)))
         .with_base_offset(-1)
 }

@@ -3,9 +3,9 @@
 use super::{RequestOutcome, close, coordinators, detached};
 use crate::broker::Broker;
 use crate::coordinator;
+use crate::network::Frame;
 use crate::server::{Peer, block_if_large};
 use crate::storage::Priority;
-use crate::traffic::Frame;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::Preamble;

@@ -1,7 +1,7 @@
 //! The static configs of the coordinators.
 
 use crate::args::Args;
-use crate::settings::group::heartbeat_bounds;
+use crate::config::group::heartbeat_bounds;
 use kafka_coordination::group::{GroupConfig, GroupConfigError};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
@@ -23,7 +23,7 @@ pub(super) fn share(limit: usize, partitions: u32) -> usize {
 pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
     let heartbeat_ms = args.heartbeat_ms;
     let config = args
-        .statics()
+        .static_config()
         .groups(GroupConfig::default())
         .with_initial_rebalance_delay_ms(args.rebalance_delay_ms)
         .with_consumer_heartbeat_interval_ms(heartbeat_ms, heartbeat_bounds(heartbeat_ms));
@@ -36,10 +36,11 @@ pub(super) fn topology(args: &Args) -> TopologyConfig {
         .with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms: 0 }))
         .with_call_timeout_ms(PLUGIN_TIMEOUT_MS);
     let name = "offsets.retention.check.interval.ms";
-    args.statics().with(config, name, TopologyConfig::with_cleanup_interval_ms)
+    args.static_config().with(config, name, TopologyConfig::with_cleanup_interval_ms)
 }
 
 pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, TransactionConfigError> {
-    let config = args.statics().transactions(TransactionConfig::default()).with_ids_max(MAX_IDS);
+    let config =
+        args.static_config().transactions(TransactionConfig::default()).with_ids_max(MAX_IDS);
     config.validate().map(|()| config)
 }

@@ -4,8 +4,8 @@ use super::configs::share;
 use super::host::{Coordinator, Host, Hosted};
 use super::regexes;
 use crate::broker::Broker;
+use crate::config::{group, overrides_in};
 use crate::random::HostRandom;
-use crate::settings::{given_in, group};
 use crate::storage::Priority;
 use kafka_coordination::RequestId;
 use kafka_coordination::broker::GroupShard;
@@ -49,9 +49,10 @@ impl Groups {
         resources: impl Iterator<Item = (ConfigResourceType, &'a str)>,
     ) {
         for (kind, group_id) in resources.filter(|it| it.0 == ConfigResourceType::GROUP) {
-            let (given, coordinator) = (given_in(image, kind, group_id), self.shard.coordinator());
-            coordinator.configure(group_id, group::for_coordinator(&given));
-            coordinator.configure_streams(group_id, group::for_streams(&given));
+            let (overrides, coordinator) =
+                (overrides_in(image, kind, group_id), self.shard.coordinator());
+            coordinator.configure(group_id, group::for_coordinator(&overrides));
+            coordinator.configure_streams(group_id, group::for_streams(&overrides));
         }
     }
 

@@ -1,4 +1,4 @@
-//! The life of a coordinator of either kind: election, load, calls, timers and resignation.
+//! The lifecycle of a coordinator of either kind: election, load, calls, timers and resignation.
 //!
 //! A coordinator runs under a mutex, on the task that has something for it: a request, a metadata
 //! update, or its own task for deadlines and for the high watermark. Each of them then polls it. So
@@ -89,7 +89,7 @@ pub(super) struct Hosted<C> {
     /// `None` once it has resigned.
     state: Mutex<Option<State<C>>>,
     /// Wakes its task: a deadline is earlier than the one it sleeps for, or it has resigned.
-    alarm: Notify,
+    wakeup: Notify,
 }
 
 #[derive(Debug)]
@@ -122,7 +122,7 @@ impl<C: Coordinator> Host<C> {
             wakes_at: None,
         };
         let (partition, state) = (Arc::clone(partition), Mutex::new(Some(state)));
-        let hosted = Arc::new(Hosted { index, epoch, partition, state, alarm: Notify::new() });
+        let hosted = Arc::new(Hosted { index, epoch, partition, state, wakeup: Notify::new() });
         let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&hosted));
         if let Some(previous) = previous {
             previous.close(broker);
@@ -207,10 +207,10 @@ impl<C: Coordinator> Hosted<C> {
         }
         while let Some(delay) = self.next_delay(&broker) {
             tokio::select! {
-                () = self.alarm.notified() => {}
+                () = self.wakeup.notified() => {}
                 () = self.partition.changed() => self.update(&broker, Priority::Release, |_| {}),
-                // One deadline a turn, so that requests are not kept waiting by many. Timeouts end
-                // sessions and transactions, also on a full broker.
+                // One deadline per iteration, so that requests are not kept waiting by many.
+                // Timeouts end sessions and transactions, also on a full broker.
                 () = wait(delay) => self.update(&broker, Priority::Release, |coordinator| {
                     coordinator.prepare(&broker);
                     coordinator.with_env(&broker, Shard::handle_timeout);
@@ -268,7 +268,7 @@ impl<C: Coordinator> Hosted<C> {
     fn close(&self, broker: &Broker) {
         drop(self.poll_after(broker, Priority::Release, |_| {}));
         *lock(&self.state) = None;
-        self.alarm.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Makes a call that has no outputs. `None` if the coordinator has resigned.
@@ -334,7 +334,7 @@ impl<C: Coordinator> Hosted<C> {
         let deadline = coordinator.shard().next_deadline();
         if deadline.is_some_and(|deadline| state.wakes_at.is_none_or(|at| deadline < at)) {
             state.wakes_at = deadline;
-            self.alarm.notify_one();
+            self.wakeup.notify_one();
         }
         outputs
     }

@@ -59,20 +59,20 @@ fn read<'r>(
     topics: &Topics,
     now: Timestamp,
 ) -> Option<(&'r str, TransactionEntry)> {
-    let number = |name: &str| record.get(name)?.as_i64();
+    let field = |name: &str| record.get(name)?.as_i64();
     let (producer, previous) = (record.get("producer")?, record.get("previous")?);
-    let timeout_ms = number("timeout_ms")?.try_into().ok()?;
+    let timeout_ms = field("timeout_ms")?.try_into().ok()?;
     let mut entry = TransactionEntry::new(producer.get(0)?.as_i64()?, timeout_ms, now);
     entry.values.producer_epoch = producer.get(1)?.as_i64()?.try_into().ok()?;
     entry.values.previous_producer_id = previous.get(0)?.as_i64()?;
     entry.values.state = TransactionState::from_name(record.get("state")?.as_str()?)?;
-    entry.values.started = Timestamp::from_millis(number("started_ms")?);
+    entry.values.started = Timestamp::from_millis(field("started_ms")?);
     for partition in record.get("partitions")?.as_array()? {
         let topic: TopicId = partition.get(0)?.as_str()?.parse().ok()?;
-        let number = partition.get(1)?.as_i64()?.try_into().ok()?;
+        let index = partition.get(1)?.as_i64()?.try_into().ok()?;
         // A topic that was deleted needs no marker.
         if let Some(topic) = topics.by_id(topic) {
-            entry.partitions.push(TopicPartition::new(topic.name.clone(), number));
+            entry.partitions.push(TopicPartition::new(topic.name.clone(), index));
         }
     }
     entry.partitions.sort_unstable();

@@ -4,9 +4,9 @@
 //! A call runs under the lock of its shard, so none can take effect after the shard has resigned,
 //! and the plugin needs no fencing tokens.
 //!
-//! In a cluster each broker has its own plugin, which forgets the groups of a partition whose leader
-//! changes. The first `StreamsGroupDescribe` on the new leader then finds nothing, and makes the
-//! coordinator request the description again.
+//! In a cluster each broker has its own plugin, which forgets the groups of a partition whose
+//! leader changes. The first `StreamsGroupDescribe` on the new leader then finds nothing, and makes
+//! the coordinator request the description again.
 
 use crate::broker::lock;
 use crate::storage::disk;
@@ -83,8 +83,8 @@ impl Stored {
 }
 
 impl Plugin {
-    /// Reads the descriptions in the directory, if there is one. A damaged file is skipped: a member
-    /// pushes its description again.
+    /// Reads the descriptions in the directory, if there is one. A damaged file is skipped: a
+    /// member pushes its description again.
     pub(crate) fn open(directory: Option<PathBuf>, stall: Option<Stall>) -> io::Result<Self> {
         let mut state = State::default();
         if let Some(directory) = &directory {

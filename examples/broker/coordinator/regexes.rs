@@ -70,14 +70,14 @@ fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'
 mod tests {
     use super::match_names;
 
-    fn numbered(count: usize, text: fn(usize) -> String) -> Vec<Box<str>> {
-        (0..count).map(|number| text(number).into()).collect()
+    fn numbered(count: usize, regex: fn(usize) -> String) -> Vec<Box<str>> {
+        (0..count).map(|number| regex(number).into()).collect()
     }
 
     #[test]
     fn an_expression_is_tried_on_every_name_that_it_could_match() {
         let names = ["a", "ab", "abc", "b", "bab"];
-        for (text, expected) in [
+        for (regex, expected) in [
             ("ab.*", &["ab", "abc"][..]),
             ("^ab?", &["a", "ab"]),
             ("a|b", &["a", "b"]),
@@ -86,7 +86,7 @@ mod tests {
             ("c.*", &[]),
             ("a(", &[]),
         ] {
-            assert_eq!(match_names(&[text.into()], &names).unwrap(), [expected], "{text}");
+            assert_eq!(match_names(&[regex.into()], &names).unwrap(), [expected], "{regex}");
         }
     }
 

@@ -26,11 +26,12 @@ impl FetchHandler<'_> {
             return;
         }
         let (faults, fetches) = (self.faults, client.fetches.incremental.value());
-        if faults.invalid_epoch && fetches >= BEFORE_INVALID_EPOCH && client.given_71.add(1) == 0 {
+        if faults.invalid_epoch && fetches >= BEFORE_INVALID_EPOCH && client.injected_71.add(1) == 0
+        {
             request.session_epoch = FetchMetadata::next_epoch(request.session_epoch);
         } else if faults.id_not_found
             && fetches >= BEFORE_ID_NOT_FOUND
-            && client.given_70.add(1) == 0
+            && client.injected_70.add(1) == 0
         {
             self.close_session(version, request.session_id);
         }

@@ -20,18 +20,18 @@ pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
 use crate::broker::lock;
+use crate::memory_pool::Reservation;
+use crate::network::Network;
 use crate::partition::Replicas;
-use crate::pool::Reservation;
 use crate::server::{Peer, block_if_large};
 use crate::stats::Stats;
 use crate::topics::{CurrentTopics, MAX_NAME, Topics};
-use crate::traffic::Traffic;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, FetchCache, FetchContext};
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use read::{Pass, Reader, Wanted};
+use read::{PartitionToRead, ReadPass, Reader};
 use std::hash::BuildHasher;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ const PARTITION: usize = 200;
 pub(crate) struct FetchHandler<'a> {
     pub(crate) replicas: &'a Replicas,
     pub(crate) topics: &'a CurrentTopics,
-    pub(crate) traffic: &'a Traffic,
+    pub(crate) network: &'a Network,
     pub(crate) stats: &'a Stats,
     pub(crate) faults: SessionFaults,
     /// The listener on which a response names other brokers.
@@ -71,14 +71,14 @@ impl Fetched {
 /// The partitions to read, and the topics in which to find them.
 struct Visit {
     topics: Topics,
-    wanted: Vec<Wanted>,
+    to_read: Vec<PartitionToRead>,
 }
 
 impl Visit {
     /// `topics` must be taken under the cache's lock: topics change first and are marked
     /// afterwards, so a visit that has consumed a mark must see the change.
     fn new(cache: &mut FetchCache, context: &FetchContext, topics: Topics) -> Self {
-        Self { topics, wanted: cache.visit(context).map(Wanted::from).collect() }
+        Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
     }
 }
 
@@ -143,23 +143,23 @@ impl FetchHandler<'_> {
         mut visit: Visit,
         reader: &mut Reader,
         deadline: Instant,
-    ) -> (Pass, Reservation) {
+    ) -> (ReadPass, Reservation) {
         let mut waiter: Option<Waiter<'_>> = None;
         let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
-            let pass = block_if_large(visit.wanted.len() * PARTITION, || {
-                reader.read(self.replicas, &visit.topics, &visit.wanted, self.traffic.share())
+            let pass = block_if_large(visit.to_read.len() * PARTITION, || {
+                reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.share())
             });
             self.stats.partitions_read.add(pass.reads.len());
             // A partition that is missing from the start does not end the wait, but one that has
             // been deleted meanwhile does.
-            let is_over = waiter.as_ref().is_some_and(Waiter::is_over)
+            let is_over = waiter.as_ref().is_some_and(Waiter::is_closed)
                 || *missing.get_or_insert(pass.missing) < pass.missing;
             let is_due =
                 context.kind() == ContextKind::Error || pass.is_due(context.partition_count());
             must_respond |= is_due || is_over || Instant::now() >= deadline;
             if must_respond {
-                let (bytes, responses) = (pass.memory(), &self.traffic.responses);
+                let (bytes, responses) = (pass.memory(), &self.network.responses);
                 let fitting = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
                 if let Some(reservation) = fitting.or_else(|| responses.try_reserve(bytes)) {
                     return (pass, reservation);
@@ -172,14 +172,14 @@ impl FetchHandler<'_> {
             }
             match &waiter {
                 // Later changes wake the waiter. Reading once more finds those just before.
-                None => waiter = Some(self.sessions().waiting.register(context, &visit.wanted)),
+                None => waiter = Some(self.sessions().waiting.register(context, &visit.to_read)),
                 Some(waiter) => {
                     // A wait may be long, and must keep no deleted records or topics alive.
                     drop((pass, visit));
                     tokio::select! {
                         () = waiter.woken() => {}
                         // Other requests need the memory that this one holds.
-                        () = self.traffic.work.shortage() => must_respond = true,
+                        () = self.network.work.shortage() => must_respond = true,
                         () = tokio::time::sleep_until(deadline) => {}
                     }
                 }

@@ -19,7 +19,7 @@ const FIRST_WITH_LEADER: i16 = 16;
 
 /// A partition to read. It is owned, since the cache is not locked while the broker reads.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct PartitionToRead {
     slot: Slot,
     pub(super) topic_id: TopicId,
     /// `None` while the metadata lacks the topic id.
@@ -28,7 +28,7 @@ pub(super) struct Wanted {
     params: FetchParams,
 }
 
-impl From<FetchPartition<'_>> for Wanted {
+impl From<FetchPartition<'_>> for PartitionToRead {
     fn from(partition: FetchPartition<'_>) -> Self {
         let FetchPartition { slot, topic_id, topic, partition, params, .. } = partition;
         Self { slot, topic_id, topic: topic.cloned(), partition, params }
@@ -37,7 +37,7 @@ impl From<FetchPartition<'_>> for Wanted {
 
 /// The result for a partition. Its records are in pieces that are shared with the log.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct ReadResult {
     pub(super) topic_id: TopicId,
     pub(super) topic: Option<TopicName>,
     pub(super) partition: i32,
@@ -46,9 +46,9 @@ pub(super) struct Found {
 
 /// The results of one pass: for the cache, and in the same order for the client.
 #[derive(Debug, Default)]
-pub(super) struct Pass {
+pub(super) struct ReadPass {
     pub(super) reads: Vec<PartitionRead>,
-    pub(super) found: Vec<Found>,
+    pub(super) found: Vec<ReadResult>,
     bytes: usize,
     min_bytes: usize,
     /// How many partitions the metadata lacks. They do not shorten the wait.
@@ -88,30 +88,30 @@ impl Reader {
         &mut self,
         replicas: &Replicas,
         topics: &Topics,
-        wanted: &[Wanted],
+        to_read: &[PartitionToRead],
         share: usize,
-    ) -> Pass {
+    ) -> ReadPass {
         let max_bytes = self.max_bytes.min(share);
-        let mut pass = Pass { min_bytes: self.min_bytes.min(max_bytes), ..Pass::default() };
+        let mut pass = ReadPass { min_bytes: self.min_bytes.min(max_bytes), ..ReadPass::default() };
         let mut missing = Vec::new();
-        for wanted in wanted {
+        for to_read in to_read {
             let left = max_bytes.saturating_sub(pass.bytes);
-            match self.read_one(topics, wanted, left, pass.bytes == 0) {
+            match self.read_one(topics, to_read, left, pass.bytes == 0) {
                 Some(result) => {
                     pass.is_urgent |= result.completes_fetch();
-                    pass.push(wanted, result);
+                    pass.push(to_read, result);
                 }
-                None => missing.push(wanted),
+                None => missing.push(to_read),
             }
         }
         pass.missing = missing.len();
-        missing.sort_by_key(|wanted| wanted.topic.is_some());
-        for wanted in missing {
-            let error = match wanted.topic {
+        missing.sort_by_key(|to_read| to_read.topic.is_some());
+        for to_read in missing {
+            let error = match to_read.topic {
                 None => ErrorCode::UnknownTopicId,
                 Some(_) => ErrorCode::UnknownTopicOrPartition,
             };
-            pass.push(wanted, FetchResult::failed(error));
+            pass.push(to_read, FetchResult::failed(error));
         }
         if self.is_follower {
             replicas.update(|replication, now| replication.finish_read(&mut self.origin, now));
@@ -123,40 +123,40 @@ impl Reader {
     fn read_one(
         &self,
         topics: &Topics,
-        wanted: &Wanted,
+        to_read: &PartitionToRead,
         max_bytes: usize,
         min_one_batch: bool,
     ) -> Option<FetchResult<Vec<Bytes>>> {
-        let topic = topics.by_name(wanted.topic.as_ref()?)?;
-        let partition = match topic.partition(wanted.partition) {
+        let topic = topics.by_name(to_read.topic.as_ref()?)?;
+        let partition = match topic.partition(to_read.partition) {
             Err(ErrorCode::UnknownTopicOrPartition) => return None,
-            _ if !wanted.topic_id.is_zero() && wanted.topic_id != topic.id => {
+            _ if !to_read.topic_id.is_zero() && to_read.topic_id != topic.id => {
                 return Some(FetchResult::failed(ErrorCode::InconsistentTopicId));
             }
             Err(error) => {
                 let mut result = FetchResult::failed(error);
-                let leader = topics.leader(topic.id, wanted.partition);
+                let leader = topics.leader(topic.id, to_read.partition);
                 result.current_leader = leader.filter(|_| self.version >= FIRST_WITH_LEADER);
                 return Some(result);
             }
             Ok(partition) => partition,
         };
-        let max_bytes = max_bytes.min(at_least_zero(wanted.params.max_bytes));
-        Some(partition.fetch(&self.origin, &wanted.params, max_bytes, min_one_batch))
+        let max_bytes = max_bytes.min(at_least_zero(to_read.params.max_bytes));
+        Some(partition.fetch(&self.origin, &to_read.params, max_bytes, min_one_batch))
     }
 }
 
-impl Pass {
-    fn push(&mut self, wanted: &Wanted, result: FetchResult<Vec<Bytes>>) {
+impl ReadPass {
+    fn push(&mut self, to_read: &PartitionToRead, result: FetchResult<Vec<Bytes>>) {
         self.bytes += result.size_bytes as usize;
-        self.reads.push(result.session_read(wanted.slot));
-        let Wanted { topic_id, topic, partition, .. } = wanted.clone();
-        self.found.push(Found { topic_id, topic, partition, result });
+        self.reads.push(result.session_read(to_read.slot));
+        let PartitionToRead { topic_id, topic, partition, .. } = to_read.clone();
+        self.found.push(ReadResult { topic_id, topic, partition, result });
     }
 
     /// The most bytes of a response with these results.
     pub(super) fn memory(&self) -> usize {
-        let of_partition = |found: &Found| {
+        let of_partition = |found: &ReadResult| {
             let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);
             let name = found.topic.as_ref().map_or(0, |name| name.len());
             FIELDS + name + aborted * size_of::<AbortedTransaction>()

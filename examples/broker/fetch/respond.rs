@@ -1,6 +1,6 @@
 //! The response: what the cache decided to send, and the counters of it.
 
-use super::read::{Found, Pass};
+use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, Fetched};
 use crate::broker::lock;
 use crate::server::Peer;
@@ -30,7 +30,7 @@ impl FetchHandler<'_> {
         peer: &Peer,
         version: i16,
         context: FetchContext,
-        mut pass: Pass,
+        mut pass: ReadPass,
     ) -> Fetched {
         let (kind, sessions) = (context.kind(), self.sessions());
         let finished = {
@@ -44,7 +44,7 @@ impl FetchHandler<'_> {
         let mut response = ResponseBuilder::of(version, &finished);
         let (mut records, mut leaders) = (Vec::new(), BTreeSet::new());
         for (_, found) in pass.reads.iter().zip(pass.found).filter(|(read, _)| read.is_included()) {
-            let Found { topic_id, topic, partition, result } = found;
+            let ReadResult { topic_id, topic, partition, result } = found;
             let name = topic.as_deref().unwrap_or_default();
             response.push(topic_id, name, partition_data(partition, &result));
             leaders.extend(result.current_leader.map(|(leader_id, _)| leader_id));

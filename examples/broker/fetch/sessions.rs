@@ -18,7 +18,7 @@ pub(crate) struct Sessions {
     /// Draws session ids. Locked only while the cache is.
     pub(super) random: Mutex<HostRandom>,
     pub(super) waiting: Waiting,
-    /// Tells the programs apart that create sessions.
+    /// Hashes a client's address and id to the principal that owns its sessions.
     pub(super) principals: RandomState,
 }
 

@@ -3,7 +3,7 @@
 //! An incremental fetch waits for a mark on its session, which the cache reports. A full fetch, or
 //! one without a session, waits for each of its partitions.
 
-use super::read::Wanted;
+use super::read::PartitionToRead;
 use crate::broker::lock;
 use kafka_coordination::TopicName;
 use kafka_coordination::fetch::{ContextKind, FetchContext, Marked};
@@ -39,7 +39,7 @@ struct Waiters {
 #[derive(Debug, Default)]
 struct Signal {
     notify: Notify,
-    is_over: AtomicBool,
+    is_closed: AtomicBool,
 }
 
 impl Waiters {
@@ -52,34 +52,39 @@ impl Waiters {
 #[derive(Debug)]
 pub(super) struct Waiter<'a> {
     waiting: &'a Waiting,
-    number: u64,
+    id: u64,
     keys: Vec<Key>,
     signal: Arc<Signal>,
     is_incremental: bool,
 }
 
 impl Waiting {
-    /// Starts waiting for changes of what a fetch has asked for.
-    pub(super) fn register(&self, context: &FetchContext, wanted: &[Wanted]) -> Waiter<'_> {
+    /// Starts waiting for changes of the partitions of a fetch.
+    pub(super) fn register(
+        &self,
+        context: &FetchContext,
+        to_read: &[PartitionToRead],
+    ) -> Waiter<'_> {
         let is_incremental = context.kind() == ContextKind::Incremental;
         self.for_partitions.fetch_add(usize::from(!is_incremental), Ordering::SeqCst);
         let keys: Vec<_> = if is_incremental {
             vec![Key::Session(context.session_id())]
         } else {
-            let partition =
-                |wanted: &Wanted| Some(Key::Partition(wanted.topic.clone()?, wanted.partition));
-            wanted.iter().filter_map(partition).collect()
+            let partition = |to_read: &PartitionToRead| {
+                Some(Key::Partition(to_read.topic.clone()?, to_read.partition))
+            };
+            to_read.iter().filter_map(partition).collect()
         };
         let signal = Arc::new(Signal::default());
         let mut waiters = lock(&self.waiters);
         waiters.registered += 1;
-        let number = waiters.registered;
+        let id = waiters.registered;
         for key in &keys {
             let at_key = waiters.by_key.entry(key.clone()).or_default();
-            at_key.insert(number, Arc::clone(&signal));
+            at_key.insert(id, Arc::clone(&signal));
         }
         drop(waiters);
-        Waiter { waiting: self, number, keys, signal, is_incremental }
+        Waiter { waiting: self, id, keys, signal, is_incremental }
     }
 
     /// Wakes the fetch that waits in this session.
@@ -91,7 +96,7 @@ impl Waiting {
     pub(super) fn end_session(&self, id: i32) {
         let waiters = lock(&self.waiters);
         for signal in waiters.at(&Key::Session(id)) {
-            signal.is_over.store(true, Ordering::Relaxed);
+            signal.is_closed.store(true, Ordering::Relaxed);
             signal.notify.notify_one();
         }
     }
@@ -117,9 +122,9 @@ impl Waiter<'_> {
         self.signal.notify.notified().await;
     }
 
-    /// Whether waiting on makes no sense.
-    pub(super) fn is_over(&self) -> bool {
-        self.signal.is_over.load(Ordering::Relaxed)
+    /// Whether the session was closed, so that nothing will wake the fetch.
+    pub(super) fn is_closed(&self) -> bool {
+        self.signal.is_closed.load(Ordering::Relaxed)
     }
 }
 
@@ -129,7 +134,7 @@ impl Drop for Waiter<'_> {
         let by_key = &mut lock(&self.waiting.waiters).by_key;
         for key in &self.keys {
             if let Some(at_key) = by_key.get_mut(key) {
-                at_key.remove(&self.number);
+                at_key.remove(&self.id);
                 if at_key.is_empty() {
                     by_key.remove(key);
                 }

@@ -3,8 +3,8 @@
 //! Reads share the bytes instead of copying them. Small batches are concatenated once there are
 //! enough of them, so that a read has few pieces.
 
-use crate::budget::{Budget, Part};
-use crate::fields;
+use crate::batch_fields;
+use crate::budget::{Allocation, Budget};
 use bytes::Bytes;
 use kafka_coordination::producer::BatchHeader;
 use std::collections::VecDeque;
@@ -47,7 +47,7 @@ pub(super) struct Batches {
     end_at: usize,
     /// From here on the pieces are of one batch each.
     packed_until: usize,
-    memory: Part,
+    memory: Allocation,
 }
 
 /// Whole batches out of a log.
@@ -70,7 +70,7 @@ impl Batches {
             end: start,
             end_at: 0,
             packed_until: 0,
-            memory: Part::of(memory),
+            memory: Allocation::of(memory),
         }
     }
 
@@ -187,7 +187,8 @@ impl Batches {
         if let Some(last) = self.first_from(offset).checked_sub(1) {
             return self.end_of(last);
         }
-        let base = self.get(0).map(|batch| i64::from_be_bytes(fields::BASE_OFFSET.get(&batch)));
+        let base =
+            self.get(0).map(|batch| i64::from_be_bytes(batch_fields::BASE_OFFSET.get(&batch)));
         base.map_or(self.start, |base| base.min(self.start))
     }
 

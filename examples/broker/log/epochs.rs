@@ -27,9 +27,9 @@ impl EpochCheckpoint {
     /// batches.
     pub(super) fn read(files: &Files) -> io::Result<Self> {
         let path = files.named(LEADER_EPOCH_FILE);
-        let text = disk::read(&path)?.unwrap_or_default();
+        let content = disk::read(&path)?.unwrap_or_default();
         let epochs =
-            decode_leader_epochs(&String::from_utf8_lossy(&text)).unwrap_or_else(|error| {
+            decode_leader_epochs(&String::from_utf8_lossy(&content)).unwrap_or_else(|error| {
                 warn!("{}: {error}. It is rebuilt from the log", path.display());
                 LeaderEpochs::new()
             });
@@ -71,9 +71,9 @@ impl LocalLog {
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
         let is_due = self.space.is_replicated && !self.epochs.is_stored;
         if let Some(files) = self.files.as_ref().filter(|_| is_due) {
-            let (path, text) =
+            let (path, content) =
                 (files.named(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
-            files.reserve.write(priority, BLOCK, || disk::replace(&path, text.as_bytes()))?;
+            files.reserve.write(priority, BLOCK, || disk::replace(&path, content.as_bytes()))?;
             self.epochs.is_stored = true;
         }
         Ok(())

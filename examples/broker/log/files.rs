@@ -6,7 +6,7 @@
 //! versions lack them.
 
 use super::replacement::{self, CLEANED};
-use crate::storage::disk::{self, BLOCK, NEW, about, damaged};
+use crate::storage::disk::{self, BLOCK, NEW, damaged, with_path};
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::producer::{snapshot_file_name, snapshot_offset};
 use std::collections::BTreeMap;
@@ -87,7 +87,8 @@ impl Files {
     /// Creates an empty segment.
     pub(super) fn create(&self, segment: i64, priority: Priority) -> io::Result<()> {
         self.reserve.write(priority, 2 * BLOCK, || {
-            disk::change(|| fs::create_dir_all(&self.directory)).map_err(about(&self.directory))?;
+            disk::change(|| fs::create_dir_all(&self.directory))
+                .map_err(with_path(&self.directory))?;
             disk::touch(&self.path(segment, LOG))
         })?;
         self.mark_existing(segment);
@@ -147,8 +148,8 @@ impl Files {
     fn read_start(&self, names: &[String]) -> io::Result<Option<i64>> {
         let path = self.named(START);
         let parse = |bytes: Vec<u8>| {
-            let text = String::from_utf8_lossy(&bytes);
-            let start = text.trim_start_matches('\u{feff}').trim().parse().ok();
+            let content = String::from_utf8_lossy(&bytes);
+            let start = content.trim_start_matches('\u{feff}').trim().parse().ok();
             start.filter(|start| *start >= 0).ok_or_else(|| damaged(&path, "this is no offset"))
         };
         let exists = names.iter().any(|name| name == START);

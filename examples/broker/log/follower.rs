@@ -2,7 +2,7 @@
 //! producers.
 
 use super::files::{INDEX, LOG};
-use super::recovery::set_aside;
+use super::recovery::quarantine;
 use super::space::storage_error;
 use super::{LocalLog, Log, Recovered, replacement};
 use crate::storage::{Priority, disk};
@@ -75,10 +75,10 @@ impl LogStorage for Storage<'_> {
 
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
         let files = self.local.files.clone()?;
-        // The crate asks again only if it could not load the last one.
+        // The crate calls again only if it could not load the last one.
         if let Some(offset) = self.loaded.take() {
             self.local.snapshots.remove(&offset);
-            let _ = set_aside(&files.snapshot(offset), "its producers are inconsistent");
+            let _ = quarantine(&files.snapshot(offset), "its producers are inconsistent");
         }
         loop {
             let offset = self.local.snapshot_to_load(at_most)?;
@@ -108,8 +108,8 @@ impl LogStorage for Storage<'_> {
 }
 
 impl LocalLog {
-    /// Removes the batches that have a record at or above an offset. Files go from the end, so a
-    /// crash leaves a valid log that is only longer.
+    /// Removes the batches that have a record at or above an offset. Files are deleted from the
+    /// end, so a crash leaves a valid log that is only longer.
     fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
         let Some(segment) = self.segments.of(end_offset) else {
             return self.truncate_fully(end_offset, now);
@@ -160,7 +160,7 @@ impl LocalLog {
         Ok(())
     }
 
-    /// Deletes the snapshots above the new end, and settles what a compaction has left.
+    /// Deletes the snapshots above the new end, and completes an interrupted segment replacement.
     fn begin_truncation(&mut self, end: i64) -> io::Result<()> {
         if self.is_closed || self.compacting_until.is_some_and(|until| end < until) {
             return Err(io::Error::other("a log cannot be truncated while it is compacted"));

@@ -6,15 +6,15 @@
 //!    the transaction indexes, the leader epochs and the producers.
 //!
 //! A replica of a cluster may also have lost the end of its log, as after a power failure. What
-//! follows the first missing record is set aside, and fetched again from the leader.
+//! follows the first missing record is quarantined, and fetched again from the leader.
 
 use super::epochs::EpochCheckpoint;
 use super::files::{Files, Found, INDEX, LOG};
 use super::follower::Storage;
 use super::{LocalLog, Log, LogContext, index};
 use crate::storage::Priority;
-use crate::storage::disk::{self, about, damaged, with_suffix};
-use crate::{fields, torn};
+use crate::storage::disk::{self, damaged, with_path, with_suffix};
+use crate::{batch_fields, torn_write};
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{Timestamp, TopicPartition};
@@ -91,7 +91,9 @@ impl Log {
         let next = segments.keys().skip(1).copied().map(Some).chain([None]);
         for ((&base, path), next) in segments.iter().zip(next) {
             if base == verified.log.local.end() {
-                verified.read_segment(path, base, next, &mut transactions).map_err(about(path))?;
+                verified
+                    .read_segment(path, base, next, &mut transactions)
+                    .map_err(with_path(path))?;
             } else {
                 verified.lost.push(base);
             }
@@ -132,7 +134,7 @@ impl Verified {
                 Ok(batch) => batch,
                 Err(error) => {
                     file.read_to_end(&mut bytes)?;
-                    if !torn::is_torn(&bytes, end) {
+                    if !torn_write::is_torn(&bytes, end) {
                         return Err(damaged_at(position, end, error));
                     }
                     self.torn.push((base, position, bytes.len()));
@@ -157,7 +159,7 @@ impl Verified {
             if !local.space.is_replicated && header.partition_leader_epoch != ONLY_EPOCH {
                 first_other_epoch.get_or_insert(position);
                 header.partition_leader_epoch = ONLY_EPOCH;
-                fields::LEADER_EPOCH.set(&mut bytes, ONLY_EPOCH.to_be_bytes());
+                batch_fields::LEADER_EPOCH.set(&mut bytes, ONLY_EPOCH.to_be_bytes());
             }
             local.epochs.recover(&header);
             local.segments.grow(bytes.len(), modified);
@@ -234,7 +236,8 @@ impl Verified {
         Ok((log, recovered))
     }
 
-    /// Removes torn writes, and sets lost segments aside. Returns the bytes of the former.
+    /// Removes torn writes, and quarantines the segments after a lost record. Returns the bytes of
+    /// the former.
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
         if local.segments.last().is_some() || local.space.is_replicated {
@@ -242,7 +245,7 @@ impl Verified {
         }
         for segment in &self.lost {
             let (path, end) = (files.path(*segment, LOG), local.end());
-            set_aside(&path, format_args!("the log has lost its records from offset {end} on"))?;
+            quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
         }
         for &(segment, len, bytes) in &self.torn {
             let path = files.path(segment, LOG);
@@ -269,7 +272,7 @@ impl Verified {
             // Without all records, they may differ.
             let is_of_lost_tail = local.space.is_replicated && found.starts_with(&expected);
             if self.is_complete && !expected.starts_with(&found) && !is_of_lost_tail {
-                set_aside(&path, "it does not match its segment")?;
+                quarantine(&path, "it does not match its segment")?;
             }
             // On a full disk it stays as it is until the next start.
             let _ = disk::replace(&path, &expected);
@@ -290,22 +293,22 @@ impl Log {
 /// Reads the bytes that the next batch claims, as far as they are there.
 fn read_batch(file: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    file.take(fields::LENGTH_END as u64).read_to_end(&mut bytes)?;
-    let length = u64::try_from(i32::from_be_bytes(fields::LENGTH.get(&bytes))).unwrap_or(0);
+    file.take(batch_fields::LENGTH_END as u64).read_to_end(&mut bytes)?;
+    let length = u64::try_from(i32::from_be_bytes(batch_fields::LENGTH.get(&bytes))).unwrap_or(0);
     file.take(length).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// The snapshots that are intact and within the log. Sets the others aside.
+/// The snapshots that are intact and within the log. Quarantines the others.
 fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::Result<Vec<i64>> {
     let (mut usable, end) = (Vec::new(), local.end());
     for offset in offsets {
         let path = files.snapshot(offset);
         match Snapshot::parse(&disk::read(&path)?.unwrap_or_default()) {
-            Err(error) => set_aside(&path, error)?,
+            Err(error) => quarantine(&path, error)?,
             Ok(_) if offset > end && local.space.is_replicated => disk::remove(&path)?,
             Ok(_) if offset > end => {
-                set_aside(
+                quarantine(
                     &path,
                     format_args!("the log has lost its records from offset {end} on"),
                 )?;
@@ -317,14 +320,14 @@ fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::R
 }
 
 /// Reports a file that is not used any more, and keeps it under another name.
-pub(super) fn set_aside(path: &Path, reason: impl Display) -> io::Result<()> {
-    let block_if_large = with_suffix(path, "damaged");
-    let (name, kept) = (path.display(), block_if_large.display());
+pub(super) fn quarantine(path: &Path, reason: impl Display) -> io::Result<()> {
+    let renamed = with_suffix(path, "damaged");
+    let (name, kept) = (path.display(), renamed.display());
     warn!("{name}: {reason}. It is replaced, and kept as {kept}");
-    disk::rename(path, &block_if_large)
+    disk::rename(path, &renamed)
 }
 
 fn damaged_at(position: u64, offset: i64, reason: impl Display) -> io::Error {
-    let text = format!("damaged at byte {position}, offset {offset}: {reason}");
-    io::Error::new(io::ErrorKind::InvalidData, text)
+    let message = format!("damaged at byte {position}, offset {offset}: {reason}");
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -1,7 +1,7 @@
-//! Putting a compacted segment in the place of old ones, atomically whenever the process dies.
+//! Replacing segments by a compacted one, atomically even if the process crashes.
 //!
 //! 1. The new segment and its index are written beside the old ones, as `NAME.cleaned`.
-//! 2. The file `cleaned` lists the segments that it replaces. From here on the replacement counts.
+//! 2. The file `cleaned` lists the segments that it replaces. This commits the replacement.
 //! 3. The old segments are deleted, the new files renamed, and the list is deleted. If that is
 //!    interrupted, it is repeated when the log is opened, or before a segment is changed.
 
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 pub(super) const CLEANED: &str = "cleaned";
 
 /// Replaces consecutive segments by one with the name of the first. After an error the old ones
-/// count.
+/// remain valid.
 pub(super) fn replace(
     files: &Files,
     segments: &[i64],
@@ -51,14 +51,14 @@ type Replacement = (i64, Vec<i64>);
 /// The replacements in the list, if there is one.
 fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
     let path = files.named(CLEANED);
-    let Some(text) = disk::read(&path)? else { return Ok(None) };
+    let Some(content) = disk::read(&path)? else { return Ok(None) };
     let parse = |line: &str| {
         let segments = line.split_whitespace().map(|base| base.parse().ok());
         let segments =
             segments.collect::<Option<Vec<i64>>>().filter(|it| it.is_sorted_by(i64::lt))?;
         segments.split_first().map(|(first, others)| (*first, others.to_vec()))
     };
-    let list = String::from_utf8_lossy(&text).lines().map(parse).collect::<Option<Vec<_>>>();
+    let list = String::from_utf8_lossy(&content).lines().map(parse).collect::<Option<Vec<_>>>();
     list.filter(|it| !it.is_empty()).map(Some).ok_or_else(|| damaged(&path, "no list of segments"))
 }
 

@@ -27,7 +27,7 @@ impl Log {
         if by_age == from {
             return by_size;
         }
-        // Some producers are known only from the records that go.
+        // Some producers are known only from the records that are deleted.
         self.local.save_producers(&self.state);
         Some(by_age)
     }
@@ -87,7 +87,7 @@ impl Log {
         let local = &mut self.local;
         local.delete_old_segments()?;
         if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {
-            // An empty segment keeps the end offset when the last records go.
+            // An empty segment keeps the end offset when the last records are deleted.
             local.roll(&self.state, Priority::Release, now)?;
             local.delete_old_segments()?;
         }

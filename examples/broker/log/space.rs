@@ -1,7 +1,7 @@
 //! The memory and the disk space that a log takes, and when it refuses records for lack of them.
 
 use super::{LocalLog, Log};
-use crate::budget::{Budget, Part};
+use crate::budget::{Allocation, Budget};
 use crate::console::RateLimitedWarning;
 use crate::storage::disk::BLOCK;
 use crate::storage::{Priority, Reserve};
@@ -17,7 +17,7 @@ const MARKER: usize = 78;
 /// What deleting records takes before it frees anything: the file `start`, and a snapshot.
 const DELETION: usize = 2 * BLOCK;
 
-/// A full log of a coordinator is compacted once one part in so many of it is new.
+/// A full log of a coordinator is compacted once its dirty ratio reaches the inverse of this.
 const NEW_SHARE: usize = 8;
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();
@@ -62,16 +62,17 @@ impl Default for Space {
 /// What a log takes beside its batches.
 #[derive(Debug)]
 pub(super) struct Usage {
-    aborted: Part,
-    producers: Part,
-    reserve: Part,
+    aborted: Allocation,
+    producers: Allocation,
+    reserve: Allocation,
     /// The limit that the producers have now.
     producers_max: u32,
 }
 
 impl Usage {
     pub(super) fn of(space: &Space) -> Self {
-        let (aborted, producers) = (Part::of(&space.records), Part::of(&space.producers));
+        let (aborted, producers) =
+            (Allocation::of(&space.records), Allocation::of(&space.producers));
         Self { aborted, producers, reserve: space.reserve.claim(), producers_max: 0 }
     }
 }

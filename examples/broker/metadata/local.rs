@@ -1,14 +1,14 @@
 //! The controller of a single node.
 //!
-//! It validates a change, stores it in `metadata.journal`, and then has the broker apply the records
-//! that Kafka's controller would write for it. The change is visible when the call returns.
+//! It validates a change, stores it in `metadata.journal`, and then has the broker apply the
+//! records that Kafka's controller would write for it. The change is visible when the call returns.
 
 use super::Node;
+use crate::api_error::ApiError;
 use crate::broker::{Broker, lock};
+use crate::config::{self, ConfigOverrides, TopicConfig, overrides_in};
 use crate::internal::is_internal;
 use crate::random::HostRandom;
-use crate::refusal::Refusal;
-use crate::settings::{self, ConfigOverrides, Settings, given_in};
 use crate::storage::{Metadata, Store, StoredTopic};
 use crate::topics::{Topic, Topics, topic_memory};
 use kafka_coordination::metadata::record::{
@@ -72,7 +72,8 @@ impl LocalController {
         Ok((Self { state: Mutex::default(), journal, next_producer_id: AtomicI64::new(0) }, node))
     }
 
-    /// Has the broker open the logs of the journal's topics. No file is changed unless all are valid.
+    /// Has the broker open the logs of the journal's topics. No file is changed unless all are
+    /// valid.
     pub(crate) fn start(&self, broker: &Broker) -> io::Result<()> {
         let mut state = lock(&self.state);
         // Port 0 stands for the address of each client's connection.
@@ -127,7 +128,7 @@ impl LocalController {
         let topics = broker.topics();
         let (id, topic) = decide(&topics)?;
         let before = topics.by_id(id).map(|topic| &**topic);
-        let more = topic_memory(topic.partitions, &topic.settings)
+        let more = topic_memory(topic.partitions, &topic.configs)
             .saturating_sub(before.map_or(0, Topic::memory));
         check_topic_memory(broker, &topics, &topic.name, more)?;
         self.store(|journal| journal.put_topic(id, topic.clone()))?;
@@ -170,7 +171,7 @@ impl Broker {
 
     /// Creates a topic without configs, or an internal one with Kafka's.
     pub(crate) fn create_topic(&self, name: &str, partitions: i32) -> Result<TopicId, ErrorCode> {
-        self.create_topic_with(name, partitions, settings::of_internal(name))
+        self.create_topic_with(name, partitions, config::internal_topic_overrides(name))
     }
 
     /// Creates a topic with configs that are valid.
@@ -190,11 +191,11 @@ impl Broker {
         id: TopicId,
         name: &str,
         partitions: i32,
-        settings: ConfigOverrides,
+        configs: ConfigOverrides,
     ) -> Result<(), ErrorCode> {
         self.local()?.put_topic(self, |topics| {
             let partitions = topics.check_new(name, partitions)?;
-            Ok::<_, ErrorCode>((id, StoredTopic { name: name.to_owned(), partitions, settings }))
+            Ok::<_, ErrorCode>((id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })?;
         info!(topic = %name, partitions, "topic created");
         Ok(())
@@ -204,23 +205,23 @@ impl Broker {
     pub(crate) fn grow_topic(&self, name: &str, partitions: i32) -> Result<(), ErrorCode> {
         self.local()?.put_topic(self, |topics| {
             let old = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            let (partitions, settings) =
-                (topics.check_growth(old, partitions)?, old.settings.given().clone());
-            Ok((old.id, StoredTopic { name: name.to_owned(), partitions, settings }))
+            let (partitions, configs) =
+                (topics.check_growth(old, partitions)?, old.config.overrides().clone());
+            Ok((old.id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })
     }
 
     /// Replaces the configs of a topic by what `change` makes of them.
-    pub(crate) fn change_settings(
+    pub(crate) fn alter_topic_config(
         &self,
         name: &str,
-        change: impl FnOnce(&ConfigOverrides) -> Result<Settings, Refusal>,
-    ) -> Result<(), Refusal> {
+        change: impl FnOnce(&ConfigOverrides) -> Result<TopicConfig, ApiError>,
+    ) -> Result<(), ApiError> {
         self.local()?.put_topic(self, |topics| {
             let old = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            let settings = change(old.settings.given())?.given().clone();
+            let configs = change(old.config.overrides())?.overrides().clone();
             let partitions = topics.image().partitions(old.id).count();
-            Ok((old.id, StoredTopic { name: name.to_owned(), partitions, settings }))
+            Ok((old.id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })
     }
 
@@ -258,16 +259,16 @@ impl Broker {
     pub(crate) fn alter_group_configs(
         &self,
         group_id: &str,
-        change: impl FnOnce(&ConfigOverrides) -> Result<ConfigOverrides, Refusal>,
-    ) -> Result<(), Refusal> {
+        change: impl FnOnce(&ConfigOverrides) -> Result<ConfigOverrides, ApiError>,
+    ) -> Result<(), ApiError> {
         let (mut state, kind) = (lock(&self.local()?.state), ConfigResourceType::GROUP);
-        let before = given_in(state.loader.image(), kind, group_id);
+        let before = overrides_in(state.loader.image(), kind, group_id);
         let after = change(&before)?;
         let bytes = state.group_config_bytes - group_config_bytes(group_id, &before)
             + group_config_bytes(group_id, &after);
         if bytes > MAX_GROUP_CONFIGS.max(state.group_config_bytes) {
             let message = "The configs of all groups together may not exceed 4 MiB.";
-            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         self.local()?.store(|journal| journal.put_group_configs(group_id, &after))?;
         state.group_config_bytes = bytes;
@@ -275,8 +276,8 @@ impl Broker {
     }
 }
 
-/// Refuses to let a topic grow by more than there is memory for. Beyond their own limit, topics take
-/// up to half of the memory for records.
+/// Refuses to let a topic grow by more than there is memory for. Beyond their own limit, topics
+/// take up to half of the memory for records.
 fn check_topic_memory(
     broker: &Broker,
     topics: &Topics,
@@ -304,8 +305,8 @@ fn topic_records<'a>(
     static NONE: ConfigOverrides = ConfigOverrides::new();
     let name = topic.name.as_str();
     let created = before.is_none().then(|| TopicRecord { name: name.into(), topic_id }.into());
-    let old_configs = before.map_or(&NONE, |topic| topic.settings.given());
-    let configs = config_records(ConfigResourceType::TOPIC, name, old_configs, &topic.settings);
+    let old_configs = before.map_or(&NONE, |topic| topic.config.overrides());
+    let configs = config_records(ConfigResourceType::TOPIC, name, old_configs, &topic.configs);
     let added = before.map_or(0, Topic::partition_count)..topic.partitions;
     created.into_iter().chain(configs).chain(partition_records(topic_id, added))
 }

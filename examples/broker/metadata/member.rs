@@ -1,14 +1,15 @@
 //! The broker as a member of a cluster, from its registration to its shutdown.
 //!
-//! 1. It follows the metadata log to its end, and [checks](super::refusal) that it fits in.
+//! 1. It follows the metadata log to its end, and [checks](super::membership_error) that it fits
+//!    in.
 //! 2. It registers, and sends heartbeats from then on. They never wait for an update.
 //! 3. With the first image that has its registration it opens its logs, and reports which directory
 //!    holds them. Older images would make it lead and delete replicas of the past.
-//! 4. It asks to be unfenced, and serves requests once its own image shows that it is.
-//! 5. When it is asked to stop, it keeps serving until its partitions have other leaders. Then it
+//! 4. It requests to be unfenced, and serves requests once its own image shows that it is.
+//! 5. In a controlled shutdown it keeps serving until its partitions have other leaders. Then it
 //!    flushes its logs, and only after that records a clean shutdown.
 
-use super::refusal::{Refusal, check_acls, check_cluster};
+use super::membership_error::{MembershipError, check_acls, check_cluster};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
 use crate::broker::{Broker, lock};
@@ -31,7 +32,7 @@ use tracing::{error, info, warn};
 /// How long a controlled shutdown may take, as in Kafka.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How far the process has been asked to stop.
+/// Which kind of shutdown was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stop {
     No,
@@ -54,22 +55,22 @@ struct Member<'a> {
     is_unfenced: watch::Sender<bool>,
     stop: &'a watch::Sender<Stop>,
     /// Why the broker stops by itself.
-    refusal: Mutex<Option<Refusal>>,
+    fatal: Mutex<Option<MembershipError>>,
 }
 
-/// Takes the broker through its life. `serve` is called when it is unfenced.
+/// Runs the broker's lifecycle. `serve` is called when it is unfenced.
 pub(crate) async fn run(
     broker: &Arc<Broker>,
     quorum: &Quorum,
     advertised: &Endpoint,
     stop: &watch::Sender<Stop>,
     serve: impl FnOnce(),
-) -> Result<(), Refusal> {
+) -> Result<(), MembershipError> {
     let observer = observer::run(broker, quorum);
     tokio::pin!(observer);
     let config = lifecycle_config(broker, quorum, advertised);
     tokio::select! {
-        Err(refusal) = &mut observer => return Err(refusal),
+        Err(fatal) = &mut observer => return Err(fatal),
         checked = catch_up(broker, quorum, &config) => checked?,
         () = until(stop, |stop| *stop > Stop::No) => return Ok(()),
     }
@@ -86,17 +87,17 @@ pub(crate) async fn run(
         epoch: watch::Sender::new(None),
         is_unfenced: watch::Sender::new(false),
         stop,
-        refusal: Mutex::default(),
+        fatal: Mutex::default(),
     };
     let beside = async {
         tokio::join!(
             async {
-                let Err(refusal) = observer.await;
-                member.refuse(refusal, Stop::Controlled);
+                let Err(fatal) = observer.await;
+                member.fail(fatal, Stop::Controlled);
             },
             member.send_heartbeats(interval),
             member.serve(serve),
-            member.stop_when_asked(),
+            member.stop_on_request(),
         );
         pending::<Infallible>().await
     };
@@ -106,7 +107,7 @@ pub(crate) async fn run(
         never = beside => match never {},
     }
     let closed = member.close().await;
-    lock(&member.refusal).take().map_or(closed, Err)
+    lock(&member.fatal).take().map_or(closed, Err)
 }
 
 fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
@@ -119,9 +120,11 @@ fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> 
     registration.rack.clone_from(&broker.args.cluster.rack);
     registration.directories.push(quorum.identity.directory_id);
     registration.previous_epoch = quorum.identity.previous_epoch;
-    let (mut config, statics) = (LifecycleConfig::new(registration), broker.args.statics());
-    statics.set("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
-    statics.set("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
+    let (mut config, static_config) =
+        (LifecycleConfig::new(registration), broker.args.static_config());
+    static_config.set("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
+    static_config
+        .set("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
     config
 }
 
@@ -130,13 +133,13 @@ async fn catch_up(
     broker: &Broker,
     quorum: &Quorum,
     config: &LifecycleConfig,
-) -> Result<(), Refusal> {
+) -> Result<(), MembershipError> {
     let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
     let reached = until(state, |state| state.high_watermark.is_some());
     if timeout(Duration::from_millis(timeout_ms.into()), reached).await.is_err() {
         let failure = state.borrow().failure.clone();
         let failure = failure.unwrap_or_else(|| "no controller is the leader".to_owned());
-        return Err(Refusal::Unreachable { timeout_ms, failure });
+        return Err(MembershipError::Unreachable { timeout_ms, failure });
     }
     let high_watermark = state.borrow().high_watermark;
     loop {
@@ -173,10 +176,10 @@ impl Member<'_> {
     }
 
     /// Stops the broker with an error. The first one counts.
-    fn refuse(&self, refusal: Refusal, how: Stop) {
-        lock(&self.refusal).get_or_insert_with(|| {
-            error!("shutting down: {refusal}");
-            refusal
+    fn fail(&self, fatal: MembershipError, how: Stop) {
+        lock(&self.fatal).get_or_insert_with(|| {
+            error!("shutting down: {fatal}");
+            fatal
         });
         self.stop.send_modify(|stop| *stop = how.max(*stop));
     }
@@ -222,18 +225,18 @@ impl Member<'_> {
             let before = lifecycle.state();
             lifecycle.handle_timeout(now);
             if lifecycle.state() != before {
-                *lock(&self.refusal) = Some(match failure.unwrap_or(ErrorCode::RequestTimedOut) {
+                *lock(&self.fatal) = Some(match failure.unwrap_or(ErrorCode::RequestTimedOut) {
                     ErrorCode::DuplicateBrokerRegistration => {
-                        Refusal::DuplicateId { id: self.broker.node.id }
+                        MembershipError::DuplicateId { id: self.broker.node.id }
                     }
-                    error => Refusal::Registration(error),
+                    error => MembershipError::Registration(error),
                 });
             }
         });
     }
 
     /// Applies the updates of the image, until the lifecycle has ended.
-    async fn apply_updates(&self) -> Result<(), Refusal> {
+    async fn apply_updates(&self) -> Result<(), MembershipError> {
         while *self.state.borrow() != BrokerState::ShuttingDown {
             let update = lock(&self.quorum.loader).publish();
             if let Some(update) = update {
@@ -247,18 +250,18 @@ impl Member<'_> {
         Ok(())
     }
 
-    async fn apply(&self, update: ImageUpdate) -> Result<(), Refusal> {
+    async fn apply(&self, update: ImageUpdate) -> Result<(), MembershipError> {
         let (id, is_open) = (self.broker.node.id, self.epoch.borrow().is_some());
         let own = update.image().broker(id);
         let own = own.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
         let (epoch, is_unfenced) =
             (own.map(BrokerRegistration::epoch), own.is_some_and(|it| !it.is_fenced()));
-        if let Err(refusal) = check_acls(&self.broker.args.cluster, update.image()) {
-            self.refuse(refusal, Stop::Controlled);
+        if let Err(fatal) = check_acls(&self.broker.args.cluster, update.image()) {
+            self.fail(fatal, Stop::Controlled);
         }
         let Some(epoch) = epoch else {
             if is_open {
-                self.refuse(Refusal::Unregistered { id }, Stop::Now);
+                self.fail(MembershipError::Unregistered { id }, Stop::Now);
             }
             self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
             return Ok(());
@@ -305,7 +308,7 @@ impl Member<'_> {
         tokio::join!(requests::run(self.broker, self.quorum, epoch), ready);
     }
 
-    async fn stop_when_asked(&self) {
+    async fn stop_on_request(&self) {
         until(self.stop, |stop| *stop > Stop::No).await;
         if *self.stop.borrow() == Stop::Controlled && *self.state.borrow() == BrokerState::Running {
             info!("moving leadership to other brokers; another signal stops the broker at once");
@@ -320,7 +323,7 @@ impl Member<'_> {
     }
 
     /// Flushes the logs, if they are open, and then records that nothing is lost.
-    async fn close(&self) -> Result<(), Refusal> {
+    async fn close(&self) -> Result<(), MembershipError> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
         let (broker, identity) = (Arc::clone(self.broker), self.quorum.identity.clone());
         blocking(move || broker.close().and_then(|()| identity.finish(epoch))).await
@@ -330,6 +333,6 @@ impl Member<'_> {
 /// Runs work that reads or writes files on a thread of its own.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, MembershipError> {
     Ok(spawn_blocking(work).await.map_err(io::Error::other)??)
 }

@@ -8,8 +8,8 @@
 
 mod local;
 pub(crate) mod member;
+mod membership_error;
 mod observer;
-mod refusal;
 mod requests;
 
 use crate::args::{Args, ClusterArgs};
@@ -21,7 +21,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::{DirectoryAssignment, kafka_features};
 use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader, SupportedFeature};
 pub(crate) use local::LocalController;
-pub(crate) use refusal::MISSING_FEATURES;
+pub(crate) use membership_error::MISSING_FEATURES;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Mutex;
@@ -37,7 +37,7 @@ pub(crate) struct Node {
     pub(crate) features: Vec<SupportedFeature>,
 }
 
-/// Who decides about topics, leaders and configs.
+/// The controller that manages topics, leaders and configs.
 #[derive(Debug)]
 pub(crate) enum MetadataSource {
     Local(Box<LocalController>),
@@ -104,8 +104,8 @@ impl Broker {
         }
     }
 
-    /// Creates a topic that a request has missed, unless it exists by now. A single node has it when
-    /// this returns; in a cluster it comes with a later image.
+    /// Creates a topic that a request has missed, unless it exists by now. A single node has it
+    /// when this returns; in a cluster it comes with a later image.
     pub(crate) fn ensure_topic(&self, name: &str) -> Result<(), ErrorCode> {
         match &self.source {
             MetadataSource::Local(_) => self.create_missing_topic(name),

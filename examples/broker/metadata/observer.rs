@@ -4,7 +4,7 @@
 //! from which the [member](super::member) publishes at its own pace, so a slow update never delays
 //! the search for the active controller.
 
-use super::refusal::Refusal;
+use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
 use crate::broker::{Broker, lock};
 use crate::console::RateLimitedWarning;
@@ -40,13 +40,13 @@ struct Observer<'a> {
 }
 
 /// Follows the log until it cannot.
-pub(super) async fn run(broker: &Broker, quorum: &Quorum) -> Result<Infallible, Refusal> {
+pub(super) async fn run(broker: &Broker, quorum: &Quorum) -> Result<Infallible, MembershipError> {
     let mut random = HostRandom::new();
     let config = config(&broker.args.cluster, &broker.node.cluster_id, &mut random);
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let replica =
-        Replica::start(config, storage, &mut random, broker.now()).map_err(Refusal::log)?;
+        Replica::start(config, storage, &mut random, broker.now()).map_err(MembershipError::log)?;
     let mut observer = Observer {
         broker,
         quorum,
@@ -88,10 +88,10 @@ fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> Repl
 }
 
 impl Observer<'_> {
-    async fn wait(&mut self) -> Result<(), Refusal> {
+    async fn wait(&mut self) -> Result<(), MembershipError> {
         self.report();
         let Some(deadline) = self.replica.next_deadline() else {
-            return Err(Refusal::log(format_args!("{:?}", self.replica.fatal())));
+            return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
         };
         let pause_ms = deadline.millis_since(self.broker.now()).max(0);
         sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
@@ -99,7 +99,7 @@ impl Observer<'_> {
         Ok(())
     }
 
-    async fn execute(&mut self, effect: ReplicaEffect) -> Result<(), Refusal> {
+    async fn execute(&mut self, effect: ReplicaEffect) -> Result<(), MembershipError> {
         let (replica, random, now) = (&mut self.replica, &mut self.random, self.broker.now());
         let loader = &self.quorum.loader;
         match effect {
@@ -119,9 +119,10 @@ impl Observer<'_> {
                 let mut bytes = Vec::new();
                 for batch in self.log.drain(..self.log.partition_point(|it| it.base_offset < to)) {
                     encode_log_batch(&batch, self.broker.timestamp(), &mut bytes)
-                        .map_err(Refusal::log)?;
+                        .map_err(MembershipError::log)?;
                 }
-                let _faults_are_logged = lock(loader).load_batches(&bytes).map_err(Refusal::log)?;
+                let _faults_are_logged =
+                    lock(loader).load_batches(&bytes).map_err(MembershipError::log)?;
                 replica.applied(to, random, now);
                 self.quorum.loaded.notify_one();
             }
@@ -129,15 +130,15 @@ impl Observer<'_> {
             ReplicaEffect::WriteSnapshot(bytes) => self.incoming.extend_from_slice(&bytes),
             ReplicaEffect::InstallSnapshot(id) => {
                 self.snapshot = mem::take(&mut self.incoming);
-                let reader = SnapshotReader::open(&self.snapshot).map_err(Refusal::log)?;
-                let records = reader.control_records().map_err(Refusal::log)?;
+                let reader = SnapshotReader::open(&self.snapshot).map_err(MembershipError::log)?;
+                let records = reader.control_records().map_err(MembershipError::log)?;
                 self.log.clear();
                 replica.snapshot_installed(id, records, random, now);
             }
             ReplicaEffect::LoadSnapshot(id) => {
                 let snapshot = mem::take(&mut self.snapshot);
                 let faults = lock(loader).load_snapshot(id.offset, id.epoch, &snapshot);
-                let _faults_are_logged = faults.map_err(Refusal::log)?;
+                let _faults_are_logged = faults.map_err(MembershipError::log)?;
                 replica.applied(id.offset, random, now);
                 self.quorum.loaded.notify_one();
             }
@@ -150,7 +151,7 @@ impl Observer<'_> {
         Ok(())
     }
 
-    async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, Refusal> {
+    async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, MembershipError> {
         self.report();
         let address = || format!("{}:{}", to.host, to.port);
         let sent = self.connection.call(to, request, self.replica.config()).await;
@@ -158,7 +159,7 @@ impl Observer<'_> {
             Ok(Response::Fetch(fetched)) if fetched.error == ErrorCode::InconsistentClusterId => {
                 // Later, it is that controller which is wrong.
                 if self.state.high_watermark.is_none() {
-                    return Err(Refusal::ClusterId { address: address() });
+                    return Err(MembershipError::ClusterId { address: address() });
                 }
                 Some("it belongs to another cluster".to_owned())
             }

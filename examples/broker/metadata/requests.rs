@@ -1,4 +1,4 @@
-//! What a member asks of the controller in the background: directory assignments, topics that
+//! A member's background requests to the controller: directory assignments, topics that
 //! clients have missed, and blocks of producer ids.
 
 use super::Quorum;
@@ -25,7 +25,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 static UNASSIGNED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CREATED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// Sends the requests of the broker with this epoch, for ever.
+/// Sends the requests of the broker with this epoch, forever.
 pub(super) async fn run(broker: &Broker, quorum: &Quorum, epoch: i64) {
     let sender = (broker.node.id, epoch);
     tokio::join!(
@@ -117,24 +117,26 @@ fn hint(topic: &str, error: ErrorCode) -> String {
 
 /// A topic as the broker's configs describe it. -1 stands for the controller's default.
 fn creatable(broker: &Broker, name: &str) -> CreatableTopic {
-    let statics = broker.args.statics();
+    let static_config = broker.args.static_config();
     let Some((kind, prefix)) = internal(name) else {
         let partitions = Some(broker.args.partitions).filter(|count| *count > 1);
         return CreatableTopic::default()
             .with_name(StrBytes::from_string(name.to_owned()).into())
-            .with_num_partitions(statics.get("num.partitions").or(partitions).unwrap_or(-1))
-            .with_replication_factor(statics.get("default.replication.factor").unwrap_or(-1));
+            .with_num_partitions(static_config.get("num.partitions").or(partitions).unwrap_or(-1))
+            .with_replication_factor(
+                static_config.get("default.replication.factor").unwrap_or(-1),
+            );
     };
-    let partitions = statics.get(&format!("{prefix}.num.partitions")).unwrap_or(50);
-    let replicas = statics.get(&format!("{prefix}.replication.factor")).unwrap_or(3);
+    let partitions = static_config.get(&format!("{prefix}.num.partitions")).unwrap_or(50);
+    let replicas = static_config.get(&format!("{prefix}.replication.factor")).unwrap_or(3);
     let mut topic = internal_topic(kind, partitions, replicas);
     for config in &mut topic.configs {
-        let given = match config.name.as_str() {
-            "segment.bytes" => statics.get(&format!("{prefix}.segment.bytes")),
-            "min.insync.replicas" => statics.get("transaction.state.log.min.isr"),
+        let configured = match config.name.as_str() {
+            "segment.bytes" => static_config.get(&format!("{prefix}.segment.bytes")),
+            "min.insync.replicas" => static_config.get("transaction.state.log.min.isr"),
             _ => None,
         };
-        config.value = given.map(StrBytes::from_string).or_else(|| config.value.take());
+        config.value = configured.map(StrBytes::from_string).or_else(|| config.value.take());
     }
     topic
 }

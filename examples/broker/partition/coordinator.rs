@@ -114,7 +114,7 @@ impl Replicas {
         for partition in self.internal_partitions() {
             block_if_large(usize::MAX, || {
                 // A write also waits for a scheduled compaction, which may make room.
-                let _turn = lock(&partition.compacting);
+                let _compacting = lock(&partition.compacting);
                 let is_worth_it = partition.synced_log().is_worth_reclaiming(write);
                 if is_worth_it && let Err(error) = log::reclaim(&partition.log, self.timestamp()) {
                     STAYS_FULL.warn(format_args!("{} is not compacted: {error}", partition.topic));

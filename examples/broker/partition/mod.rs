@@ -1,5 +1,5 @@
 //! This broker's replicas. A [`Partition`] is the handle of one: its log behind a lock, and the
-//! [`Replicas`] that decide who leads it and what is committed.
+//! [`Replicas`] that decide which broker leads it and what is committed.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
 //! Only the lock of a log is held during I/O.
@@ -106,7 +106,7 @@ impl Partition {
     /// Forces the log to the disk, and closes it.
     pub(crate) fn close(&self) -> io::Result<()> {
         // A compaction must not replace a file that has been flushed.
-        let _turn = lock(&self.compacting);
+        let _compacting = lock(&self.compacting);
         let mut log = self.synced_log();
         let flushed = log.flush();
         log.close();

@@ -209,7 +209,7 @@ impl Replicas {
         }
     }
 
-    /// Runs the timeouts of delayed requests, the lag check and the ends of backoffs, for ever.
+    /// Runs the timeouts of delayed requests, the lag check and the ends of backoffs, forever.
     pub(crate) async fn run_timer(&self) {
         loop {
             let deadline = self.call(None, |state, now| {

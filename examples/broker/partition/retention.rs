@@ -60,7 +60,7 @@ impl Partition {
     pub(crate) fn compact(&self) -> io::Result<()> {
         drop(self.log_with_room(None));
         drop(self.synced_log());
-        let _turn = lock(&self.compacting);
+        let _compacting = lock(&self.compacting);
         compact(&self.log, self.replicas.timestamp()).map(drop)
     }
 

@@ -1,8 +1,8 @@
 //! Regular expressions that clients send: subscriptions, and filters of `ListTransactions`.
 //!
 //! Kafka compiles them with RE2J, whose syntax differs from that of the crate `regex` in both
-//! directions (`\Q…\E` and `[\w-.]` are valid, `a**` and `(?x)` are not). So [`parser`] reads RE2J's
-//! syntax, and the engine of `regex` matches what it builds, in linear time.
+//! directions (`\Q…\E` and `[\w-.]` are valid, `a**` and `(?x)` are not). So [`parser`] reads
+//! RE2J's syntax, and the engine of `regex` matches what it builds, in linear time.
 
 mod classes;
 mod parser;
@@ -30,22 +30,22 @@ pub(crate) struct Pattern(Regex);
 
 impl Pattern {
     /// Compiles an expression; `None` if it is invalid or too large.
-    pub(crate) fn new(text: &str, alphabet: Alphabet) -> Option<Self> {
-        let parsed = parser::parse(text, alphabet)?;
+    pub(crate) fn new(regex: &str, alphabet: Alphabet) -> Option<Self> {
+        let parsed = parser::parse(regex, alphabet)?;
         let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
         let config = Regex::config().nfa_size_limit(Some(MAX_COMPILED));
         Regex::builder().configure(config).build_from_hir(&whole).ok().map(Self)
     }
 
     /// Whether the expression matches the whole string.
-    pub(crate) fn matches(&self, text: &str) -> bool {
-        self.0.is_match(text)
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        self.0.is_match(name)
     }
 }
 
 /// What every topic name that the expression matches starts with.
-pub(crate) fn literal_prefix(text: &str) -> Vec<u8> {
-    let parsed = parser::parse(text, Alphabet::Ascii).unwrap_or_else(Hir::fail);
+pub(crate) fn literal_prefix(regex: &str) -> Vec<u8> {
+    let parsed = parser::parse(regex, Alphabet::Ascii).unwrap_or_else(Hir::fail);
     let first = match parsed.kind() {
         HirKind::Concat(parts) => parts.iter().find(|it| !matches!(it.kind(), HirKind::Look(_))),
         _ => Some(&parsed),

@@ -32,7 +32,7 @@ struct Parser<'a> {
     work: usize,
 }
 
-pub(super) fn parse(text: &str, alphabet: Alphabet) -> Option<Hir> {
+pub(super) fn parse(regex: &str, alphabet: Alphabet) -> Option<Hir> {
     let alphabet = match alphabet {
         Alphabet::Ascii => {
             // With the long s and the Kelvin sign, which fold to ASCII letters.
@@ -43,7 +43,7 @@ pub(super) fn parse(text: &str, alphabet: Alphabet) -> Option<Hir> {
         Alphabet::Unicode => range(0, char::MAX.into()),
     };
     let (flags, group_names) = (Flags::default(), HashSet::new());
-    let mut parser = Parser { rest: text, flags, alphabet, group_names, depth: 0, work: 0 };
+    let mut parser = Parser { rest: regex, flags, alphabet, group_names, depth: 0, work: 0 };
     let parsed = parser.alternation()?;
     parser.rest.is_empty().then_some(parsed)
 }
@@ -78,7 +78,8 @@ impl<'a> Parser<'a> {
 
     fn concatenation(&mut self) -> Option<Hir> {
         let mut parts = Vec::new();
-        // Whether the last token was a repetition, and how many parts there were after the last one.
+        // Whether the last token was a repetition, and how many parts there were after the last
+        // one.
         let (mut follows_repetition, mut repeated) = (false, 0);
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let Some((min, max)) = self.repetition() else {

@@ -10,9 +10,9 @@ fn expressions_are_valid_and_match_as_in_re2j() {
     let mut lines = RE2J.lines();
     let subjects: Vec<_> = lines.next().unwrap().split(' ').collect();
     let mut differences = Vec::new();
-    for (verdict, text) in lines.map(|line| line.split_once(' ').unwrap()) {
+    for (verdict, regex) in lines.map(|line| line.split_once(' ').unwrap()) {
         for alphabet in [Alphabet::Ascii, Alphabet::Unicode] {
-            let agrees = Pattern::new(text, alphabet).map_or(verdict == "invalid", |pattern| {
+            let agrees = Pattern::new(regex, alphabet).map_or(verdict == "invalid", |pattern| {
                 let mut cases = subjects.iter().zip(verdict.chars());
                 verdict != "invalid"
                     && cases.all(|(subject, matches)| {
@@ -21,13 +21,13 @@ fn expressions_are_valid_and_match_as_in_re2j() {
                     })
             });
             if !agrees {
-                differences.push((text, alphabet));
+                differences.push((regex, alphabet));
             }
         }
-        let prefix = literal_prefix(text);
+        let prefix = literal_prefix(regex);
         for (subject, matches) in subjects.iter().zip(verdict.chars()) {
             let is_matched_name = matches == '1' && subject.is_ascii();
-            assert!(!is_matched_name || subject.as_bytes().starts_with(&prefix), "{text}");
+            assert!(!is_matched_name || subject.as_bytes().starts_with(&prefix), "{regex}");
         }
     }
     assert_eq!(differences, []);
@@ -35,7 +35,7 @@ fn expressions_are_valid_and_match_as_in_re2j() {
 
 #[test]
 fn only_the_flag_s_lets_a_dot_match_a_newline() {
-    let matches = |text| Pattern::new(text, Alphabet::Unicode).unwrap().matches("a\nb");
+    let matches = |regex| Pattern::new(regex, Alphabet::Unicode).unwrap().matches("a\nb");
     assert_eq!(["a.b", "(?s)a.b", "a$\n^b", "(?m)a$\n^b"].map(matches), [false, true, false, true]);
 }
 
@@ -44,12 +44,12 @@ fn expressions_that_would_exhaust_the_broker_are_refused() {
     let nested = |depth| format!("{}a{}", "(b".repeat(depth), ")*".repeat(depth));
     assert!(Pattern::new(&nested(100), Alphabet::Ascii).is_some());
     assert!(Pattern::new(r"\pL{1000}", Alphabet::Ascii).is_some());
-    for text in [
+    for regex in [
         nested(101),
         format!("a{}", "*(?i)".repeat(5_000)),
         "(a{1000}){1000}".to_owned(),
         r"(?i)\p{Any}".repeat(2_000),
     ] {
-        assert!(Pattern::new(&text, Alphabet::Unicode).is_none(), "{text:.20}");
+        assert!(Pattern::new(&regex, Alphabet::Unicode).is_none(), "{regex:.20}");
     }
 }

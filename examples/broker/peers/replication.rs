@@ -49,7 +49,7 @@ struct Leader {
     connection: PeerConnection,
 }
 
-/// Sends the requests of the broker's replicas, for ever. Its tasks end when it is dropped.
+/// Sends the requests of the broker's replicas, forever. Its tasks end when it is dropped.
 pub(crate) async fn replicate(broker: Arc<Broker>) {
     let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
     loop {

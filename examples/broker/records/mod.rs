@@ -6,8 +6,8 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
+use crate::batch_fields;
 use crate::compression::{self, Decoder, invalid, too_large};
-use crate::fields;
 use crate::varint::{put_signed, read_signed};
 use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
 use kafka_coordination::producer::{
@@ -40,7 +40,7 @@ impl RecordCodec for Codec {
             index += 1;
         });
         let mut bytes = bytes.map_err(|error| codec_error(&error))?;
-        bytes.drain(..fields::RECORDS);
+        bytes.drain(..batch_fields::RECORDS);
         Ok(bytes)
     }
 }
@@ -74,13 +74,17 @@ impl<'a> Records<'a> {
         if header.compression == Compression::None {
             return Self::Plain(batch.records());
         }
-        let (head, compressed) = batch.bytes().split_at(fields::RECORDS);
+        let (head, compressed) = batch.bytes().split_at(batch_fields::RECORDS);
         let mut current = head.to_vec();
         // The validator reads a batch as if a producer had not set the flag for the append time.
         let is_append_time = header.timestamp_type == TimestampType::LogAppendTime;
-        let flag = if is_append_time { fields::APPEND_TIME } else { 0 };
-        fields::set_attributes(&mut current, fields::COMPRESSION | fields::APPEND_TIME, flag);
-        fields::COUNT.set(&mut current, 1_i32.to_be_bytes());
+        let flag = if is_append_time { batch_fields::APPEND_TIME } else { 0 };
+        batch_fields::set_attributes(
+            &mut current,
+            batch_fields::COMPRESSION | batch_fields::APPEND_TIME,
+            flag,
+        );
+        batch_fields::COUNT.set(&mut current, 1_i32.to_be_bytes());
         let source = compression::decompress(compressed, header.compression, limit);
         Self::Compressed(Box::new(Stream { header, source, left: header.count, limit, current }))
     }
@@ -121,10 +125,10 @@ impl Stream<'_> {
         if size as usize > self.limit {
             return Err(too_large("a compressed record", self.limit));
         }
-        self.current.truncate(fields::RECORDS);
+        self.current.truncate(batch_fields::RECORDS);
         put_signed(&mut self.current, size.into());
         (&mut self.source).take(size.into()).read_to_end(&mut self.current)?;
-        fields::set_length(&mut self.current);
+        batch_fields::set_length(&mut self.current);
         let records = RecordBatch::read(&self.current).and_then(|batch| batch.records());
         records.and_then(|mut records| records.next().transpose()).map_err(invalid)
     }
@@ -183,7 +187,7 @@ fn negative() -> io::Error {
     invalid("a length in a record is negative")
 }
 
-/// Appends a record with its length, and with these deltas in the place of its own.
+/// Appends a record with its length, and with these deltas instead of its own.
 pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>, timestamp_delta: i64, offset_delta: i32) {
     let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();
     let mut head = attributes.to_vec();
@@ -205,8 +209,12 @@ pub(crate) fn rewrite(
     limit: usize,
     mut write: impl FnMut(&Record<'_>, &mut Vec<u8>),
 ) -> io::Result<Vec<u8>> {
-    let mut head = batch.bytes().split_at(fields::RECORDS).0.to_vec();
-    fields::set_attributes(&mut head, fields::COMPRESSION, compression::bits(compression));
+    let mut head = batch.bytes().split_at(batch_fields::RECORDS).0.to_vec();
+    batch_fields::set_attributes(
+        &mut head,
+        batch_fields::COMPRESSION,
+        compression::bits(compression),
+    );
     let mut records = Records::of(batch, limit);
     let max = limit.saturating_add(batch.bytes().len());
     compression::compress(head, compression, max, |out| {

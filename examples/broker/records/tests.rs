@@ -1,11 +1,11 @@
 //! Which batches are stored, against what Apache Kafka 4.4.0 stores and its consumers can read.
 
 use crate::args::Args;
+use crate::batch_fields;
 use crate::compression::{bits, compress};
-use crate::fields;
+use crate::config::{ConfigOverrides, Defaults, TopicConfig};
 use crate::memory::Limits;
 use crate::records::{Codec, Records};
-use crate::settings::{ConfigOverrides, Defaults, Settings};
 use crate::varint::put_signed;
 use allocation_counter::measure;
 use kafka_coordination::broker::PartitionLog;
@@ -66,12 +66,12 @@ pub(crate) fn header(batch: &[u8]) -> BatchHeader {
 
 /// A batch that claims so many records in this payload.
 fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = [&one_record(NOW, b"")[..fields::RECORDS], payload].concat();
-    fields::set_attributes(&mut bytes, fields::COMPRESSION, bits(compression));
-    fields::COUNT.set(&mut bytes, count.to_be_bytes());
+    let mut bytes = [&one_record(NOW, b"")[..batch_fields::RECORDS], payload].concat();
+    batch_fields::set_attributes(&mut bytes, batch_fields::COMPRESSION, bits(compression));
+    batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
     // The last offset delta.
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    fields::seal(&mut bytes);
+    batch_fields::seal(&mut bytes);
     bytes
 }
 
@@ -81,9 +81,9 @@ pub(crate) fn admit(
     batch: impl AsRef<[u8]>,
 ) -> Result<Vec<u8>, ErrorCode> {
     let args = Args { memory_bytes: Some(8 * MIB), ..Args::default() };
-    let given: ConfigOverrides =
+    let overrides: ConfigOverrides =
         configs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
-    let validator = Settings::new(&Defaults::of(&args), given).unwrap().validator;
+    let validator = TopicConfig::new(&Defaults::of(&args), overrides).unwrap().validator;
     let valid =
         validator.validate_with(batch.as_ref(), 12, NOW, &mut Codec(Limits::of(&args).codec));
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
@@ -164,7 +164,7 @@ fn what_kafka_takes_is_stored_as_it_is() {
         let stored = admit(&[], &sent);
         assert_eq!(stored, Ok(sent.clone()), "{codec:?}: {what}");
         let plain = admit(&[("compression.type", "uncompressed")], sent).unwrap();
-        assert_eq!(plain[fields::RECORDS..], records, "{codec:?}: {what}");
+        assert_eq!(plain[batch_fields::RECORDS..], records, "{codec:?}: {what}");
     }
 }
 
@@ -180,8 +180,8 @@ fn false_offset_deltas_are_replaced() {
 #[test]
 fn the_flag_for_append_time_is_cleared_where_the_producers_time_counts() {
     let mut sent = batch(Compression::None, 2, &two_records());
-    fields::set_attributes(&mut sent, fields::APPEND_TIME, fields::APPEND_TIME);
-    fields::seal(&mut sent);
+    batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
+    batch_fields::seal(&mut sent);
     assert_eq!(header(&admit(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
     let refused = admit(&[("message.timestamp.type", "LogAppendTime")], sent);
     assert_eq!(refused.map(drop), Err(ErrorCode::InvalidTimestamp));

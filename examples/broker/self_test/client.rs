@@ -27,7 +27,7 @@ const MAX_RESPONSE: usize = 64 << 20;
 
 /// A topic as a client knows it.
 #[derive(Clone, Debug)]
-pub(crate) struct Named {
+pub(crate) struct TestTopic {
     pub(crate) id: TopicId,
     pub(crate) name: StrBytes,
 }
@@ -60,15 +60,15 @@ impl Client {
         self.correlation_id += 1;
         let bytes = encode(version, self.correlation_id, request)?;
         self.send(&bytes).await?;
-        let mut reply = self.receive().await?.ok_or("the broker has hung up")?;
+        let mut reply = self.receive().await?.ok_or("the broker has disconnected")?;
         let header_version = R::Response::header_version(version);
         let header = ResponseHeader::decode(&mut reply, header_version)?;
         if header.correlation_id != self.correlation_id {
-            return Err("the answer is to another request".into());
+            return Err("the response is to another request".into());
         }
         let response = R::Response::decode(&mut reply, version)?;
         if !reply.is_empty() {
-            return Err("the answer is longer than its version".into());
+            return Err("the response is longer than its version".into());
         }
         Ok(response)
     }
@@ -87,7 +87,7 @@ impl Client {
         Ok(self.stream.write_all(bytes).await?)
     }
 
-    /// Waits for the next frame; `None` if the broker hangs up instead.
+    /// Waits for the next frame; `None` if the broker disconnects instead.
     pub(crate) async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         match frame::read(&mut self.stream, MAX_RESPONSE).await {
             Ok(frame) => Ok(frame),
@@ -101,7 +101,7 @@ impl Client {
         &mut self,
         name: &'static str,
         partitions: i32,
-    ) -> Result<Named, Failure> {
+    ) -> Result<TestTopic, Failure> {
         let name = StrBytes::from_static_str(name);
         let topic = CreatableTopic::default()
             .with_name(name.clone().into())
@@ -111,7 +111,7 @@ impl Client {
         let response = self.call(7, &request).await?;
         let created = response.topics.first().ok_or("no topic was created")?;
         match created.error_code {
-            0 => Ok(Named { id: created.topic_id.into(), name }),
+            0 => Ok(TestTopic { id: created.topic_id.into(), name }),
             code => Err(format!("topic {name} cannot be created: error {code}").into()),
         }
     }
@@ -119,20 +119,20 @@ impl Client {
     /// Produces one batch, and returns its error code and base offset.
     pub(crate) async fn produce(
         &mut self,
-        topic: &Named,
+        topic: &TestTopic,
         partition: i32,
         records: Bytes,
     ) -> Result<(i16, i64), Failure> {
         let request = produce(topic, partition, records);
         let response = self.call(12, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let reply = partitions.next().ok_or("no partition was answered")?;
+        let reply = partitions.next().ok_or("the response has no partition")?;
         Ok((reply.error_code, reply.base_offset))
     }
 }
 
 /// A produce request, which names its topic both ways where the version has both.
-pub(crate) fn produce(topic: &Named, partition: i32, records: Bytes) -> ProduceRequest {
+pub(crate) fn produce(topic: &TestTopic, partition: i32, records: Bytes) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let data = TopicProduceData::default()
         .with_name(topic.name.clone().into())
@@ -158,9 +158,9 @@ pub(crate) fn encode<R: Request>(
     Ok(bytes)
 }
 
-/// Who writes a batch, and where in its sequence.
+/// The producer of a batch, and its sequence.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Writer {
+pub(crate) struct BatchProducer {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
     pub(crate) sequence: i32,
@@ -169,17 +169,21 @@ pub(crate) struct Writer {
 
 /// A batch of records with these timestamps, each with a value of `size` bytes, of no producer.
 pub(crate) fn batch(timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
-    let nobody = Writer {
+    let no_producer = BatchProducer {
         id: NO_PRODUCER_ID,
         epoch: NO_PRODUCER_EPOCH,
         sequence: NO_SEQUENCE,
         transactional: false,
     };
-    batch_of(nobody, timestamps, size)
+    batch_of(no_producer, timestamps, size)
 }
 
 /// The same of a producer.
-pub(crate) fn batch_of(writer: Writer, timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
+pub(crate) fn batch_of(
+    writer: BatchProducer,
+    timestamps: &[i64],
+    size: usize,
+) -> Result<Bytes, Failure> {
     let value = Bytes::from(vec![b'v'; size]);
     let records: Vec<_> = (0..)
         .zip(timestamps)

@@ -1,13 +1,13 @@
 //! A client that fetches, and keeps its session.
 
-use super::client::{Client, Failure, Named};
+use super::client::{Client, Failure, TestTopic};
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
 use kafka_coordination::wire::fetch::RequestBuilder;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use std::net::SocketAddr;
 
 /// A partition to fetch: topic, index and offset.
-pub(crate) type Wanted<'a> = (&'a Named, i32, i64);
+pub(crate) type FetchPosition<'a> = (&'a TestTopic, i32, i64);
 
 /// A fetching client.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Fetcher {
     pub(crate) partition_max_bytes: i32,
 }
 
-/// A fetch response, made plain.
+/// A fetch response, flattened.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(crate) error: i16,
@@ -61,16 +61,19 @@ impl Fetcher {
     }
 
     /// Fetches with the metadata that is due, and moves it on as a client does.
-    pub(crate) async fn fetch(&mut self, wanted: &[Wanted<'_>]) -> Result<Fetched, Failure> {
-        self.fetch_and_forget(wanted, &[]).await
+    pub(crate) async fn fetch(
+        &mut self,
+        positions: &[FetchPosition<'_>],
+    ) -> Result<Fetched, Failure> {
+        self.fetch_and_forget(positions, &[]).await
     }
 
     pub(crate) async fn fetch_and_forget(
         &mut self,
-        wanted: &[Wanted<'_>],
-        forgotten: &[(&Named, i32)],
+        positions: &[FetchPosition<'_>],
+        forgotten: &[(&TestTopic, i32)],
     ) -> Result<Fetched, Failure> {
-        let fetched = self.fetch_as(self.metadata, wanted, forgotten).await?;
+        let fetched = self.fetch_as(self.metadata, positions, forgotten).await?;
         if fetched.error == 0 {
             self.metadata = if fetched.session_id == 0 {
                 FetchMetadata::INITIAL
@@ -87,8 +90,8 @@ impl Fetcher {
     pub(crate) async fn fetch_as(
         &mut self,
         metadata: FetchMetadata,
-        wanted: &[Wanted<'_>],
-        forgotten: &[(&Named, i32)],
+        positions: &[FetchPosition<'_>],
+        forgotten: &[(&TestTopic, i32)],
     ) -> Result<Fetched, Failure> {
         let message = FetchRequest::default()
             .with_max_wait_ms(self.max_wait_ms)
@@ -97,7 +100,7 @@ impl Fetcher {
             .with_max_bytes(self.max_bytes);
         let mut request =
             RequestBuilder::new(self.version, metadata, message).replica(self.replica_id, -1);
-        for &(topic, partition, fetch_offset) in wanted {
+        for &(topic, partition, fetch_offset) in positions {
             let params = FetchParams {
                 fetch_offset,
                 log_start_offset: -1,

@@ -1,18 +1,18 @@
-//! Members of a classic group come, share and go.
+//! Members of a classic group join, rebalance and leave.
 
 use super::member::Member;
 use crate::self_test::client::Failure;
-use crate::self_test::{Checks, Subject};
+use crate::self_test::{Checks, TestBroker};
 use kafka_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 
-pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut first = Member::connect(subject.address, "shared").await?;
-    let told = first.client.call(9, &first.request()).await?;
-    let ok = told.error_code == 79 && told.member_id.starts_with("self-test-");
-    checks.that(ok, "a member is told its id first: 79");
+pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut first = Member::connect(test_broker.address, "shared").await?;
+    let first_response = first.client.call(9, &first.request()).await?;
+    let ok = first_response.error_code == 79 && first_response.member_id.starts_with("self-test-");
+    checks.that(ok, "a member receives its id first: 79");
     // It uses the id, for the others would wait for it.
-    first.id = told.member_id;
+    first.id = first_response.member_id;
     let joined = first.join().await?;
     let ok = joined.generation_id == 1 && joined.leader == first.id && joined.members.len() == 1;
     checks.that(ok, "the first member leads");
@@ -21,11 +21,11 @@ pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
     let synced = first.sync(&[(&alone, "everything")]).await?;
     checks.equal(&*synced.assignment, b"everything", "it gets what it has assigned");
 
-    let mut second = Member::connect(subject.address, "shared").await?;
+    let mut second = Member::connect(test_broker.address, "shared").await?;
     share(checks, &mut first, &mut second).await?;
-    shown(checks, &mut first).await?;
+    described(checks, &mut first).await?;
     take_over(checks, &mut first, &mut second).await?;
-    statics(checks, subject).await
+    static_members(checks, test_broker).await
 }
 
 /// The second joins while the first has to rejoin.
@@ -47,10 +47,10 @@ async fn share(
     checks.equal(
         (joined.generation_id, rejoined.generation_id),
         (2, 2),
-        "a second member makes a new generation, of which the first hears by its heartbeat",
+        "a second member makes a new generation, which the first learns from its heartbeat",
     );
     let leads = joined.members.is_empty() && rejoined.members.len() == 2;
-    checks.that(leads, "only the leader is told who is there");
+    checks.that(leads, "only the leader receives the members");
     let (one, other) = (first.id.clone(), second.id.clone());
     let assigned = [(&one, "half"), (&other, "rest")];
     let (waited, synced) = tokio::join!(second.sync(&[]), first.sync(&assigned));
@@ -62,7 +62,7 @@ async fn share(
     Ok(())
 }
 
-async fn shown(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> {
+async fn described(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> {
     let group = StrBytes::from_static_str("shared");
     for version in 0..=6 {
         let request = DescribeGroupsRequest::default()
@@ -72,7 +72,7 @@ async fn shown(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> 
             if &*shared.group_state == "Stable" && shared.members.len() == 2);
         checks.that(ok, format_args!("DescribeGroups {version} shows the group"));
     }
-    let other = StrBytes::from_static_str("nobody's").into();
+    let other = StrBytes::from_static_str("missing").into();
     let request = DescribeGroupsRequest::default().with_groups(vec![other]);
     for (version, error) in [(5, 0), (6, 69)] {
         let response = member.client.call(version, &request).await?;
@@ -93,7 +93,7 @@ async fn shown(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> 
     Ok(())
 }
 
-/// The first leaves, and the second goes on alone.
+/// The first leaves, and the second gets all partitions.
 async fn take_over(
     checks: &mut Checks,
     first: &mut Member,
@@ -112,14 +112,14 @@ async fn take_over(
     Ok(())
 }
 
-/// A static member comes back without its id, and nothing changes for it.
-async fn statics(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut before = Member::connect(subject.address, "static").await?;
+/// A static member rejoins without its member id, and nothing changes for it.
+async fn static_members(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut before = Member::connect(test_broker.address, "static").await?;
     before.instance = Some("one");
     before.join().await?;
     let id = before.id.clone();
     before.sync(&[(&id, "everything")]).await?;
-    let mut after = Member::connect(subject.address, "static").await?;
+    let mut after = Member::connect(test_broker.address, "static").await?;
     after.instance = Some("one");
     let joined = after.join().await?;
     let ok = joined.generation_id == before.generation && joined.skip_assignment;

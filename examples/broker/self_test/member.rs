@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
 
-/// How long members may be silent, and take to join again: longer than a machine with much to do lets them wait.
-pub(crate) const PATIENCE_MS: i32 = 300_000;
+/// The session and rebalance timeouts: longer than any pause of a busy machine.
+pub(crate) const TIMEOUT_MS: i32 = 300_000;
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -44,8 +44,8 @@ impl Member {
             .with_metadata(Bytes::from_static(b"topics"));
         JoinGroupRequest::default()
             .with_group_id(self.group_id().into())
-            .with_session_timeout_ms(PATIENCE_MS)
-            .with_rebalance_timeout_ms(PATIENCE_MS)
+            .with_session_timeout_ms(TIMEOUT_MS)
+            .with_rebalance_timeout_ms(TIMEOUT_MS)
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance_id())
             .with_protocol_type(StrBytes::from_static_str("consumer"))
@@ -71,10 +71,10 @@ impl Member {
         &mut self,
         assigned: &[(&StrBytes, &'static str)],
     ) -> Result<SyncGroupResponse, Failure> {
-        let assignments = assigned.iter().map(|(id, text)| {
+        let assignments = assigned.iter().map(|(id, string)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id((*id).clone())
-                .with_assignment(Bytes::from_static(text.as_bytes()))
+                .with_assignment(Bytes::from_static(string.as_bytes()))
         });
         let request = SyncGroupRequest::default()
             .with_group_id(self.group_id().into())

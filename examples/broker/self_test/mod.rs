@@ -28,7 +28,7 @@ pub(crate) const BY_NAME: i16 = 12;
 
 /// A broker under test.
 #[derive(Clone, Debug)]
-pub(crate) struct Subject {
+pub(crate) struct TestBroker {
     pub(crate) address: SocketAddr,
     /// For what no client can do or see.
     pub(crate) broker: Arc<Broker>,
@@ -74,7 +74,7 @@ impl Checks {
     }
 }
 
-impl Subject {
+impl TestBroker {
     /// Starts a broker on a free port.
     pub(crate) async fn start(args: Args) -> Result<(Self, JoinHandle<()>), Failure> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
@@ -87,21 +87,21 @@ impl Subject {
 
 /// Starts a broker on a free port and checks it. Returns whether all checks have passed.
 pub(crate) async fn run() -> Result<bool, Failure> {
-    let (subject, server) =
-        Subject::start(Args { rebalance_delay_ms: 0, ..Args::default() }).await?;
+    let (test_broker, server) =
+        TestBroker::start(Args { rebalance_delay_ms: 0, ..Args::default() }).await?;
     let mut checks = Checks::default();
 
-    let outcome = records::check(&mut checks, &subject).await;
+    let outcome = records::check(&mut checks, &test_broker).await;
     checks.ended("producing", outcome);
-    let outcome = producers::check(&mut checks, &subject).await;
+    let outcome = producers::check(&mut checks, &test_broker).await;
     checks.ended("producing idempotently", outcome);
-    let outcome = transactions::check(&mut checks, &subject).await;
+    let outcome = transactions::check(&mut checks, &test_broker).await;
     checks.ended("transactions", outcome);
     for version in [BY_NAME, BY_ID] {
-        let outcome = sessions::check(&mut checks, &subject, version).await;
+        let outcome = sessions::check(&mut checks, &test_broker, version).await;
         checks.ended("fetching in sessions", outcome);
     }
-    let outcome = groups::check(&mut checks, &subject).await;
+    let outcome = groups::check(&mut checks, &test_broker).await;
     checks.ended("consuming in a group", outcome);
 
     server.abort();

@@ -1,7 +1,7 @@
 //! Idempotent producers: what is sent twice is stored once, and what is missing is noticed.
 
-use super::client::{Client, Failure, Named, Writer, batch_of, encode, produce};
-use super::{Checks, Subject};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
+use super::{Checks, TestBroker};
 use crate::args::Args;
 use crate::faults::Share;
 use bytes::Bytes;
@@ -14,8 +14,8 @@ const RECORDS: i32 = 3;
 const OUT_OF_ORDER: i16 = 45;
 const FENCED: i16 = 47;
 
-pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("idempotent", 1).await?;
     let id = new_producer(&mut client).await?;
     in_flight(checks, &mut client, &topic, id).await?;
@@ -24,9 +24,9 @@ pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
     dropped(checks).await
 }
 
-/// The batch of a producer with this number, and epoch, and three records.
-pub(crate) fn numbered(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
-    let writer = Writer { id, epoch, sequence: number * RECORDS, transactional: false };
+/// A producer's batch with this index in its sequence, of three records.
+pub(crate) fn nth_batch(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
+    let writer = BatchProducer { id, epoch, sequence: number * RECORDS, transactional: false };
     batch_of(writer, &[1, 2, 3], 10)
 }
 
@@ -43,24 +43,24 @@ pub(crate) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
 async fn in_flight(
     checks: &mut Checks,
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
     for number in 0..6 {
-        client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
     }
     for number in 1..6 {
-        let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
         let offset = i64::from(number * RECORDS);
-        checks.equal(reply, (0, offset), "a batch that was stored is answered with its offset");
+        checks.equal(reply, (0, offset), "a batch that was stored gets its offset again");
     }
     for (what, number) in
         [("one older than the last five is out of order", 0), ("so is one after a gap", 7)]
     {
-        let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
         checks.equal(reply, (OUT_OF_ORDER, -1), what);
     }
-    let reply = client.produce(topic, 0, numbered(id, 0, 6)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 0, 6)?).await?;
     checks.equal(reply, (0, 18), "and the next one is stored behind the last");
     Ok(())
 }
@@ -68,22 +68,22 @@ async fn in_flight(
 async fn epochs(
     checks: &mut Checks,
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    let reply = client.produce(topic, 0, numbered(id, 1, 1)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 1, 1)?).await?;
     checks.equal(reply, (OUT_OF_ORDER, -1), "a new epoch does not start in the middle");
-    let reply = client.produce(topic, 0, numbered(id, 1, 0)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 1, 0)?).await?;
     checks.equal(reply, (0, 21), "it starts at sequence 0");
-    let reply = client.produce(topic, 0, numbered(id, 0, 7)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 0, 7)?).await?;
     checks.equal(reply, (FENCED, -1), "and fences the old one");
     Ok(())
 }
 
 /// After sequence 2147483647 comes 0, also in the middle of a batch.
-async fn wrap(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+async fn wrap(checks: &mut Checks, client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
     let id = new_producer(client).await?;
-    let of = |sequence| Writer { id, epoch: 0, sequence, transactional: false };
+    let of = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
     let (before, behind) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);
     for (records, expected) in [(&before, 24), (&behind, 25), (&before, 24), (&behind, 25)] {
         let reply = client.produce(topic, 0, records.clone()).await?;
@@ -95,8 +95,8 @@ async fn wrap(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result
 /// A broker that drops every response of a produce request.
 async fn dropped(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { drop_responses: Share::parse("1")?, seed: 1, ..Args::default() };
-    let (subject, server) = Subject::start(args).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = TestBroker::start(args).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("dropped", 1).await?;
     let id = new_producer(&mut client).await?;
     let name = StrBytes::from_static_str("dropped-client");
@@ -104,16 +104,16 @@ async fn dropped(checks: &mut Checks) -> Result<(), Failure> {
         .with_client_software_name(name.clone())
         .with_client_software_version(name);
     for _ in 0..3 {
-        let mut client = Client::connect(subject.address).await?;
+        let mut client = Client::connect(test_broker.address).await?;
         client.call(3, &hello).await?;
-        let request = produce(&topic, 0, numbered(id, 0, 0)?);
+        let request = produce(&topic, 0, nth_batch(id, 0, 0)?);
         client.send(&encode(12, 1, &request)?).await?;
-        checks.that(client.receive().await?.is_none(), "an answer is dropped with its connection");
+        checks.that(client.receive().await?.is_none(), "a response is dropped with its connection");
     }
-    let program = subject.broker.stats.client("dropped-client", "dropped-client");
+    let program = test_broker.broker.stats.client("dropped-client", "dropped-client");
     let counted = (program.responses_dropped.value(), program.duplicates.value());
     checks.equal(counted, (3, 2), "and the batch, sent three times, is stored once");
-    checks.equal(subject.broker.stats.records_appended.value(), 3, "with all its records");
+    checks.equal(test_broker.broker.stats.records_appended.value(), 3, "with all its records");
     server.abort();
     Ok(())
 }

@@ -1,25 +1,29 @@
 //! Records in, records out: checks of batches, offsets, and the byte limits of fetches.
 
-use super::client::{Client, Failure, Named, batch, produce};
+use super::client::{Client, Failure, TestTopic, batch, produce};
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, Subject};
+use super::{BY_ID, Checks, TestBroker};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::TopicId;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::protocol::StrBytes;
 
-pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("records", 3).await?;
     appends(checks, &mut client, &topic).await?;
     refusals(checks, &mut client, &topic).await?;
     offsets(checks, &mut client, &topic).await?;
-    versions(checks, subject, &topic).await?;
-    limits(checks, subject).await
+    versions(checks, test_broker, &topic).await?;
+    limits(checks, test_broker).await
 }
 
-async fn appends(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+async fn appends(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     for (timestamps, expected) in [([10, 30, 20], 0), ([40, 60, 50], 3)] {
         let (error, offset) = client.produce(topic, 0, batch(&timestamps, 1)?).await?;
         checks.equal(
@@ -32,7 +36,7 @@ async fn appends(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
     let request = produce(topic, 1, batch(&[1], 1)?).with_acks(0);
     silent.send(&super::client::encode(12, 1, &request)?).await?;
     let reply = silent.produce(topic, 1, batch(&[2], 1)?).await?;
-    checks.equal(reply, (0, 1), "acks 0 stores a batch and answers nothing");
+    checks.equal(reply, (0, 1), "acks 0 stores a batch and gets no response");
     let request = produce(topic, 9, batch(&[1], 1)?).with_acks(0);
     silent.send(&super::client::encode(12, 1, &request)?).await?;
     checks.that(silent.receive().await?.is_none(), "acks 0 closes the connection on an error");
@@ -54,7 +58,11 @@ async fn appends(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
     Ok(())
 }
 
-async fn refusals(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+async fn refusals(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     let good = batch(&[1, 2], 10)?;
     let twice = Bytes::from([&*good, &*good].concat());
     let changed = |at: usize, to: u8| {
@@ -111,7 +119,11 @@ async fn refusals(checks: &mut Checks, client: &mut Client, topic: &Named) -> Re
     Ok(())
 }
 
-async fn offsets(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+async fn offsets(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     for (what, timestamp, expected) in [
         ("the end", -1, (-1, 6)),
         ("the start", -2, (-1, 0)),
@@ -138,34 +150,38 @@ async fn offsets(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
     Ok(())
 }
 
-async fn versions(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
+async fn versions(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     for version in 4..=18 {
-        let mut fetcher = Fetcher::connect(subject.address, version).await?;
+        let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
         let reply = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
         let ok = reply.error == 0
             && reply.with_records() == [0, 1]
             && (reply.session_id != 0) == (version >= 7);
         checks.that(ok, format_args!("Fetch {version} returns records"));
     }
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let reply = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
     checks.equal(reply.errors(), vec![(0, 0), (1, 1), (2, 1)], "offsets out of range get 1");
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.replica_id = 2;
     let follower = fetcher.fetch(&[(topic, 0, 0)]).await?;
     checks.equal(follower.errors(), vec![(0, 6)], "a follower that is no replica gets 6");
     Ok(())
 }
 
-async fn limits(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+async fn limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("limits", 3).await?;
     let records = batch(&[1], 1_000)?;
     for partition in [0, 0, 1, 2] {
         client.produce(&topic, partition, records.clone()).await?;
     }
     let size = records.len();
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.max_bytes = 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
     checks.equal(
@@ -180,7 +196,7 @@ async fn limits(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
         served.extend(fetcher.fetch(&[]).await?.with_records());
     }
     checks.equal(served, vec![0, 1, 2], "under a small limit each partition is served in its turn");
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.partition_max_bytes = i32::try_from(size)? + 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
     let sizes: Vec<_> = reply.partitions.iter().map(|partition| partition.size).collect();

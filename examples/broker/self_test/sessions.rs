@@ -1,13 +1,13 @@
 //! Fetch sessions, by id and by name.
 
-use super::client::{Client, Failure, Named, batch};
+use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, Subject};
+use super::{BY_ID, BY_NAME, Checks, TestBroker};
 use kafka_coordination::fetch::FetchMetadata;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long an idle fetch is let wait, and how long no fetch may take that is woken.
+/// The maximum wait of an idle fetch, and a wait that no woken fetch reaches.
 const SHORT: Duration = Duration::from_millis(200);
 const LONG: Duration = Duration::from_secs(20);
 
@@ -15,28 +15,28 @@ const NOTHING: [i32; 0] = [];
 
 pub(crate) async fn check(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     version: i16,
 ) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let name = if version >= 13 { "by-id" } else { "by-name" };
     let topic = client.create(name, 4).await?;
-    let fetcher = life(checks, subject, &mut client, &topic, version).await?;
+    let fetcher = lifecycle(checks, test_broker, &mut client, &topic, version).await?;
     waits(checks, fetcher, client, &topic, name).await?;
-    metadata(checks, subject, &topic, version).await
+    metadata(checks, test_broker, &topic, version).await
 }
 
 /// A session from its first fetch on.
-async fn life(
+async fn lifecycle(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     version: i16,
 ) -> Result<Fetcher, Failure> {
     let by = &topic.name;
     client.produce(topic, 0, batch(&[1], 1)?).await?;
-    let mut fetcher = Fetcher::connect(subject.address, version).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
     let all: Vec<_> = (0..4).map(|partition| (topic, partition, 0)).collect();
     let response = fetcher.fetch(&all).await?;
     let ok = response.session_id > 0
@@ -54,7 +54,7 @@ async fn life(
     checks.equal(
         response.indexes(),
         NOTHING.into(),
-        format_args!("{by}: nothing new is an empty answer"),
+        format_args!("{by}: nothing new is an empty response"),
     );
     client.produce(topic, 2, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
@@ -80,7 +80,7 @@ async fn life(
     checks.equal(
         response.indexes(),
         vec![3],
-        format_args!("{by}: a partition that comes back is told of once"),
+        format_args!("{by}: a partition that is added again is reported once"),
     );
 
     let mut wrong = fetcher.metadata;
@@ -106,7 +106,7 @@ async fn waits(
     checks: &mut Checks,
     mut fetcher: Fetcher,
     mut client: Client,
-    topic: &Named,
+    topic: &TestTopic,
     by: &str,
 ) -> Result<(), Failure> {
     fetcher.max_wait_ms = i32::try_from(SHORT.as_millis())?;
@@ -138,7 +138,8 @@ async fn waits(
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{by}: records wake a first fetch that waits"));
 
-    // The broker has accepted the fetch of a client that then leaves: the session goes on where it would have.
+    // The broker has accepted the fetch of a client that then leaves: the session goes on where it
+    // would have.
     let next = fetcher.metadata.next_incremental();
     let left = timeout(SHORT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
     drop(fetcher);
@@ -159,19 +160,19 @@ async fn waits(
     closed?;
     let ok = response
         .is_ok_and(|response| response.is_ok_and(|response| response.partitions.is_empty()));
-    checks.that(ok, format_args!("{by}: a fetch is answered when its session is closed"));
+    checks.that(ok, format_args!("{by}: a fetch completes when its session is closed"));
     Ok(())
 }
 
 /// Session ids and epochs that a client may send at any time.
 async fn metadata(
     checks: &mut Checks,
-    subject: &Subject,
-    topic: &Named,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
     version: i16,
 ) -> Result<(), Failure> {
     let by = &topic.name;
-    let mut fetcher = Fetcher::connect(subject.address, version).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
     let wanted = [(topic, 0, 0)];
     let unknown = i32::MAX - 12_345;
     for (session_id, epoch, error, opens) in [
@@ -187,8 +188,9 @@ async fn metadata(
         let response = fetcher.fetch_as(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
         let response = (response.error, response.session_id > 0, response.with_records().len());
         let expected = (error, opens, usize::from(error == 0));
-        let who = if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
-        checks.equal(response, expected, format_args!("{by}: ({who}, {epoch})"));
+        let session =
+            if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
+        checks.equal(response, expected, format_args!("{by}: ({session}, {epoch})"));
     }
     let first = fetcher.fetch(&wanted).await?.session_id;
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
@@ -196,12 +198,12 @@ async fn metadata(
     checks.that(second > 0 && second != first, format_args!("{by}: (id, 0) replaces a session"));
     let response = fetcher.fetch_as(FetchMetadata::new_incremental(first), &[], &[]).await?;
     checks.equal(response.error, 70, format_args!("{by}: the replaced one is gone"));
-    let before = subject.broker.cached().sessions;
+    let before = test_broker.broker.state_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
     let response = fetcher.fetch_as(close, &[], &[]).await?;
     let ok = response.error == 0
         && response.session_id == 0
-        && subject.broker.cached().sessions == before - 1;
+        && test_broker.broker.state_stats().sessions == before - 1;
     checks.that(ok, format_args!("{by}: (id, -1) closes a session"));
     let response = fetcher.fetch_as(FetchMetadata::new_incremental(second), &[], &[]).await?;
     checks.equal(response.error, 70, format_args!("{by}: the closed one is gone"));

@@ -1,6 +1,6 @@
 //! A transactional producer.
 
-use super::client::{Client, Failure, Named, Writer, batch_of};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -23,7 +23,7 @@ pub(crate) struct Transactional {
 }
 
 impl Transactional {
-    /// Connects and is given its producer id and epoch.
+    /// Connects, and sends `InitProducerId`.
     pub(crate) async fn init(
         address: SocketAddr,
         name: &'static str,
@@ -59,26 +59,26 @@ impl Transactional {
         Err("no end of concurrent transactions".into())
     }
 
-    /// Goes on as a client that knows `transaction.version` 2.
+    /// Continues as a client that knows `transaction.version` 2.
     #[cfg(test)]
-    pub(crate) fn renewed(self) -> Self {
+    pub(crate) fn with_transaction_v2(self) -> Self {
         Self { is_new: true, ..self }
     }
 
-    /// Goes on with another broker.
+    /// Connects to another broker.
     #[cfg(test)]
     pub(crate) async fn reconnect(&mut self, address: SocketAddr) -> Result<(), Failure> {
         self.client = Client::connect(address).await?;
         Ok(())
     }
 
-    /// Takes another transactional id for its own.
+    /// Switches to another transactional id.
     pub(crate) fn rename(&mut self, name: &'static str) {
         self.name = TransactionalId(StrBytes::from_static_str(name));
     }
 
     /// Adds a partition to the transaction; its error code.
-    pub(crate) async fn add(&mut self, topic: &Named, partition: i32) -> Result<i16, Failure> {
+    pub(crate) async fn add(&mut self, topic: &TestTopic, partition: i32) -> Result<i16, Failure> {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
@@ -90,25 +90,25 @@ impl Transactional {
         let response = self.client.call(3, &request).await?;
         let mut results = response.results_by_topic_v3_and_below.iter();
         let mut results = results.by_ref().flat_map(|topic| &topic.results_by_partition);
-        let result = results.next().ok_or("no partition was answered")?;
+        let result = results.next().ok_or("the response has no partition")?;
         Ok(result.partition_error_code)
     }
 
     /// Produces a batch of two records; its error code and base offset.
     pub(crate) async fn produce(
         &mut self,
-        topic: &Named,
+        topic: &TestTopic,
         partition: i32,
     ) -> Result<(i16, i64), Failure> {
         let &mut Self { id, epoch, sequence, .. } = self;
-        let writer = Writer { id, epoch, sequence, transactional: true };
+        let writer = BatchProducer { id, epoch, sequence, transactional: true };
         let records = batch_of(writer, &[1, 2], 10)?;
         let request = super::client::produce(topic, partition, records)
             .with_transactional_id(Some(self.name.clone()));
         let version = if self.is_new { 12 } else { 11 };
         let response = self.client.call(version, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let reply = partitions.next().ok_or("no partition was answered")?;
+        let reply = partitions.next().ok_or("the response has no partition")?;
         if reply.error_code == 0 {
             self.sequence += 2;
         }
@@ -118,7 +118,7 @@ impl Transactional {
     /// Produces to a partition, which is added before if the broker does not do that.
     pub(crate) async fn write(
         &mut self,
-        topic: &Named,
+        topic: &TestTopic,
         partition: i32,
     ) -> Result<(i16, i64), Failure> {
         let added = if self.is_new { 0 } else { self.add(topic, partition).await? };
@@ -128,12 +128,13 @@ impl Transactional {
         }
     }
 
-    /// Commits an offset of a group for partition 0, after the group was added if the broker does not do that; the error code.
+    /// Commits an offset of a group for partition 0, after the group was added if the broker does
+    /// not do that; the error code.
     #[cfg(test)]
     pub(crate) async fn commit_offset(
         &mut self,
         group: &'static str,
-        topic: &Named,
+        topic: &TestTopic,
         offset: i64,
     ) -> Result<i16, Failure> {
         use kafka_protocol::messages::txn_offset_commit_request::{
@@ -165,7 +166,7 @@ impl Transactional {
             .with_topics(vec![topic]);
         let response = self.client.call(if self.is_new { 5 } else { 3 }, &request).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.next().ok_or("no partition was answered")?.error_code)
+        Ok(partitions.next().ok_or("the response has no partition")?.error_code)
     }
 
     /// Ends the transaction; its error code. A new client is another producer from then on.

@@ -1,9 +1,9 @@
-//! Transactions: what readers of committed records see, and who may end what.
+//! Transactions: what readers of committed records see, and which producer may end them.
 
-use super::client::{Client, Failure, Named, Writer, batch_of};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
 use super::fetcher::{Fetched, Fetcher};
 use super::transactional::Transactional;
-use super::{BY_ID, Checks, Subject};
+use super::{BY_ID, Checks, TestBroker};
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use std::time::Duration;
@@ -15,75 +15,87 @@ const INVALID_STATE: i16 = 48;
 const UNKNOWN_ID: i16 = 49;
 
 /// Longer than anything here takes, shorter than its fetches would wait.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const MINUTE_MS: i32 = 60_000;
 
-pub(crate) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("transactions", 2).await?;
-    commit_and_abort(checks, subject, &topic).await?;
+    commit_and_abort(checks, test_broker, &topic).await?;
     let topic = client.create("waking", 1).await?;
-    waking(checks, subject, &topic).await?;
+    waking(checks, test_broker, &topic).await?;
     let topic = client.create("fencing", 1).await?;
-    fencing(checks, subject, &topic).await?;
-    let topic = client.create("nobody", 1).await?;
-    nobody(checks, subject, &topic).await?;
+    fencing(checks, test_broker, &topic).await?;
+    let topic = client.create("invalid-requests", 1).await?;
+    invalid_requests(checks, test_broker, &topic).await?;
     let topic = client.create("overdue", 1).await?;
-    overdue(checks, subject, &topic).await
+    timeout_aborts(checks, test_broker, &topic).await
 }
 
 /// What a reader of committed records finds in partition 0 from its start on.
-pub(crate) async fn committed(subject: &Subject, topic: &Named) -> Result<Fetched, Failure> {
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+pub(crate) async fn committed(
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<Fetched, Failure> {
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await
 }
 
 /// The last stable offset, whether there were records, and the aborted transactions.
-type Seen = (i64, bool, Option<Vec<(i64, i64)>>);
+type Visible = (i64, bool, Option<Vec<(i64, i64)>>);
 
-pub(crate) fn seen(fetched: &Fetched) -> Option<Seen> {
+pub(crate) fn visible(fetched: &Fetched) -> Option<Visible> {
     let partition = fetched.partitions.first()?;
     Some((partition.last_stable_offset, partition.size > 0, partition.aborted.clone()))
 }
 
 async fn commit_and_abort(
     checks: &mut Checks,
-    subject: &Subject,
-    topic: &Named,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = Transactional::init(subject.address, "commit-and-abort", MINUTE_MS).await?;
+    let mut producer =
+        Transactional::init(test_broker.address, "commit-and-abort", MINUTE_MS).await?;
     let id = producer.id;
     checks.equal(producer.end(true).await?, INVALID_STATE, "there is no transaction to end yet");
     let reply = producer.produce(topic, 0).await?;
     checks.equal(reply.0, 120, "a partition that was not added takes no batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
-    let found = seen(&committed(subject, topic).await?);
-    checks.equal(found, Some((0, false, Some(vec![]))), "nobody sees it before it is committed");
-    checks.equal(latest(subject, topic, 1).await?, 0, "and the log ends before it");
-    checks.equal(latest(subject, topic, 0).await?, 2, "but for readers of everything");
+    let found = visible(&committed(test_broker, topic).await?);
+    checks.equal(found, Some((0, false, Some(vec![]))), "no reader sees it before it is committed");
+    checks.equal(latest(test_broker, topic, 1).await?, 0, "and the log ends before it");
+    checks.equal(latest(test_broker, topic, 0).await?, 2, "but for readers of everything");
     checks.equal(producer.end(true).await?, 0, "it is committed");
-    checks.equal(producer.end(true).await?, 0, "and again, should the answer be lost");
+    checks.equal(producer.end(true).await?, 0, "and again, should the response be lost");
     checks.equal(producer.end(false).await?, INVALID_STATE, "but not aborted any more");
-    let found = seen(&committed(subject, topic).await?);
-    checks.equal(found, Some((3, true, Some(vec![]))), "then everybody sees it");
+    let found = visible(&committed(test_broker, topic).await?);
+    checks.equal(found, Some((3, true, Some(vec![]))), "then every reader sees it");
 
     producer.write(topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next one is aborted");
-    let found = seen(&committed(subject, topic).await?);
-    checks.equal(found, Some((6, true, Some(vec![(id, 3)]))), "which readers are told");
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
-    let found = seen(&fetcher.fetch(&[(topic, 0, 0)]).await?);
+    let found = visible(&committed(test_broker, topic).await?);
+    checks.equal(
+        found,
+        Some((6, true, Some(vec![(id, 3)]))),
+        "which readers get as an aborted transaction",
+    );
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let found = visible(&fetcher.fetch(&[(topic, 0, 0)]).await?);
     checks.equal(found, Some((6, true, None)), "unless they read everything");
 
     producer.write(topic, 0).await?;
-    let outside =
-        Writer { id, epoch: producer.epoch, sequence: producer.sequence, transactional: false };
+    let outside = BatchProducer {
+        id,
+        epoch: producer.epoch,
+        sequence: producer.sequence,
+        transactional: false,
+    };
     let reply = producer.client.produce(topic, 0, batch_of(outside, &[1], 10)?).await?;
     checks.equal(reply.0, INVALID_STATE, "an open transaction takes no batch outside of it");
     producer.write(topic, 1).await?;
     producer.end(true).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     let found = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
     let stable: Vec<_> = found.partitions.iter().map(|it| it.last_stable_offset).collect();
@@ -92,7 +104,11 @@ async fn commit_and_abort(
 }
 
 /// The end of partition 0 for a reader.
-async fn latest(subject: &Subject, topic: &Named, isolation_level: i8) -> Result<i64, Failure> {
+async fn latest(
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+    isolation_level: i8,
+) -> Result<i64, Failure> {
     let partition =
         ListOffsetsPartition::default().with_timestamp(-1).with_current_leader_epoch(-1);
     let wanted = ListOffsetsTopic::default()
@@ -102,20 +118,24 @@ async fn latest(subject: &Subject, topic: &Named, isolation_level: i8) -> Result
         .with_replica_id((-1).into())
         .with_isolation_level(isolation_level)
         .with_topics(vec![wanted]);
-    let response = Client::connect(subject.address).await?.call(7, &request).await?;
+    let response = Client::connect(test_broker.address).await?.call(7, &request).await?;
     let mut found = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(found.next().ok_or("no partition")?.offset)
 }
 
 /// A fetch that waits in a session is woken by the end of a transaction.
-async fn waking(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
-    let mut producer = Transactional::init(subject.address, "waking", MINUTE_MS).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+async fn waking(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
+    let mut producer = Transactional::init(test_broker.address, "waking", MINUTE_MS).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     producer.write(topic, 0).await?;
     fetcher.max_wait_ms = i32::MAX;
-    let (found, ended) = tokio::join!(timeout(PATIENCE, fetcher.fetch(&[])), async {
+    let (found, ended) = tokio::join!(timeout(TIMEOUT, fetcher.fetch(&[])), async {
         sleep(Duration::from_millis(200)).await;
         producer.end(true).await
     });
@@ -125,12 +145,16 @@ async fn waking(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result
     Ok(())
 }
 
-async fn fencing(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
-    let mut old = Transactional::init(subject.address, "fencing", MINUTE_MS).await?;
+async fn fencing(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
+    let mut old = Transactional::init(test_broker.address, "fencing", MINUTE_MS).await?;
     old.write(topic, 0).await?;
-    let mut new = Transactional::init(subject.address, "fencing", MINUTE_MS).await?;
+    let mut new = Transactional::init(test_broker.address, "fencing", MINUTE_MS).await?;
     checks.equal((new.id, new.epoch), (old.id, 2), "the next of its name has a higher epoch");
-    let found = seen(&committed(subject, topic).await?);
+    let found = visible(&committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(old.id, 0)])));
     checks.equal(found, aborted, "and the transaction that was left open is aborted");
     checks.equal(old.produce(topic, 0).await?.0, INVALID_EPOCH, "the old one writes no more");
@@ -142,9 +166,13 @@ async fn fencing(checks: &mut Checks, subject: &Subject, topic: &Named) -> Resul
 }
 
 /// Requests about transactions that are not the sender's.
-async fn nobody(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
-    let mut producer = Transactional::init(subject.address, "somebody", MINUTE_MS).await?;
-    let mut other = Transactional::init(subject.address, "somebody-else", MINUTE_MS).await?;
+async fn invalid_requests(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
+    let mut producer = Transactional::init(test_broker.address, "somebody", MINUTE_MS).await?;
+    let mut other = Transactional::init(test_broker.address, "somebody-else", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
     checks.equal(other.end(true).await?, UNKNOWN_ID, "a transaction is not ended by another");
@@ -153,28 +181,32 @@ async fn nobody(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result
     other.sequence = producer.sequence;
     other.epoch = producer.epoch + 1;
     checks.equal(other.produce(topic, 0).await?.0, UNKNOWN_ID, "nor is a higher epoch invented");
-    let mut unknown = Transactional::init(subject.address, "soon-unknown", MINUTE_MS).await?;
-    unknown.rename("never-heard-of");
-    checks.equal(unknown.end(true).await?, UNKNOWN_ID, "nobody's transaction is not ended");
+    let mut unknown = Transactional::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
+    unknown.rename("unknown-id");
+    checks.equal(unknown.end(true).await?, UNKNOWN_ID, "an unknown transactional id ends nothing");
     checks.equal(producer.end(true).await?, 0, "its producer does");
     Ok(())
 }
 
-async fn overdue(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
-    let mut producer = Transactional::init(subject.address, "overdue", 500).await?;
+async fn timeout_aborts(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
+    let mut producer = Transactional::init(test_broker.address, "overdue", 500).await?;
     producer.write(topic, 0).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     fetcher.max_wait_ms = i32::MAX;
-    timeout(PATIENCE, fetcher.fetch(&[])).await??;
-    let found = seen(&committed(subject, topic).await?);
+    timeout(TIMEOUT, fetcher.fetch(&[])).await??;
+    let found = visible(&committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(producer.id, 0)])));
     checks.equal(found, aborted, "a transaction that takes too long is aborted");
     checks.equal(producer.end(true).await?, FENCED, "and its producer fenced");
     for timeout_ms in [0, -1, 900_001] {
-        let refused = Transactional::init(subject.address, "overdue", timeout_ms).await;
-        checks.that(refused.is_err(), format_args!("a time-out of {timeout_ms} ms is refused"));
+        let refused = Transactional::init(test_broker.address, "overdue", timeout_ms).await;
+        checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is refused"));
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
-//! Where everything is.
+//! The layout of the data directory, and its lock.
 
-use super::disk::{self, about};
+use super::disk::{self, with_path};
 use super::{Journal, Reserve};
 use kafka_coordination::TopicId;
 use serde_json::Value;
@@ -18,14 +18,14 @@ pub(super) struct DataDir {
 
 impl DataDir {
     pub(super) fn open(root: &Path) -> io::Result<Self> {
-        fs::create_dir_all(root).map_err(about(root))?;
+        fs::create_dir_all(root).map_err(with_path(root))?;
         let path = root.join("lock");
-        let lock = File::create(&path).map_err(about(&path))?;
+        let lock = File::create(&path).map_err(with_path(&path))?;
         lock.try_lock().map_err(|error| match error {
-            fs::TryLockError::Error(error) => about(&path)(error),
+            fs::TryLockError::Error(error) => with_path(&path)(error),
             fs::TryLockError::WouldBlock => {
-                let text = format!("{}: another broker is using it", root.display());
-                io::Error::new(io::ErrorKind::WouldBlock, text)
+                let message = format!("{}: another broker is using it", root.display());
+                io::Error::new(io::ErrorKind::WouldBlock, message)
             }
         })?;
         Ok(Self { root: root.to_owned(), _lock: lock })

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 /// The unit in which common file systems allocate space.
 pub(crate) const BLOCK: usize = 4 << 10;
 
-/// The extension of a file that is being written in the place of another one.
+/// The extension of a file that is being written to replace another one.
 pub(crate) const NEW: &str = "new";
 
 /// Adds the path to an error.
-pub(crate) fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn write_all(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 pub(crate) fn touch(path: &Path) -> io::Result<()> {
     change(|| OpenOptions::new().create(true).append(true).open(path))
         .map(drop)
-        .map_err(about(path))
+        .map_err(with_path(path))
 }
 
 /// Appends to a file that has `len` valid bytes. After an error it has the same valid bytes; what
@@ -61,11 +61,11 @@ pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
         }
         write_all(&mut file, bytes).inspect_err(|_| drop(change(|| file.set_len(len))))
     })();
-    appended.map_err(about(path))
+    appended.map_err(with_path(path))
 }
 
 pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
-    change(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(about(path))
+    change(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(with_path(path))
 }
 
 /// Writes a file anew. After an error it is removed, since it would take scarce space.
@@ -73,7 +73,7 @@ pub(crate) fn write(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> 
     let written = change(|| File::create(path)).and_then(|mut file| {
         pieces.iter().try_for_each(|piece| write_all(&mut file, piece.as_ref()))
     });
-    written.inspect_err(|_| drop(remove(path))).map_err(about(path))
+    written.inspect_err(|_| drop(remove(path))).map_err(with_path(path))
 }
 
 /// Replaces the content of a file atomically.
@@ -84,35 +84,36 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    change(|| fs::rename(from, to)).map_err(about(from))
+    change(|| fs::rename(from, to)).map_err(with_path(from))
 }
 
 /// Deletes a file, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    if_found(change(|| fs::remove_file(path))).map(drop).map_err(about(path))
+    if_found(change(|| fs::remove_file(path))).map(drop).map_err(with_path(path))
 }
 
 /// Deletes a directory with all that it has, if it exists.
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
-    if_found(change(|| fs::remove_dir_all(path))).map(drop).map_err(about(path))
+    if_found(change(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
 }
 
 /// Forces a file or a directory to the disk, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    if_found(change(|| File::open(path)?.sync_all())).map(drop).map_err(about(path))
+    if_found(change(|| File::open(path)?.sync_all())).map(drop).map_err(with_path(path))
 }
 
 /// The bytes of a file, if it exists.
 pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    if_found(fs::read(path)).map_err(about(path))
+    if_found(fs::read(path)).map_err(with_path(path))
 }
 
 /// The names in a directory; none if it does not exist.
 pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in if_found(fs::read_dir(directory)).map_err(about(directory))?.into_iter().flatten()
+    for entry in
+        if_found(fs::read_dir(directory)).map_err(with_path(directory))?.into_iter().flatten()
     {
-        names.extend(entry.map_err(about(directory))?.file_name().into_string());
+        names.extend(entry.map_err(with_path(directory))?.file_name().into_string());
     }
     Ok(names)
 }

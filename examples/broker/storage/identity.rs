@@ -1,7 +1,7 @@
 //! The files of a member of a cluster, in Kafka's formats: `meta.properties` names the cluster, the
 //! broker and the directory, and `.kafka_cleanshutdown` shows that no record was lost.
 
-use super::disk::{self, about, damaged};
+use super::disk::{self, damaged, with_path};
 use crate::random::HostRandom;
 use kafka_coordination::LogDirectoryId;
 use kafka_coordination::lifecycle::{CleanShutdown, MetaProperties};
@@ -96,16 +96,22 @@ impl Identity {
     fn write(&self, name: &str, content: &str) -> io::Result<()> {
         let path = self.root.join(name);
         let new = disk::with_suffix(&path, disk::NEW);
-        let mut file = File::create(&new).map_err(about(&new))?;
-        file.write_all(content.as_bytes()).and_then(|()| file.sync_all()).map_err(about(&new))?;
-        fs::rename(&new, &path).map_err(about(&path))?;
+        let mut file = File::create(&new).map_err(with_path(&new))?;
+        file.write_all(content.as_bytes())
+            .and_then(|()| file.sync_all())
+            .map_err(with_path(&new))?;
+        fs::rename(&new, &path).map_err(with_path(&path))?;
         sync(&self.root)
     }
 }
 
 /// Makes the entries of a directory durable, where the system can.
 fn sync(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(directory)?.sync_all().map_err(about(directory)) } else { Ok(()) }
+    if cfg!(unix) {
+        File::open(directory)?.sync_all().map_err(with_path(directory))
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

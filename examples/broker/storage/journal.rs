@@ -29,12 +29,12 @@ impl Journal {
     /// Reads a journal and its records, without changing the file. A missing one is empty.
     pub(crate) fn open(path: PathBuf) -> io::Result<(Self, Vec<Value>)> {
         let file = disk::read(&path)?.unwrap_or_default();
-        // A file system may leave zeros in the place of a torn write.
+        // A file system may leave zeros instead of a torn write.
         let mut len = file.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        let (text, _zeros) = file.split_at(len);
-        let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+        let (content, _zeros) = file.split_at(len);
+        let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
         let (mut records, mut lacks_newline) = (Vec::new(), false);
-        for (number, line) in (1..).zip(text.split_inclusive(|byte| *byte == b'\n')) {
+        for (number, line) in (1..).zip(content.split_inclusive(|byte| *byte == b'\n')) {
             if let Some(record) = parse(line) {
                 records.push(record);
                 lacks_newline = !line.ends_with(b"\n");
@@ -54,9 +54,9 @@ impl Journal {
 
     /// Appends a record: all of it or, with the error, nothing.
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
-        let text = if self.lacks_newline { format!("\n{}", line(record)) } else { line(record) };
-        disk::append(&self.path, self.len, text.as_bytes())?;
-        self.len += text.len() as u64;
+        let content = if self.lacks_newline { format!("\n{}", line(record)) } else { line(record) };
+        disk::append(&self.path, self.len, content.as_bytes())?;
+        self.len += content.len() as u64;
         self.lacks_newline = false;
         Ok(())
     }
@@ -68,9 +68,9 @@ impl Journal {
 
     /// Replaces all records.
     pub(crate) fn rewrite(&mut self, records: impl Iterator<Item = Value>) -> io::Result<()> {
-        let text: String = records.map(|record| line(&record)).collect();
-        disk::replace(&self.path, text.as_bytes())?;
-        self.len = text.len() as u64;
+        let content: String = records.map(|record| line(&record)).collect();
+        disk::replace(&self.path, content.as_bytes())?;
+        self.len = content.len() as u64;
         self.len_when_rewritten = self.len;
         self.lacks_newline = false;
         Ok(())

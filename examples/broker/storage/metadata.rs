@@ -2,7 +2,7 @@
 
 use super::disk::{BLOCK as DISK_BLOCK, damaged};
 use super::{Journal, Priority, Reserve, Store};
-use crate::settings::ConfigOverrides;
+use crate::config::ConfigOverrides;
 use kafka_coordination::TopicId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ const BLOCK: i64 = 1_000;
 pub(crate) struct StoredTopic {
     pub(crate) name: String,
     pub(crate) partitions: usize,
-    pub(crate) settings: ConfigOverrides,
+    pub(crate) configs: ConfigOverrides,
 }
 
 /// The metadata as it is stored.
@@ -32,7 +32,7 @@ pub(crate) struct Metadata {
     groups: BTreeMap<String, ConfigOverrides>,
     /// Deleted topics whose logs may still be there. No other logs are ever deleted.
     deleted: BTreeSet<TopicId>,
-    /// The first producer id that is not set aside.
+    /// The first producer id that is not allocated.
     producer_ids: i64,
 }
 
@@ -81,7 +81,7 @@ impl Metadata {
         self.topics.iter().map(|(id, topic)| (*id, topic))
     }
 
-    /// Stores a topic, or how many partitions and which settings it has from now on.
+    /// Stores a topic, or how many partitions and which configs it has from now on.
     pub(crate) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
@@ -90,7 +90,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Stores that a topic is no more. Its logs are to be deleted next.
+    /// Records the deletion of a topic. Its logs are to be deleted next.
     pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
         reserve
             .write(Priority::Release, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
@@ -131,7 +131,7 @@ impl Metadata {
         }
     }
 
-    /// Sets producer ids aside that were never given out.
+    /// Allocates a block of unused producer ids.
     pub(crate) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
         let first = self.producer_ids;
         self.journal.append(&producer_ids_record(first + BLOCK))?;
@@ -165,13 +165,15 @@ impl Metadata {
             let topic = StoredTopic {
                 name: record.get("name")?.as_str()?.to_owned(),
                 partitions: record.get("partitions")?.as_u64()?.try_into().ok()?,
-                settings: record.get("settings").map_or(Some(ConfigOverrides::new()), settings)?,
+                configs: record
+                    .get("settings")
+                    .map_or(Some(ConfigOverrides::new()), parse_configs)?,
             };
             let id = id.as_str()?.parse().ok()?;
             self.topics.insert(id, topic);
             self.deleted.remove(&id);
         } else if let Some(id) = record.get("group") {
-            self.set_group_configs(id.as_str()?, settings(record.get("settings")?)?);
+            self.set_group_configs(id.as_str()?, parse_configs(record.get("settings")?)?);
         } else {
             let id = record.get("deleted_topic")?.as_str()?.parse().ok()?;
             self.topics.remove(&id);
@@ -182,10 +184,10 @@ impl Metadata {
 }
 
 fn topic_record(id: TopicId, topic: &StoredTopic) -> Value {
-    let StoredTopic { name, partitions, settings } = topic;
+    let StoredTopic { name, partitions, configs } = topic;
     let mut record = json!({ "topic": id.to_string(), "name": name, "partitions": partitions });
-    if let Some(record) = record.as_object_mut().filter(|_| !settings.is_empty()) {
-        record.insert("settings".to_owned(), json!(settings));
+    if let Some(record) = record.as_object_mut().filter(|_| !configs.is_empty()) {
+        record.insert("settings".to_owned(), json!(configs));
     }
     record
 }
@@ -194,9 +196,9 @@ fn group_record(group_id: &str, configs: &ConfigOverrides) -> Value {
     json!({ "group": group_id, "settings": configs })
 }
 
-fn settings(record: &Value) -> Option<ConfigOverrides> {
+fn parse_configs(record: &Value) -> Option<ConfigOverrides> {
     let value = |value: &Value| value.as_str().map(str::to_owned);
-    record.as_object()?.iter().map(|(name, given)| Some((name.clone(), value(given)?))).collect()
+    record.as_object()?.iter().map(|(name, it)| Some((name.clone(), value(it)?))).collect()
 }
 
 fn deleted_record(id: TopicId) -> Value {

@@ -84,7 +84,7 @@ impl Store {
 
     /// Renames the logs that are not this broker's any more, and finishes interrupted deletions.
     /// As in Kafka such a log is kept, in case the metadata is wrong.
-    pub(crate) fn set_stray_logs_aside(
+    pub(crate) fn rename_stray_logs(
         &self,
         is_stray: impl Fn(TopicIdPartition) -> bool,
     ) -> io::Result<()> {
@@ -113,9 +113,10 @@ impl Store {
         Ok(offsets.inspect_err(|error| warn!("{}: {error}", path.display())).unwrap_or_default())
     }
 
-    pub(crate) fn write_high_watermarks(&self, text: &str) -> io::Result<()> {
+    pub(crate) fn write_high_watermarks(&self, content: &str) -> io::Result<()> {
         let path = self.directory.root().join(HIGH_WATERMARK_FILE);
-        self.reserve.write(Priority::Release, text.len(), || disk::replace(&path, text.as_bytes()))
+        self.reserve
+            .write(Priority::Release, content.len(), || disk::replace(&path, content.as_bytes()))
     }
 
     /// Forces the checkpoint and the names in the data directory to the disk.

@@ -1,13 +1,13 @@
-//! Disk space that is kept for the way out of a full disk.
+//! Disk space that is reserved for recovering from a full disk.
 //!
 //! Deleting takes space before it frees any: for a tombstone, a line in the journal, or the copy
 //! that compaction makes. So does the end of a transaction. The file `reserve` holds that space, as
 //! zeros. Logs claim what they may need, and records are accepted only while the file covers all
 //! claims. On a full disk the file is truncated for the writes that it is kept for.
 
-use super::disk::{self, BLOCK, about};
+use super::disk::{self, BLOCK, with_path};
 use crate::broker::lock;
-use crate::budget::{Budget, Part};
+use crate::budget::{Allocation, Budget};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::PathBuf;
@@ -41,14 +41,14 @@ pub(crate) struct Reserve {
 impl Reserve {
     /// The reserve in this file, which is created with the first records.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
-        let metadata = disk::if_found(fs::metadata(&path)).map_err(about(&path))?;
+        let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
         let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
         Ok(Self { path: Some(path), claims: Arc::default(), len: Mutex::new(len) })
     }
 
     /// A claim of no bytes yet.
-    pub(crate) fn claim(&self) -> Part {
-        Part::of(&self.claims)
+    pub(crate) fn claim(&self) -> Allocation {
+        Allocation::of(&self.claims)
     }
 
     fn needed(&self) -> usize {
@@ -68,12 +68,12 @@ impl Reserve {
             return Ok(());
         }
         let opened = disk::change(|| OpenOptions::new().create(true).append(true).open(path));
-        let mut file = opened.map_err(about(path))?;
+        let mut file = opened.map_err(with_path(path))?;
         let missing = wanted - *len;
         let mut steps = (0..missing).step_by(STEP).map(|done| STEP.min(missing - done));
         let grown = steps.try_for_each(|bytes| disk::write_all(&mut file, &vec![0; bytes]));
-        *len = file.metadata().map_err(about(path))?.len().try_into().unwrap_or(usize::MAX);
-        if *len >= needed { Ok(()) } else { grown.map_err(about(path)) }
+        *len = file.metadata().map_err(with_path(path))?.len().try_into().unwrap_or(usize::MAX);
+        if *len >= needed { Ok(()) } else { grown.map_err(with_path(path)) }
     }
 
     /// Makes a write of about so many bytes, which changes nothing if it fails. If the disk is full

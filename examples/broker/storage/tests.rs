@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
 
-/// A path for a journal, which goes with it.
-struct Place(PathBuf);
+/// The path of a journal that is deleted on drop.
+struct TempJournal(PathBuf);
 
-impl Place {
+impl TempJournal {
     fn new(name: &str) -> Self {
         let own = format!("kafka-coordination-{}-{name}.journal", std::process::id());
         Self(std::env::temp_dir().join(own))
@@ -19,7 +19,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TempJournal {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
@@ -31,80 +31,80 @@ fn record(number: usize) -> Value {
 
 #[test]
 fn a_journal_that_is_cut_anywhere_keeps_the_records_before() {
-    let place = Place::new("cut");
-    let (mut journal, records) = place.open().unwrap();
+    let file = TempJournal::new("cut");
+    let (mut journal, records) = file.open().unwrap();
     assert!(records.is_empty());
     let mut ends = vec![0];
     for number in 0..3 {
         journal.append(&record(number)).unwrap();
-        ends.push(fs::metadata(&place.0).unwrap().len());
+        ends.push(fs::metadata(&file.0).unwrap().len());
     }
-    let whole = fs::read(&place.0).unwrap();
+    let whole = fs::read(&file.0).unwrap();
     for len in 0..=whole.len() {
-        fs::write(&place.0, &whole[..len]).unwrap();
-        let (mut journal, records) = place.open().unwrap();
+        fs::write(&file.0, &whole[..len]).unwrap();
+        let (mut journal, records) = file.open().unwrap();
         // A line without its newline is whole.
         let kept = ends.iter().filter(|end| **end > 0 && **end <= len as u64 + 1).count();
         assert_eq!(records, (0..kept).map(record).collect::<Vec<_>>(), "{len} bytes");
         journal.append(&record(9)).unwrap();
-        let (_, records) = place.open().unwrap();
+        let (_, records) = file.open().unwrap();
         assert_eq!(records.last(), Some(&record(9)), "what is appended next is not lost");
         assert_eq!(records.len(), kept + 1);
     }
 }
 
 /// A journal of two records, and its bytes.
-fn two_lines(place: &Place) -> Vec<u8> {
-    let (mut journal, _) = place.open().unwrap();
+fn two_lines(file: &TempJournal) -> Vec<u8> {
+    let (mut journal, _) = file.open().unwrap();
     journal.append(&record(0)).unwrap();
     journal.append(&record(1)).unwrap();
-    fs::read(&place.0).unwrap()
+    fs::read(&file.0).unwrap()
 }
 
 #[test]
 fn no_flipped_bit_loses_a_line() {
-    let place = Place::new("damage");
-    let whole = two_lines(&place);
+    let file = TempJournal::new("damage");
+    let whole = two_lines(&file);
     for bit in 0..whole.len() * 8 {
         let mut bytes = whole.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        fs::write(&place.0, &bytes).unwrap();
-        match place.open() {
+        fs::write(&file.0, &bytes).unwrap();
+        match file.open() {
             // The case of a hexadecimal digit, or a leading zero that became a space.
             Ok((_, records)) => assert_eq!(records, [record(0), record(1)], "bit {bit}"),
-            Err(error) => assert!(error.to_string().contains(place.0.to_str().unwrap())),
+            Err(error) => assert!(error.to_string().contains(file.0.to_str().unwrap())),
         }
-        assert_eq!(fs::read(&place.0).unwrap(), bytes);
+        assert_eq!(fs::read(&file.0).unwrap(), bytes);
     }
 }
 
 #[test]
 fn what_editors_do_to_whitespace_loses_no_line() {
-    let place = Place::new("edited");
-    let text = String::from_utf8(two_lines(&place)).unwrap();
-    let bare = text.trim_end();
+    let file = TempJournal::new("edited");
+    let content = String::from_utf8(two_lines(&file)).unwrap();
+    let bare = content.trim_end();
     for edited in [
         bare.to_owned(),
         format!("{bare} "),
         format!("{bare} \n"),
-        format!("{text}\n\n"),
-        format!("\u{feff}{text}"),
-        text.replace('\n', "\r\n"),
-        format!("{text}\0\0\0"),
+        format!("{content}\n\n"),
+        format!("\u{feff}{content}"),
+        content.replace('\n', "\r\n"),
+        format!("{content}\0\0\0"),
         format!("{bare}\0\0\0"),
     ] {
-        fs::write(&place.0, &edited).unwrap();
-        place.open().unwrap().0.append(&record(2)).unwrap();
-        assert_eq!(place.open().unwrap().1, [0, 1, 2].map(record), "{edited:?}");
+        fs::write(&file.0, &edited).unwrap();
+        file.open().unwrap().0.append(&record(2)).unwrap();
+        assert_eq!(file.open().unwrap().1, [0, 1, 2].map(record), "{edited:?}");
     }
-    fs::write(&place.0, bare.replace("\"number\":1", "\"number\":2")).unwrap();
-    assert!(place.open().unwrap_err().to_string().ends_with("line 2 is damaged"));
+    fs::write(&file.0, bare.replace("\"number\":1", "\"number\":2")).unwrap();
+    assert!(file.open().unwrap_err().to_string().ends_with("line 2 is damaged"));
 }
 
 #[test]
 fn a_rewritten_journal_has_its_new_records_and_takes_more() {
-    let place = Place::new("rewritten");
-    let (mut journal, _) = place.open().unwrap();
+    let file = TempJournal::new("rewritten");
+    let (mut journal, _) = file.open().unwrap();
     for number in 0..30_000 {
         journal.append(&record(number)).unwrap();
     }
@@ -112,6 +112,6 @@ fn a_rewritten_journal_has_its_new_records_and_takes_more() {
     journal.rewrite([record(29_999)].into_iter()).unwrap();
     assert!(!journal.is_long());
     journal.append(&record(30_000)).unwrap();
-    let (_, records) = place.open().unwrap();
+    let (_, records) = file.open().unwrap();
     assert_eq!(records, [record(29_999), record(30_000)]);
 }

@@ -1,8 +1,9 @@
-//! The settings of topics on the wire: given, changed, described and refused, and what they do to records.
+//! The configs of topics on the wire: set, altered, described and refused, and what they do to
+//! records.
 
-use super::client::{Client, Failure, Named, batch, produce};
+use super::client::{Client, Failure, TestTopic, batch, produce};
 use super::crash::Directory;
-use super::{Checks, Subject};
+use super::{Checks, TestBroker};
 use crate::args::Args;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -20,7 +21,7 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
-/// Where values come from, by Kafka's numbers.
+/// The ids of Kafka's `ConfigSource`.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
@@ -31,19 +32,19 @@ const INVALID_TIMESTAMP: i16 = 32;
 const INVALID_CONFIG: i16 = 40;
 const INVALID_REQUEST: i16 = 42;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
-    given(checks, &mut client).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
+    created_with(checks, &mut client).await?;
     changed(checks, &mut client).await?;
     refused(checks, &mut client).await?;
-    obeyed(checks, &mut client).await?;
+    enforced(checks, &mut client).await?;
     stored(checks).await
 }
 
 async fn creation_response(
     client: &mut Client,
     name: &'static str,
-    settings: &[(&'static str, &'static str)],
+    overrides: &[(&'static str, &'static str)],
 ) -> Result<CreatableTopicResult, Failure> {
     let config = |(name, value): &(&'static str, &'static str)| {
         CreatableTopicConfig::default()
@@ -54,26 +55,26 @@ async fn creation_response(
         .with_name(StrBytes::from_static_str(name).into())
         .with_num_partitions(1)
         .with_replication_factor(1)
-        .with_configs(settings.iter().map(config).collect());
+        .with_configs(overrides.iter().map(config).collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     let response = client.call(7, &request).await?;
-    Ok(response.topics.into_iter().next().ok_or("no topic was answered")?)
+    Ok(response.topics.into_iter().next().ok_or("the response has no topic")?)
 }
 
-/// Creates a topic of one partition with these settings.
+/// Creates a topic of one partition with these configs.
 pub(super) async fn create_with(
     client: &mut Client,
     name: &'static str,
-    settings: &[(&'static str, &'static str)],
-) -> Result<Named, Failure> {
-    let created = creation_response(client, name, settings).await?;
+    overrides: &[(&'static str, &'static str)],
+) -> Result<TestTopic, Failure> {
+    let created = creation_response(client, name, overrides).await?;
     match created.error_code {
-        0 => Ok(Named { id: created.topic_id.into(), name: StrBytes::from_static_str(name) }),
+        0 => Ok(TestTopic { id: created.topic_id.into(), name: StrBytes::from_static_str(name) }),
         code => Err(format!("topic {name} cannot be created: error {code}").into()),
     }
 }
 
-/// The value of a setting, and where it is from.
+/// The value of a config, and where it is from.
 pub(super) async fn described(
     client: &mut Client,
     version: i16,
@@ -92,12 +93,12 @@ pub(super) async fn described(
     Ok(config.map(|it| (it.value.as_deref().unwrap_or_default().to_owned(), it.config_source)))
 }
 
-async fn given(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let created = creation_response(client, "given", &[("retention.ms", "5000")]).await?;
     let configs = created.configs.unwrap_or_default();
-    let given = configs.iter().find(|config| &*config.name == "retention.ms");
-    let given = given.and_then(|it| Some((it.value.as_deref()?, it.config_source)));
-    checks.equal(given, Some(("5000", OF_TOPIC)), "the answer to a creation has the settings");
+    let found = configs.iter().find(|config| &*config.name == "retention.ms");
+    let found = found.and_then(|it| Some((it.value.as_deref()?, it.config_source)));
+    checks.equal(found, Some(("5000", OF_TOPIC)), "the response to a creation has the configs");
     for version in 1..=4 {
         for (kind, resource, name, expected) in [
             (TOPIC, "given", "retention.ms", Some(("5000", OF_TOPIC))),
@@ -111,20 +112,20 @@ async fn given(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> 
             checks.equal(found, expected, format_args!("DescribeConfigs {version} has {name}"));
         }
     }
-    for (what, setting) in [
-        ("an unknown setting", ("no.such", "1")),
+    for (what, config) in [
+        ("an unknown config", ("no.such", "1")),
         ("a value out of its range", ("retention.ms", "-2")),
     ] {
-        let refused = creation_response(client, "refused", &[setting]).await?;
+        let refused = creation_response(client, "refused", &[config]).await?;
         checks.equal(refused.error_code, INVALID_CONFIG, format_args!("{what} creates no topic"));
     }
     Ok(())
 }
 
-/// A change of a setting: its name, what is done to it, and the value.
+/// A change of a config: its name, what is done to it, and the value.
 type Change = (&'static str, i8, Option<&'static str>);
 
-/// Changes settings one by one; the error of the response.
+/// Changes configs one by one; the error of the response.
 pub(super) async fn alter(
     client: &mut Client,
     version: i16,
@@ -147,10 +148,10 @@ pub(super) async fn alter(
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
     let response = client.call(version, &request).await?;
-    Ok(response.responses.first().ok_or("no resource was answered")?.error_code)
+    Ok(response.responses.first().ok_or("the response has no resource")?.error_code)
 }
 
-/// Puts one setting in the place of all that a topic has; the error of the response.
+/// Replaces all configs of a topic by one. Returns the error code.
 async fn replace(
     client: &mut Client,
     version: i16,
@@ -167,7 +168,7 @@ async fn replace(
         .with_configs(vec![config]);
     let request = AlterConfigsRequest::default().with_resources(vec![resource]);
     let response = client.call(version, &request).await?;
-    Ok(response.responses.first().ok_or("no resource was answered")?.error_code)
+    Ok(response.responses.first().ok_or("the response has no resource")?.error_code)
 }
 
 async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
@@ -177,7 +178,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         let changes =
             [("retention.ms", SET, Some("6000")), ("cleanup.policy", APPEND, Some("compact"))];
         let error = alter(client, version, topic, &changes, false).await?;
-        checks.equal(error, 0, format_args!("IncrementalAlterConfigs {version} changes settings"));
+        checks.equal(error, 0, format_args!("IncrementalAlterConfigs {version} changes configs"));
         for (name, value) in
             [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
         {
@@ -191,7 +192,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     for version in 0..=2 {
         alter(client, 1, topic, &[("segment.ms", SET, Some("7"))], false).await?;
         let error = replace(client, version, "changed", ("retention.ms", "8000")).await?;
-        checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all settings"));
+        checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all configs"));
         let found = (
             described(client, 4, TOPIC, "changed", "retention.ms").await?,
             described(client, 4, TOPIC, "changed", "segment.ms").await?,
@@ -210,7 +211,7 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         ("a topic that does not exist", (TOPIC, "no-such"), vec![fine], UNKNOWN_TOPIC),
         ("a value", (TOPIC, "steady"), vec![fine, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
         ("no value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
-        ("a setting named twice", (TOPIC, "steady"), vec![fine, fine], INVALID_REQUEST),
+        ("a config named twice", (TOPIC, "steady"), vec![fine, fine], INVALID_REQUEST),
         ("a list that is none", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
         ("the broker", (BROKER, "1"), vec![fine], INVALID_REQUEST),
     ] {
@@ -224,8 +225,8 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     Ok(())
 }
 
-/// What comes in is held to the settings, from the moment on at which they change.
-async fn obeyed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+/// Produced batches are validated against the configs as soon as those change.
+async fn enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
     let large = batch(&[1], 200)?;
     let (error, _) = client.produce(&topic, 0, large.clone()).await?;
@@ -242,33 +243,33 @@ async fn obeyed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure>
     let append_time = [("message.timestamp.type", SET, Some("LogAppendTime"))];
     alter(client, 1, (TOPIC, "obeyed"), &append_time, false).await?;
     let response = client.call(12, &produce(&topic, 0, batch(&[1], 1)?)).await?;
-    let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let reply = answers.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let reply = partitions.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
     checks.equal(reply, Some((0, true)), "unless it gets the time of its arrival");
     Ok(())
 }
 
-/// The next broker on the same directory goes by them.
+/// The configs survive a restart.
 async fn stored(checks: &mut Checks) -> Result<(), Failure> {
     let directory = Directory::new("settings")?;
     let args = |directory: &Directory| Args {
         data_dir: Some(directory.path().to_owned()),
         ..Args::default()
     };
-    let (subject, server) = Subject::start(args(&directory)).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = TestBroker::start(args(&directory)).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = create_with(&mut client, "stored", &[("segment.ms", "7")]).await?;
     let smaller = [("max.message.bytes", SET, Some("200"))];
     alter(&mut client, 1, (TOPIC, "stored"), &smaller, false).await?;
     let image = directory.crash("settings-image")?;
     server.abort();
 
-    let (subject, server) = Subject::start(args(&image)).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = TestBroker::start(args(&image)).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let found = described(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
-    checks.equal(found, Some(("7".to_owned(), OF_TOPIC)), "settings outlive the broker");
+    checks.equal(found, Some(("7".to_owned(), OF_TOPIC)), "configs outlive the broker");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
-    checks.equal(error, TOO_LARGE, "and are obeyed by the next one");
+    checks.equal(error, TOO_LARGE, "and are enforced by the next one");
     server.abort();
     Ok(())
 }

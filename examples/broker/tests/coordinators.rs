@@ -1,7 +1,7 @@
 //! Coordinators on several partitions of the internal topics, and their elections.
 
-use super::Subject;
-use super::client::{Client, Writer, batch_of, produce};
+use super::TestBroker;
+use super::client::{BatchProducer, Client, batch_of, produce};
 use super::crash::Directory;
 use super::transactional::Transactional;
 use crate::args::Args;
@@ -41,29 +41,29 @@ async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
 async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() {
     assert_eq!(IDS.map(|id| partition_of(id, 3)), [0, 1, 2]);
     let directory = Directory::new("coordinators").unwrap();
-    let (subject, _server) = Subject::start(stored(&directory)).await.unwrap();
+    let (test_broker, _server) = TestBroker::start(stored(&directory)).await.unwrap();
     for topic in [GROUPS, TRANSACTIONS] {
-        subject.broker.create_topic(topic, 3).unwrap();
+        test_broker.broker.create_topic(topic, 3).unwrap();
     }
-    let mut client = Client::connect(subject.address).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
     let mut producers = Vec::new();
     for (id, group, offset) in [("a", "c", 10), ("b", "a", 11), ("c", "b", 12)] {
-        let producer = Transactional::init(subject.address, id, 600_000).await.unwrap();
-        let mut producer = if id == "a" { producer } else { producer.renewed() };
+        let producer = Transactional::init(test_broker.address, id, 600_000).await.unwrap();
+        let mut producer = if id == "a" { producer } else { producer.with_transaction_v2() };
         assert_eq!(producer.commit_offset(group, &topic, offset).await.unwrap(), 0);
         producers.push(producer);
     }
 
     let image = directory.crash("coordinators-open").unwrap();
-    let (subject, _server) = Subject::start(stored(&image)).await.unwrap();
-    let mut client = Client::connect(subject.address).await.unwrap();
+    let (test_broker, _server) = TestBroker::start(stored(&image)).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
     let listed = client.call(0, &ListTransactionsRequest::default()).await.unwrap();
     let listed = listed.transaction_states.iter().map(|it| it.transactional_id.as_str());
     assert_eq!(listed.collect::<Vec<_>>(), IDS);
     assert_eq!(offsets(&mut client).await, [(0, None); 3]);
     for (producer, commits) in producers.iter_mut().zip([true, false, true]) {
-        producer.reconnect(subject.address).await.unwrap();
+        producer.reconnect(test_broker.address).await.unwrap();
         assert_eq!(producer.end(commits).await.unwrap(), 0);
     }
     assert_eq!(offsets(&mut client).await, [(0, Some(10)), (0, None), (0, Some(12))]);
@@ -72,12 +72,12 @@ async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() 
 #[tokio::test]
 async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() {
     let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
-    let (subject, _server) = Subject::start(args).await.unwrap();
-    let broker = &subject.broker;
+    let (test_broker, _server) = TestBroker::start(args).await.unwrap();
+    let broker = &test_broker.broker;
     broker.create_topic(GROUPS, 3).unwrap();
-    let mut client = Client::connect(subject.address).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
-    let mut producer = Transactional::init(subject.address, "t", 600_000).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
     for group in IDS {
         assert_eq!(producer.commit_offset(group, &topic, 7).await.unwrap(), 0);
     }
@@ -89,7 +89,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
         .with_protocol_type(StrBytes::from_static_str("consumer"))
         .with_protocols(vec![JoinGroupRequestProtocol::default()]);
     let resign = async {
-        while broker.cached().groups.members == 0 {
+        while broker.state_stats().groups.members == 0 {
             sleep(POLL).await;
         }
         broker.coordinators.resign(broker, CoordinatorType::Group, 1, None);
@@ -112,17 +112,17 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
 
 #[tokio::test]
 async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
-    let (subject, _server) = Subject::start(Args::default()).await.unwrap();
-    let mut producer = Transactional::init(subject.address, "t", 600_000).await.unwrap();
+    let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
     let topic = producer.client.create("output", 3).await.unwrap();
     let writer =
-        Writer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };
+        BatchProducer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };
     let mut request = produce(&topic, 0, batch_of(writer, &[1], 10).unwrap());
     request.transactional_id = Some(StrBytes::from_static_str("t").into());
     let partitions = &mut request.topic_data[0].partition_data;
     partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));
 
-    let topics = subject.broker.topics();
+    let topics = test_broker.broker.topics();
     let records = || topics.partition(TRANSACTIONS, 0).unwrap().with_log(|log| log.end_offset());
     let before = records();
     // An older client has to add its partitions itself.

@@ -4,7 +4,7 @@ use super::client::Failure;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A directory for a test, which goes with it.
+/// A temporary directory that is deleted on drop.
 #[derive(Debug)]
 pub(crate) struct Directory(PathBuf);
 
@@ -35,7 +35,8 @@ impl Directory {
         found.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
     }
 
-    /// The files with this extension, by path, so that those of a log are in the order of their offsets.
+    /// The files with this extension, by path, so that those of a log are in the order of their
+    /// offsets.
     pub(crate) fn files(&self, extension: &str) -> Result<Vec<PathBuf>, Failure> {
         let mut found = Vec::new();
         find(&self.0, &|path| path.extension().is_some_and(|it| it == extension), &mut found)?;

@@ -1,9 +1,10 @@
-//! Transactions of clients that get a new epoch with each one (KIP-890), and what the broker tells of transactions.
+//! Transactions of clients that get a new epoch with each one (KIP-890), and how the broker
+//! describes transactions.
 
-use super::client::{Client, Failure, Named};
+use super::client::{Client, Failure, TestTopic};
 use super::transactional::Transactional;
-use super::transactions::{committed, seen};
-use super::{Checks, Subject};
+use super::transactions::{committed, visible};
+use super::{Checks, TestBroker};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -18,10 +19,11 @@ const NAME: &str = "epochs";
 const INVALID_EPOCH: i16 = 47;
 const ABORTABLE: i16 = 120;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("epochs", 2).await?;
-    let mut producer = Transactional::init(subject.address, NAME, MINUTE_MS).await?.renewed();
+    let mut producer =
+        Transactional::init(test_broker.address, NAME, MINUTE_MS).await?.with_transaction_v2();
     let id = producer.id;
     checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
     described(checks, &mut client, &topic, &producer).await?;
@@ -32,20 +34,24 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
     checks.equal(
         producer.end(true).await?,
         0,
-        "its end may be repeated, should the answer be lost",
+        "its end may be repeated, should the response be lost",
     );
-    checks.equal((producer.id, producer.epoch), (id, 1), "and is answered as before");
+    checks.equal((producer.id, producer.epoch), (id, 1), "and gets the same response");
     (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
     let late = producer.produce(&topic, 0).await?;
-    checks.equal(late.0, INVALID_EPOCH, "a late batch begins no transaction that nobody ends");
+    checks.equal(late.0, INVALID_EPOCH, "a late batch begins no transaction that would never end");
 
     (producer.epoch, producer.sequence) = (1, 0);
     checks.equal(producer.end(false).await?, 0, "an abort without a transaction is none");
     checks.equal(producer.epoch, 2, "but for a new epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = seen(&committed(subject, &topic).await?);
-    checks.equal(found, Some((6, true, Some(vec![(id, 3)]))), "which readers are told");
+    let found = visible(&committed(test_broker, &topic).await?);
+    checks.equal(
+        found,
+        Some((6, true, Some(vec![(id, 3)]))),
+        "which readers get as an aborted transaction",
+    );
     offsets(checks, &mut client, &producer).await?;
     listed(checks, &mut client).await
 }
@@ -54,7 +60,7 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
 async fn described(
     checks: &mut Checks,
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     producer: &Transactional,
 ) -> Result<(), Failure> {
     let found = describe(client).await?;
@@ -78,7 +84,7 @@ async fn described(
         checks.equal(
             errors,
             vec![0, ABORTABLE],
-            format_args!("AddPartitionsToTxn {version} says which partitions it has"),
+            format_args!("AddPartitionsToTxn {version} reports which partitions it has"),
         );
     }
     Ok(())

@@ -3,7 +3,7 @@
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
 use super::transactional::Transactional;
-use super::{BY_ID, Checks, Subject};
+use super::{BY_ID, Checks, TestBroker};
 use crate::args::Args;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -11,34 +11,34 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const SESSIONS: u32 = 6;
-const PLACES: usize = 4;
+const CONNECTIONS: usize = 4;
 const MINUTE_MS: i32 = 60_000;
-/// Longer than a new client has to wait for a place.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Longer than a new client has to wait for a connection slot.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args {
         memory_bytes: Some(100_000),
         sessions: SESSIONS,
-        connections: PLACES,
+        connections: CONNECTIONS,
         ..Args::default()
     };
-    let (subject, server) = Subject::start(args).await?;
-    let mut client = Client::connect(subject.address).await?;
-    records(checks, &subject, &mut client).await?;
-    sessions(checks, &subject, &mut client).await?;
-    clients(checks, &subject, client).await?;
+    let (test_broker, server) = TestBroker::start(args).await?;
+    let mut client = Client::connect(test_broker.address).await?;
+    records(checks, &test_broker, &mut client).await?;
+    sessions(checks, &test_broker, &mut client).await?;
+    clients(checks, &test_broker, client).await?;
     server.abort();
     Ok(())
 }
 
 async fn records(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("full", 1).await?;
-    let mut producer = Transactional::init(subject.address, "full", MINUTE_MS).await?;
+    let mut producer = Transactional::init(test_broker.address, "full", MINUTE_MS).await?;
     producer.write(&topic, 0).await?;
     let (mut stored, mut refused) = (0, 0);
     while refused == 0 && stored < 1_000 {
@@ -49,7 +49,7 @@ async fn records(
     checks.that(stored > 50, format_args!("after {stored} of a thousand bytes each"));
     checks.equal(producer.end(true).await?, 0, "a transaction that is open can end");
 
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let mut found = 0;
     for offset in 1..=stored {
         found += i64::from(fetcher.fetch(&[(&topic, 0, offset)]).await?.with_records() == [0]);
@@ -66,31 +66,35 @@ async fn records(
 /// A program that opens one session after the other, and closes none.
 async fn sessions(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("sessions", 1).await?;
-    let before = subject.broker.cached().sessions;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let before = test_broker.broker.state_stats().sessions;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     for _ in 0..SESSIONS {
         let response = fetcher.fetch_as(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
-        checks.equal(response.errors(), vec![(0, 0)], "a fetch is answered, with a session or not");
+        checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
     }
-    let sessions = (before, subject.broker.cached().sessions);
+    let sessions = (before, test_broker.broker.state_stats().sessions);
     checks.equal(sessions, (1, u64::from(SESSIONS / 2)), "one program has half of the sessions");
     Ok(())
 }
 
-/// More clients than places.
-async fn clients(checks: &mut Checks, subject: &Subject, mut first: Client) -> Result<(), Failure> {
+/// More clients than `--connections`.
+async fn clients(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    mut first: Client,
+) -> Result<(), Failure> {
     let mut others = Vec::new();
-    for _ in 0..=PLACES {
-        let mut client = Client::connect(subject.address).await?;
-        let served = timeout(PATIENCE, client.call(0, &ApiVersionsRequest::default())).await;
-        checks.that(served.is_ok_and(|it| it.is_ok()), "a new client finds a place");
+    for _ in 0..=CONNECTIONS {
+        let mut client = Client::connect(test_broker.address).await?;
+        let served = timeout(TIMEOUT, client.call(0, &ApiVersionsRequest::default())).await;
+        checks.that(served.is_ok_and(|it| it.is_ok()), "a new client is accepted");
         others.push(client);
     }
-    let left = timeout(PATIENCE, first.receive()).await??;
-    checks.that(left.is_none(), "that of the one who was silent for the longest time");
+    let left = timeout(TIMEOUT, first.receive()).await??;
+    checks.that(left.is_none(), "the connection that was idle for the longest time is closed");
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Markers that another broker sends, and what is known of the producers that they are about.
 
-use super::client::{Client, Failure, Named};
+use super::client::{Client, Failure, TestTopic};
 use super::transactional::Transactional;
-use super::transactions::{committed, seen};
-use super::{Checks, Subject};
+use super::transactions::{committed, visible};
+use super::{Checks, TestBroker};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -13,10 +13,10 @@ use kafka_protocol::messages::{DescribeProducersRequest, WriteTxnMarkersRequest}
 /// Id, epoch, last sequence, coordinator epoch and start of the open transaction of a producer.
 type Described = (i64, i32, i32, i32, i64);
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("markers", 1).await?;
-    let mut producer = Transactional::init(subject.address, "markers", 60_000).await?;
+    let mut producer = Transactional::init(test_broker.address, "markers", 60_000).await?;
     let id = producer.id;
     producer.write(&topic, 0).await?;
     let found = describe(&mut client, &topic).await?;
@@ -34,7 +34,7 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
         checks.equal(write(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
-    let found = seen(&committed(subject, &topic).await?);
+    let found = visible(&committed(test_broker, &topic).await?);
     checks.equal(found, Some((5, true, aborted)), "readers see the one end");
     let found = describe(&mut client, &topic).await?;
     let expected = vec![(id, 0, 1, 7, -1), (unknown, 0, -1, 0, -1)];
@@ -49,7 +49,7 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
 }
 
 /// An abort in partition 0.
-fn marker(topic: &Named, id: i64, epoch: i16, coordinator_epoch: i32) -> WritableTxnMarker {
+fn marker(topic: &TestTopic, id: i64, epoch: i16, coordinator_epoch: i32) -> WritableTxnMarker {
     let topic = WritableTxnMarkerTopic::default()
         .with_name(topic.name.clone().into())
         .with_partition_indexes(vec![0]);
@@ -67,7 +67,7 @@ async fn write(client: &mut Client, marker: WritableTxnMarker) -> Result<Vec<i16
     Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.error_code).collect())
 }
 
-async fn describe(client: &mut Client, topic: &Named) -> Result<Vec<Described>, Failure> {
+async fn describe(client: &mut Client, topic: &TestTopic) -> Result<Vec<Described>, Failure> {
     let wanted = TopicRequest::default()
         .with_name(topic.name.clone().into())
         .with_partition_indexes(vec![0]);

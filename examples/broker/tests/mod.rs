@@ -6,9 +6,9 @@ pub(crate) mod crash;
 mod epochs;
 mod full;
 mod groups;
-mod hostile;
-mod hostile_configs;
-mod hostile_transactions;
+mod malformed;
+mod malformed_configs;
+mod malformed_transactions;
 mod markers;
 mod parity;
 mod replication;
@@ -23,7 +23,7 @@ mod versions;
 use crate::args::Args;
 use crate::self_test::client::{self, Failure};
 use crate::self_test::{
-    self, BY_ID, BY_NAME, Checks, Subject, fetcher, producers, transactional, transactions,
+    self, BY_ID, BY_NAME, Checks, TestBroker, fetcher, producers, transactional, transactions,
 };
 use allocation_counter::measure;
 
@@ -54,19 +54,19 @@ fn the_scenarios_pass_in_bounded_memory() {
 }
 
 async fn scenarios() -> Result<bool, Failure> {
-    let (subject, server) = Subject::start(Args::default()).await?;
+    let (test_broker, server) = TestBroker::start(Args::default()).await?;
     let mut checks = Checks::default();
-    let outcome = versions::check(&mut checks, &subject).await;
+    let outcome = versions::check(&mut checks, &test_broker).await;
     checks.ended("version negotiation", outcome);
-    let outcome = epochs::check(&mut checks, &subject).await;
+    let outcome = epochs::check(&mut checks, &test_broker).await;
     checks.ended("transactions with an epoch each", outcome);
-    let outcome = markers::check(&mut checks, &subject).await;
+    let outcome = markers::check(&mut checks, &test_broker).await;
     checks.ended("markers of other coordinators", outcome);
-    let outcome = topics::check(&mut checks, &subject).await;
+    let outcome = topics::check(&mut checks, &test_broker).await;
     checks.ended("changing topics", outcome);
-    let outcome = configs::check(&mut checks, &subject).await;
+    let outcome = configs::check(&mut checks, &test_broker).await;
     checks.ended("changing configs", outcome);
-    let outcome = retention::check(&mut checks, &subject).await;
+    let outcome = retention::check(&mut checks, &test_broker).await;
     checks.ended("retention and compaction", outcome);
     let outcome = restart::check(&mut checks).await;
     checks.ended("restarting", outcome);
@@ -76,9 +76,9 @@ async fn scenarios() -> Result<bool, Failure> {
     checks.ended("small limits", outcome);
     let outcome = full::check(&mut checks).await;
     checks.ended("a full broker", outcome);
-    let outcome = resource_limits::check(&mut checks, &subject).await;
+    let outcome = resource_limits::check(&mut checks, &test_broker).await;
     checks.ended("expensive requests", outcome);
-    let outcome = hostile::check(&mut checks, &subject).await;
+    let outcome = malformed::check(&mut checks, &test_broker).await;
     checks.ended("malformed requests", outcome);
     server.abort();
     Ok(checks.failed == 0)

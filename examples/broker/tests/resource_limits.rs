@@ -1,9 +1,9 @@
-//! Requests that are cheap to send, and must neither cost the broker more than that nor be lost. What they must not leave
-//! in its memory shows where the self-test's memory is counted.
+//! Requests that are cheap to send, and must neither cost the broker more than that nor be lost.
+//! What they must not leave in its memory shows where the self-test's memory is counted.
 
 use super::client::{Client, Failure, batch, encode, produce};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, Subject};
+use super::{BY_ID, BY_NAME, Checks, TestBroker};
 use kafka_coordination::TopicId;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
@@ -13,37 +13,37 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How long the broker may take to notice something.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// So often is done what may leave about a megabyte behind: more than the whole self-test may hold.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Repetitions of a step that may leak about a megabyte: more than the whole self-test may hold.
 const ROUNDS: usize = 24;
 const MEGABYTE: usize = 1_000_000;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
-    last_words(checks, subject, &mut client).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
+    produce_and_disconnect(checks, test_broker, &mut client).await?;
     repeated_names(checks, &mut client).await?;
-    long_names(checks, subject).await?;
+    long_names(checks, test_broker).await?;
     large_requests(checks, &mut client).await?;
-    deleted_topics(checks, subject, &mut client).await
+    deleted_topics(checks, test_broker, &mut client).await
 }
 
 /// Producers that send with acks 0 and leave at once.
-async fn last_words(
+async fn produce_and_disconnect(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("last-words", 1).await?;
     let request = produce(&topic, 0, batch(&[1], 1)?).with_acks(0);
     let request = encode(12, 1, &request)?;
-    let before = subject.broker.stats.records_appended.value();
+    let before = test_broker.broker.stats.records_appended.value();
     for _ in 0..ROUNDS {
-        let mut leaving = Client::connect(subject.address).await?;
+        let mut leaving = Client::connect(test_broker.address).await?;
         leaving.send(&request).await?;
         leaving.send(&request).await?;
     }
     let all = before + 2 * u64::try_from(ROUNDS)?;
-    let stored = until(|| subject.broker.stats.records_appended.value() == all).await;
+    let stored = until(|| test_broker.broker.stats.records_appended.value() == all).await;
     checks.that(stored, "what producers send before they leave is stored");
     Ok(())
 }
@@ -60,25 +60,25 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
         checks.equal(
             response.topics.len(),
             1,
-            format_args!("Metadata {version} describes a topic once, though asked often"),
+            format_args!("Metadata {version} describes a topic once, though it is requested often"),
         );
     }
     Ok(())
 }
 
 /// A session would keep the name.
-async fn long_names(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let before = subject.broker.cached().sessions;
-    let mut fetcher = Fetcher::connect(subject.address, BY_NAME).await?;
+async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let before = test_broker.broker.state_stats().sessions;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
     for (len, error) in [(249, 0), (250, 42), (32_767, 42)] {
         let name = StrBytes::from_string("n".repeat(len));
-        let topic = super::client::Named { id: TopicId::ZERO, name };
+        let topic = super::client::TestTopic { id: TopicId::ZERO, name };
         let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
         checks.equal(reply.error, error, format_args!("a fetch of a name of {len} bytes"));
         fetcher.metadata = fetcher.metadata.next_close_existing();
     }
     let reply = fetcher.fetch(&[]).await?;
-    let left = subject.broker.cached().sessions - before;
+    let left = test_broker.broker.state_stats().sessions - before;
     checks.equal((reply.error, left), (0, 0), "and no session keeps one");
     Ok(())
 }
@@ -97,8 +97,8 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
     let mut last = Vec::new();
     for _ in 0..ROUNDS {
         let response = client.call(13, &request).await?;
-        let answered = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        last = answered.map(|partition| partition.error_code).collect();
+        let responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        last = responses.map(|partition| partition.error_code).collect();
     }
     checks.equal(last, vec![2, 0], "records are stored without what else their request brings");
     Ok(())
@@ -107,7 +107,7 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
 /// Topics that are deleted while fetches wait which have begun before.
 async fn deleted_topics(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let empty = client.create("empty", 1).await?;
@@ -116,32 +116,32 @@ async fn deleted_topics(
     for _ in 0..ROUNDS {
         let full = client.create("full", 1).await?;
         client.produce(&full, 0, batch(&[1], MEGABYTE)?).await?;
-        let before = subject.broker.stats.partitions_read.value();
-        let (address, empty) = (subject.address, empty.clone());
+        let before = test_broker.broker.stats.partitions_read.value();
+        let (address, empty) = (test_broker.address, empty.clone());
         waiting.push(tokio::spawn(async move {
             let mut fetcher = Fetcher::connect(address, BY_ID).await?;
             fetcher.max_wait_ms = i32::MAX;
             fetcher.fetch(&[(&empty, 0, 0)]).await
         }));
         // Once before the wait begins and once after.
-        all_wait &= until(|| subject.broker.stats.partitions_read.value() >= before + 2).await;
+        all_wait &= until(|| test_broker.broker.stats.partitions_read.value() >= before + 2).await;
         let delete = DeleteTopicsRequest::default().with_topic_names(vec![full.name.into()]);
         client.call(5, &delete).await?;
     }
     client.produce(&empty, 0, batch(&[1], 1)?).await?;
-    let mut answered = 0;
+    let mut responses = 0;
     for fetch in waiting {
-        answered += usize::from(fetch.await??.with_records() == [0]);
+        responses += usize::from(fetch.await??.with_records() == [0]);
     }
     checks.that(all_wait, "fetches wait while topics are deleted");
-    checks.equal(answered, ROUNDS, "records wake all fetches that wait for them");
+    checks.equal(responses, ROUNDS, "records wake all fetches that wait for them");
     Ok(())
 }
 
 /// Waits for something that does happen. Whether it has.
 async fn until(mut has_happened: impl FnMut() -> bool) -> bool {
     let started = Instant::now();
-    while !has_happened() && started.elapsed() < PATIENCE {
+    while !has_happened() && started.elapsed() < TIMEOUT {
         sleep(Duration::from_millis(1)).await;
     }
     has_happened()

@@ -1,11 +1,11 @@
 //! A broker that was killed, and another that starts from what it has left behind.
 
-use super::client::{Client, Failure, Named};
+use super::client::{Client, Failure, TestTopic};
 use super::crash::Directory;
-use super::producers::{new_producer, numbered};
+use super::producers::{new_producer, nth_batch};
 use super::transactional::Transactional;
-use super::transactions::{committed, seen};
-use super::{Checks, Subject};
+use super::transactions::{committed, visible};
+use super::{Checks, TestBroker};
 use crate::args::Args;
 use crate::internal::TRANSACTIONS;
 use kafka_coordination::producer::RecordBatch;
@@ -22,22 +22,22 @@ const MINUTE_MS: i32 = 60_000;
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let directory = Directory::new("data")?;
-    let (subject, server) = start(&directory).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = start(&directory).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("kept", 1).await?;
     let id = new_producer(&mut client).await?;
     for number in 0..BATCHES {
-        client.produce(&topic, 0, numbered(id, 0, number)?).await?;
+        client.produce(&topic, 0, nth_batch(id, 0, number)?).await?;
     }
     let gone = client.create("gone", 1).await?;
-    client.produce(&gone, 0, numbered(id, 0, 0)?).await?;
+    client.produce(&gone, 0, nth_batch(id, 0, 0)?).await?;
     super::topics::delete(&mut client, &gone).await?;
 
     whole(checks, &directory, &topic, id).await?;
     torn(checks, &directory, &topic, id).await?;
     damaged(checks, &directory, &topic, id).await?;
-    transactions(checks, &directory, &subject).await?;
-    let second = Subject::start(args(&directory)).await;
+    transactions(checks, &directory, &test_broker).await?;
+    let second = TestBroker::start(args(&directory)).await;
     checks.that(second.is_err(), "two brokers do not use one directory");
     server.abort();
     Ok(())
@@ -48,21 +48,21 @@ fn args(directory: &Directory) -> Args {
     Args { data_dir, segment_bytes: 1_000, ..Args::default() }
 }
 
-async fn start(directory: &Directory) -> Result<(Subject, JoinHandle<()>), Failure> {
-    Subject::start(args(directory)).await
+async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Failure> {
+    TestBroker::start(args(directory)).await
 }
 
 /// Nothing is missing.
 async fn whole(
     checks: &mut Checks,
     directory: &Directory,
-    topic: &Named,
+    topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
     let image = directory.crash("whole")?;
-    let (subject, server) = start(&image).await?;
-    let mut client = Client::connect(subject.address).await?;
-    let recovery = &subject.broker.stats.recovery;
+    let (test_broker, server) = start(&image).await?;
+    let mut client = Client::connect(test_broker.address).await?;
+    let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 1, "a snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
     let is_tail = (5..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
@@ -72,15 +72,15 @@ async fn whole(
     let ids: Vec<_> = response.topics.iter().map(|topic| topic.topic_id.into()).collect();
     checks.equal(ids, vec![topic.id], "topics keep their ids, and deleted ones are gone");
     for number in BATCHES - 5..BATCHES {
-        let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
         let offset = i64::from(number) * RECORDS;
         checks.equal(reply, (0, offset), "a batch from before the crash is not stored twice");
     }
-    let reply = client.produce(topic, 0, numbered(id, 0, BATCHES + 1)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
     checks.equal(reply.0, 45, "a gap is still one");
-    let reply = client.produce(topic, 0, numbered(id, 0, BATCHES)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES)?).await?;
     checks.equal(reply, (0, i64::from(BATCHES) * RECORDS), "the next batch is taken");
-    checks.that(new_producer(&mut client).await? > id, "producer ids are not given out twice");
+    checks.that(new_producer(&mut client).await? > id, "producer ids are not assigned twice");
     server.abort();
     Ok(())
 }
@@ -89,7 +89,7 @@ async fn whole(
 async fn torn(
     checks: &mut Checks,
     directory: &Directory,
-    topic: &Named,
+    topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
     for cut in [1, 30, 70] {
@@ -97,13 +97,13 @@ async fn torn(
         let last = image.files("log")?.pop().ok_or("no log")?;
         let len = fs::metadata(&last)?.len();
         OpenOptions::new().write(true).open(&last)?.set_len(len - cut)?;
-        let (subject, server) = start(&image).await?;
-        let mut client = Client::connect(subject.address).await?;
-        let found = subject.broker.stats.recovery.bytes_cut.value();
+        let (test_broker, server) = start(&image).await?;
+        let mut client = Client::connect(test_broker.address).await?;
+        let found = test_broker.broker.stats.recovery.bytes_cut.value();
         checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is cut off"));
         let end = i64::from(BATCHES) * RECORDS;
         for (number, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
-            let reply = client.produce(topic, 0, numbered(id, 0, number)?).await?;
+            let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
             checks.equal(reply, (0, expected), "it is stored when it is sent again");
         }
         server.abort();
@@ -111,24 +111,24 @@ async fn torn(
     Ok(())
 }
 
-/// Snapshots that are none.
+/// Corrupt snapshots.
 async fn damaged(
     checks: &mut Checks,
     directory: &Directory,
-    topic: &Named,
+    topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
     let image = directory.crash("damaged")?;
     for snapshot in image.files("snapshot")? {
         fs::write(snapshot, b"no snapshot")?;
     }
-    let (subject, server) = start(&image).await?;
-    let mut client = Client::connect(subject.address).await?;
-    let recovery = &subject.broker.stats.recovery;
+    let (test_broker, server) = start(&image).await?;
+    let mut client = Client::connect(test_broker.address).await?;
+    let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 0, "no damaged snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
     checks.equal(replayed, BATCHES.unsigned_abs().into(), "the log is read instead");
-    let reply = client.produce(topic, 0, numbered(id, 0, BATCHES - 5)?).await?;
+    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES - 5)?).await?;
     checks.equal(reply, (0, i64::from(BATCHES - 5) * RECORDS), "and nothing is lost");
     server.abort();
     Ok(())
@@ -137,11 +137,11 @@ async fn damaged(
 async fn transactions(
     checks: &mut Checks,
     directory: &Directory,
-    subject: &Subject,
+    test_broker: &TestBroker,
 ) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("transactional", 1).await?;
-    let mut producer = Transactional::init(subject.address, "kept", MINUTE_MS).await?;
+    let mut producer = Transactional::init(test_broker.address, "kept", MINUTE_MS).await?;
     let id = producer.id;
     producer.write(&topic, 0).await?;
     producer.end(false).await?;
@@ -149,19 +149,19 @@ async fn transactions(
     let open = directory.crash("open")?;
     producer.end(true).await?;
     let decided = directory.crash("decided")?;
-    let broker = &subject.broker;
+    let broker = &test_broker.broker;
 
-    let (subject, server) = start(&open).await?;
-    let found = seen(&committed(&subject, &topic).await?);
+    let (test_broker, server) = start(&open).await?;
+    let found = visible(&committed(&test_broker, &topic).await?);
     let before = Some((3, true, Some(vec![(id, 0)])));
     checks.equal(found, before, "what was aborted stays so, what is open stays open");
-    producer.reconnect(subject.address).await?;
+    producer.reconnect(test_broker.address).await?;
     producer.sequence -= 2;
     let reply = producer.produce(&topic, 0).await?;
     checks.equal(reply, (0, 3), "its producer goes on");
     checks.equal(producer.end(true).await?, 0, "and commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
-    checks.equal(seen(&committed(&subject, &topic).await?), after.clone(), "for all to see");
+    checks.equal(visible(&committed(&test_broker, &topic).await?), after.clone(), "for all to see");
     server.abort();
 
     // The commit was decided, and neither its marker nor its end was written.
@@ -174,8 +174,8 @@ async fn transactions(
         cut_last_batch(&log)?;
     }
     for image in [image, decided] {
-        let (subject, server) = start(&image).await?;
-        let found = seen(&committed(&subject, &topic).await?);
+        let (test_broker, server) = start(&image).await?;
+        let found = visible(&committed(&test_broker, &topic).await?);
         checks.equal(found, after.clone(), "a commit that was decided happens");
         server.abort();
     }

@@ -1,9 +1,9 @@
-//! Records that go, what they leave behind, and what is reported of logs.
+//! Retention, compaction, `DeleteRecords` and `DescribeLogDirs`.
 
-use super::client::{Client, Failure, Named, batch};
+use super::client::{Client, Failure, TestTopic, batch};
 use super::configs::create_with;
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, Subject};
+use super::{BY_ID, Checks, TestBroker};
 use crate::scheduler;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
@@ -23,17 +23,17 @@ const OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC: i16 = 3;
 const POLICY_VIOLATION: i16 = 44;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
-    compacted(checks, subject, &mut client).await?;
-    expired(checks, subject, &mut client).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
+    compacted(checks, test_broker, &mut client).await?;
+    expired(checks, test_broker, &mut client).await?;
     deleted(checks, &mut client).await?;
     directories(checks, &mut client).await?;
     pages(checks, &mut client).await
 }
 
 /// The offsets and keys of all records in partition 0.
-async fn keys(client: &mut Client, topic: &Named) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
+async fn keys(client: &mut Client, topic: &TestTopic) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
     let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
     let wanted = FetchTopic::default()
         .with_topic(topic.name.clone().into())
@@ -69,18 +69,18 @@ pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
 
 async fn compacted(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     // Each record is more than a millisecond later than the one before, and begins a segment.
-    let settings = [("cleanup.policy", "compact"), ("segment.ms", "1")];
-    let topic = create_with(client, "compacted", &settings).await?;
+    let overrides = [("cleanup.policy", "compact"), ("segment.ms", "1")];
+    let topic = create_with(client, "compacted", &overrides).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
     checks.equal(error, 87, "a compacted topic refuses a record without a key");
     for (number, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
         client.produce(&topic, 0, keyed(key, 10 * number)?).await?;
     }
-    scheduler::compact_logs(&subject.broker.topics());
+    scheduler::compact_logs(&test_broker.broker.topics());
     let expected = [(2, b"a".to_vec()), (3, b"b".to_vec()), (4, b"a".to_vec())];
     checks.equal(
         keys(client, &topic).await?,
@@ -94,13 +94,13 @@ async fn compacted(
 
 async fn expired(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = create_with(client, "expired", &[("retention.ms", "60000")]).await?;
     client.produce(&topic, 0, keyed(b"old", 1)?).await?;
-    scheduler::enforce_retention(&subject.broker.topics());
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    scheduler::enforce_retention(&test_broker.broker.topics());
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
     checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records go when they reach their age");
     let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
@@ -112,7 +112,7 @@ async fn expired(
 async fn delete(
     client: &mut Client,
     version: i16,
-    topic: &Named,
+    topic: &TestTopic,
     offset: i64,
 ) -> Result<(i16, i64), Failure> {
     let partition = DeleteRecordsPartition::default().with_offset(offset);
@@ -121,8 +121,8 @@ async fn delete(
         .with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_topics(vec![wanted]);
     let response = client.call(version, &request).await?;
-    let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let reply = answers.next().ok_or("no partition was answered")?;
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let reply = partitions.next().ok_or("the response has no partition")?;
     Ok((reply.error_code, reply.low_watermark))
 }
 
@@ -149,7 +149,7 @@ async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     }
     checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "not beyond the end");
     checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
-    let unknown = Named { name: StrBytes::from_static_str("no-such"), ..topic };
+    let unknown = TestTopic { name: StrBytes::from_static_str("no-such"), ..topic };
     checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "of a topic that exists");
     Ok(())
 }

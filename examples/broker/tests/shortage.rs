@@ -1,17 +1,17 @@
 //! Whole brokers whose memory is full, whose disk fails, or whose files were changed.
 
-use super::Subject;
-use super::client::{Client, Named, batch, encode};
+use super::TestBroker;
+use super::client::{Client, TestTopic, batch, encode};
 use super::configs::create_with;
 use super::crash::Directory;
 use super::retention::keyed;
 use super::transactional::Transactional;
-use super::transactions::{committed, seen};
+use super::transactions::{committed, visible};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::GROUPS;
 use crate::storage::disk::{BLOCK, injection};
-use crate::{fields, records, scheduler};
+use crate::{batch_fields, records, scheduler};
 use kafka_coordination::producer::{Compression, Record, RecordBatch};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -33,10 +33,10 @@ fn small() -> Args {
     Args { memory_bytes: Some(MIB), ..Args::default() }
 }
 
-async fn start(args: Args) -> (Subject, Client) {
-    let (subject, _server) = Subject::start(args).await.unwrap();
-    let client = Client::connect(subject.address).await.unwrap();
-    (subject, client)
+async fn start(args: Args) -> (TestBroker, Client) {
+    let (test_broker, _server) = TestBroker::start(args).await.unwrap();
+    let client = Client::connect(test_broker.address).await.unwrap();
+    (test_broker, client)
 }
 
 fn group(id: &str) -> GroupId {
@@ -44,7 +44,7 @@ fn group(id: &str) -> GroupId {
 }
 
 /// Commits an offset with 4,000 bytes of metadata for so many partitions. Whether it succeeded.
-async fn commit(client: &mut Client, id: &str, topic: &Named, count: i32, offset: i64) -> bool {
+async fn commit(client: &mut Client, id: &str, topic: &TestTopic, count: i32, offset: i64) -> bool {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
         .with_committed_metadata(Some(StrBytes::from_string("m".repeat(4_000))));
@@ -81,11 +81,11 @@ fn a_write_counts_if_and_only_if_it_is_acknowledged() {
 
 async fn write_while_failing(successes: usize, failures: usize) {
     let directory = Directory::new("acknowledged").unwrap();
-    let (subject, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(stored(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     assert!(commit(&mut client, "keep", &topic, 1, 7).await);
-    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     assert_eq!(producer.commit_offset("g", &topic, 50).await.unwrap(), 0);
 
@@ -97,13 +97,13 @@ async fn write_while_failing(successes: usize, failures: usize) {
     injection::clear();
 
     let image = directory.crash("acknowledged-image").unwrap();
-    let (subject, mut client) = start(stored(&image)).await;
+    let (test_broker, mut client) = start(stored(&image)).await;
     let what = format!("{failures} failures after {successes} changes");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
     // A restart may repeat a marker, so the offsets prove nothing.
     let read =
-        subject.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
+        test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
     let (bytes, mut plain) = (read.pieces.concat(), 0);
     let mut rest = &bytes[..];
     while let Ok((batch, behind)) = RecordBatch::read_first(rest) {
@@ -111,13 +111,13 @@ async fn write_while_failing(successes: usize, failures: usize) {
     }
     assert_eq!(plain, usize::from(is_produced), "{what}");
     if is_aborted {
-        let (_, _, aborted) = seen(&committed(&subject, &topic).await.unwrap()).unwrap();
+        let (_, _, aborted) = visible(&committed(&test_broker, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
 }
 
 /// Leaves no disk space but the reserve. Returns the topic whose records were refused.
-async fn fill_disk(client: &mut Client, directory: &Directory) -> Named {
+async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
     let topic = client.create("filler", 1).await.unwrap();
     assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
     injection::fill_disk(directory.path());
@@ -150,28 +150,28 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     injection::clear();
 
     let image = directory.crash("reserve-groups-image").unwrap();
-    let (subject, mut client) = start(stored(&image)).await;
+    let (test_broker, mut client) = start(stored(&image)).await;
     assert!(offsets(&mut client, &id).await.is_empty());
     assert_eq!(offsets(&mut client, "new").await, [2; 10]);
-    assert!(subject.broker.topics().by_name("filler").is_none());
+    assert!(test_broker.broker.topics().by_name("filler").is_none());
 }
 
 #[tokio::test]
 async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transaction() {
     const PARTITIONS: i32 = 40;
     let directory = Directory::new("reserve-records").unwrap();
-    let (subject, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(stored(&directory)).await;
     let topic = client.create("t", PARTITIONS).await.unwrap();
     for partition in 0..PARTITIONS {
         let records = batch(&[1, 2], BLOCK).unwrap();
         assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
     }
     let open = client.create("open", 1).await.unwrap();
-    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
     assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
     fill_disk(&mut client, &directory).await;
 
-    let topics = subject.broker.topics();
+    let topics = test_broker.broker.topics();
     let delete_before = |offset| {
         for index in 0..PARTITIONS {
             let partition = topics.partition("t", index).unwrap();
@@ -182,7 +182,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     // This frees no segment.
     delete_before(1);
     assert_eq!(producer.end(false).await.unwrap(), 0);
-    let found = seen(&committed(&subject, &open).await.unwrap());
+    let found = visible(&committed(&test_broker, &open).await.unwrap());
     assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
     delete_before(2);
     assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 2));
@@ -193,7 +193,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
 async fn a_full_disk_allows_compaction() {
     const KEY: usize = 5 * BLOCK;
     let directory = Directory::new("reserve-compaction").unwrap();
-    let (subject, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(stored(&directory)).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(&mut client, "t", &configs).await.unwrap();
     // Ten keys twice in one segment, and one more in the next.
@@ -203,17 +203,17 @@ async fn a_full_disk_allows_compaction() {
     }
     let filler = fill_disk(&mut client, &directory).await;
 
-    scheduler::compact_logs(&subject.broker.topics());
-    assert_eq!(subject.broker.topics().partition("t", 0).unwrap().log().size() / KEY, 11);
+    scheduler::compact_logs(&test_broker.broker.topics());
+    assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY, 11);
     assert_eq!(client.produce(&filler, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0, 0);
     injection::clear();
 }
 
 #[tokio::test]
-async fn a_broker_that_groups_have_filled_goes_on_and_gets_room_again() {
-    let (subject, mut client) = start(small()).await;
+async fn a_broker_that_groups_have_filled_keeps_serving_and_recovers() {
+    let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 10).await.unwrap();
-    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     let mut groups = 0;
     while commit(&mut client, &groups.to_string(), &topic, 10, 1).await {
@@ -236,20 +236,20 @@ async fn a_broker_that_groups_have_filled_goes_on_and_gets_room_again() {
 
 #[tokio::test]
 async fn responses_that_are_not_read_lock_no_reader_out() {
-    let (subject, mut client) = start(small()).await;
+    let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 500).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 500, 1).await);
     let request = encode(7, 1, &fetch_all("g")).unwrap();
     let mut idle = Vec::new();
     for _ in 0..4 {
-        let mut client = Client::connect(subject.address).await.unwrap();
+        let mut client = Client::connect(test_broker.address).await.unwrap();
         // More than the buffers of the sockets take.
         for _ in 0..10 {
             client.send(&request).await.unwrap();
         }
         idle.push(client);
     }
-    while subject.broker.stats.broken_connections.value() == 0 {
+    while test_broker.broker.stats.broken_connections.value() == 0 {
         assert_eq!(offsets(&mut client, "g").await.len(), 500);
     }
 }
@@ -274,8 +274,8 @@ async fn logs_that_the_journal_lacks_are_named_and_kept() {
     let whole = fs::read_to_string(&path).unwrap();
     let last_line = whole.trim_end().rfind('\n').unwrap() + 1;
     let changed = whole.replace("\"partitions\":1", "\"partitions\":2");
-    for text in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
-        fs::write(&path, text).unwrap();
+    for string in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
+        fs::write(&path, string).unwrap();
         let before = image.contents();
         let error = Broker::new(stored(&image)).map(drop).unwrap_err().to_string();
         assert!(error.contains("metadata.journal") && image.contents() == before, "{error}");
@@ -288,17 +288,17 @@ async fn logs_that_the_journal_lacks_are_named_and_kept() {
 #[tokio::test]
 async fn compressed_batches_of_groups_are_loaded() {
     let directory = Directory::new("compressed").unwrap();
-    let (subject, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(stored(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
-    let id = subject.broker.topics().by_name(GROUPS).unwrap().id;
+    let id = test_broker.broker.topics().by_name(GROUPS).unwrap().id;
     let image = directory.crash("compressed-image").unwrap();
     let path = image.path().join(format!("topics/{id}/0/00000000000000000000.log"));
     let plain = fs::read(&path).unwrap();
     let batch = RecordBatch::read(&plain).unwrap();
     let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put(out, record, 0, 0);
     let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
-    fields::seal(&mut compressed);
+    batch_fields::seal(&mut compressed);
     fs::write(&path, compressed).unwrap();
     assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
 }
@@ -306,14 +306,14 @@ async fn compressed_batches_of_groups_are_loaded() {
 /// Each record has all partitions so far, which is twice what the log of transactions holds.
 #[tokio::test]
 async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
-    let (subject, mut client) = start(small()).await;
+    let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 1_500).await.unwrap();
-    let mut producer = Transactional::init(subject.address, "id", 600_000).await.unwrap();
+    let mut producer = Transactional::init(test_broker.address, "id", 600_000).await.unwrap();
     for partition in 0..1_500 {
         assert_eq!(producer.add(&topic, partition).await.unwrap(), 0, "partition {partition}");
     }
     assert_eq!(producer.end(true).await.unwrap(), 0);
-    let topics = subject.broker.topics();
+    let topics = test_broker.broker.topics();
     assert!((0..1_500).all(|index| topics.partition("t", index).unwrap().log().end() == 1));
     assert_eq!(producer.add(&topic, 0).await.unwrap(), 0, "the next one begins");
 }

@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, Subject};
+use super::{BY_ID, Checks, TestBroker};
 use crate::args::Args;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_protocol::messages::MetadataRequest;
@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Longer than anything here takes, shorter than its fetches would wait.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let args =
         Args { sessions: 1, retention_bytes: Some(2_500), auto_create: false, ..Args::default() };
-    let (subject, server) = Subject::start(args).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = TestBroker::start(args).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let wanted =
         MetadataRequestTopic::default().with_name(Some(StrBytes::from_static_str("small").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
@@ -26,19 +26,19 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let code = response.topics.first().map(|topic| topic.error_code);
     checks.equal(code, Some(3), "without auto-creation a missing topic stays missing");
 
-    retention(checks, &subject, &mut client).await?;
-    eviction(checks, &subject, &mut client).await?;
+    retention(checks, &test_broker, &mut client).await?;
+    eviction(checks, &test_broker, &mut client).await?;
     server.abort();
     Ok(())
 }
 
 async fn retention(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("kept", 1).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.fetch(&[(&topic, 0, 0)]).await?;
     for _ in 0..5 {
         client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
@@ -52,26 +52,26 @@ async fn retention(
     Ok(())
 }
 
-/// A follower's session takes the place of a consumer's, whose fetch waits.
+/// A follower's session evicts a consumer's, whose fetch waits.
 async fn eviction(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("contested", 1).await?;
     let wanted = [(&topic, 0, 0)];
-    let mut consumer = Fetcher::connect(subject.address, BY_ID).await?;
-    let mut follower = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut consumer = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut follower = Fetcher::connect(test_broker.address, BY_ID).await?;
     consumer.fetch(&wanted).await?;
     consumer.max_wait_ms = i32::MAX;
     follower.replica_id = 2;
-    let (left, taken) = tokio::join!(timeout(PATIENCE, consumer.fetch(&[])), async {
+    let (left, taken) = tokio::join!(timeout(TIMEOUT, consumer.fetch(&[])), async {
         sleep(Duration::from_millis(200)).await;
         follower.fetch(&wanted).await
     });
-    checks.that(taken?.session_id > 0, "a follower's session takes the place of a consumer's");
+    checks.that(taken?.session_id > 0, "a follower's session evicts a consumer's");
     let left = left.map_err(|_| "the consumer's fetch waits for ever")??;
-    checks.that(left.partitions.is_empty(), "which is answered at once, though it waits");
+    checks.that(left.partitions.is_empty(), "which completes at once, though it waits");
     checks.equal(consumer.fetch(&[]).await?.error, 70, "and is gone");
     consumer.max_wait_ms = 0;
     let reply = consumer.fetch_as(FetchMetadata::INITIAL, &wanted, &[]).await?;

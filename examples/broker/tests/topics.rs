@@ -1,9 +1,9 @@
-//! Topics that come and go while a session holds them.
+//! Topics that are created and deleted while a session holds them.
 
-use super::client::{Client, Failure, Named, batch};
+use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, Subject};
-use crate::settings::ConfigOverrides;
+use super::{BY_ID, BY_NAME, Checks, TestBroker};
+use crate::config::ConfigOverrides;
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -13,14 +13,14 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     administration(checks, &mut client).await?;
-    late(checks, subject, &mut client).await?;
-    unresolved(checks, subject, &mut client).await?;
-    recreated_by_id(checks, subject, &mut client).await?;
-    recreated_by_name(checks, subject, &mut client).await?;
-    grown(checks, subject, &mut client).await
+    late(checks, test_broker, &mut client).await?;
+    unresolved(checks, test_broker, &mut client).await?;
+    recreated_by_id(checks, test_broker, &mut client).await?;
+    recreated_by_name(checks, test_broker, &mut client).await?;
+    grown(checks, test_broker, &mut client).await
 }
 
 async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
@@ -54,7 +54,7 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     checks.equal(
         response.topics.first().map(|found| found.error_code),
         Some(100),
-        "and answers 100 once it is deleted",
+        "and gets 100 once it is deleted",
     );
 
     let auto = StrBytes::from_static_str("auto");
@@ -69,73 +69,78 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
         checks.equal(
             code,
             Some(expected),
-            format_args!("a topic asked for is created: {may_create}"),
+            format_args!("a requested topic is created: {may_create}"),
         );
     }
     Ok(())
 }
 
-/// A topic is created after a session has asked for it by name.
-async fn late(checks: &mut Checks, subject: &Subject, client: &mut Client) -> Result<(), Failure> {
-    let topic = Named { id: TopicId::ZERO, name: StrBytes::from_static_str("late") };
-    let mut fetcher = Fetcher::connect(subject.address, BY_NAME).await?;
+/// A topic is created after a session has requested it by name.
+async fn late(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    client: &mut Client,
+) -> Result<(), Failure> {
+    let topic = TestTopic { id: TopicId::ZERO, name: StrBytes::from_static_str("late") };
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
     for round in ["first", "second"] {
-        let answer = fetcher.fetch(&[(&topic, 0, 0)]).await?;
+        let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
         checks.equal(
-            answer.errors(),
+            response.errors(),
             vec![(0, 3)],
             format_args!("a missing topic gets 3, {round} time"),
         );
     }
     client.create("late", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    let answer = fetcher.fetch(&[]).await?;
-    checks.equal(answer.with_records(), vec![0], "and is served once it is created");
+    let response = fetcher.fetch(&[]).await?;
+    checks.equal(response.with_records(), vec![0], "and is served once it is created");
     Ok(())
 }
 
 /// A topic id is known to the client before the broker has it in its metadata.
 async fn unresolved(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic =
-        Named { id: TopicId::from_u128(0xfeed), name: StrBytes::from_static_str("unresolved") };
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
-    let answer = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-    let ok = answer.error == 0 && answer.session_id > 0 && answer.errors() == [(0, 100)];
+        TestTopic { id: TopicId::from_u128(0xfeed), name: StrBytes::from_static_str("unresolved") };
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
+    let ok = response.error == 0 && response.session_id > 0 && response.errors() == [(0, 100)];
     checks.that(ok, "an unknown topic id gets 100, in a session");
     checks.equal(fetcher.fetch(&[]).await?.errors(), vec![(0, 100)], "and again");
-    let created = subject.broker.create_topic_as(topic.id, &topic.name, 1, ConfigOverrides::new());
+    let created =
+        test_broker.broker.create_topic_as(topic.id, &topic.name, 1, ConfigOverrides::new());
     created.map_err(ErrorCode::name)?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    let answer = fetcher.fetch(&[]).await?;
-    checks.equal(answer.with_records(), vec![0], "and is served once the broker knows it");
+    let response = fetcher.fetch(&[]).await?;
+    checks.equal(response.with_records(), vec![0], "and is served once the broker knows it");
     Ok(())
 }
 
 async fn recreated_by_id(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let old = client.create("again", 1).await?;
     let other = client.create("stays", 1).await?;
     client.produce(&old, 0, batch(&[1], 1)?).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.fetch(&[(&old, 0, 1), (&other, 0, 0)]).await?;
     fetcher.max_wait_ms = 10_000;
     let started = Instant::now();
-    let (answer, deleted) = tokio::join!(fetcher.fetch(&[]), async {
+    let (response, deleted) = tokio::join!(fetcher.fetch(&[]), async {
         sleep(Duration::from_millis(200)).await;
         delete(client, &old).await
     });
     deleted?;
-    let ok = started.elapsed() < Duration::from_secs(5) && answer?.errors() == [(0, 3)];
+    let ok = started.elapsed() < Duration::from_secs(5) && response?.errors() == [(0, 3)];
     checks.that(ok, "a deleted topic wakes a session that waits");
     fetcher.max_wait_ms = 0;
-    for round in ["told", "told again"] {
+    for round in ["reported", "reported again"] {
         checks.equal(
             fetcher.fetch(&[]).await?.errors(),
             vec![(0, 3)],
@@ -149,19 +154,20 @@ async fn recreated_by_id(
         vec![(0, 103)],
         "its successor is not taken for it: 103",
     );
-    let answer = fetcher.fetch_and_forget(&[(&new, 0, 0)], &[(&old, 0)]).await?;
-    let ids: Vec<_> = answer.partitions.iter().map(|partition| partition.topic_id).collect();
-    checks.that(ids == [new.id] && answer.with_records() == [0], "and is served under its own id");
+    let response = fetcher.fetch_and_forget(&[(&new, 0, 0)], &[(&old, 0)]).await?;
+    let ids: Vec<_> = response.partitions.iter().map(|partition| partition.topic_id).collect();
+    checks
+        .that(ids == [new.id] && response.with_records() == [0], "and is served under its own id");
     Ok(())
 }
 
 async fn recreated_by_name(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("again-by-name", 1).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_NAME).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
     fetcher.fetch(&[(&topic, 0, 0)]).await?;
     delete(client, &topic).await?;
     checks.equal(
@@ -175,11 +181,15 @@ async fn recreated_by_name(
     Ok(())
 }
 
-async fn grown(checks: &mut Checks, subject: &Subject, client: &mut Client) -> Result<(), Failure> {
+async fn grown(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    client: &mut Client,
+) -> Result<(), Failure> {
     let topic = client.create("grown", 1).await?;
-    let mut fetcher = Fetcher::connect(subject.address, BY_ID).await?;
-    let answer = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
-    checks.equal(answer.errors(), vec![(0, 0), (1, 3)], "a missing partition gets 3");
+    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let response = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
+    checks.equal(response.errors(), vec![(0, 0), (1, 3)], "a missing partition gets 3");
     for (count, expected) in [(1, 37), (2, 0)] {
         let wanted = CreatePartitionsTopic::default()
             .with_name(topic.name.clone().into())
@@ -198,12 +208,12 @@ async fn grown(checks: &mut Checks, subject: &Subject, client: &mut Client) -> R
     Ok(())
 }
 
-pub(super) async fn delete(client: &mut Client, topic: &Named) -> Result<(), Failure> {
+pub(super) async fn delete(client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
     let wanted = DeleteTopicState::default().with_name(None).with_topic_id(topic.id.into());
     let request = DeleteTopicsRequest::default().with_topics(vec![wanted]);
     let response = client.call(6, &request).await?;
     match response.responses.first() {
         Some(deleted) if deleted.error_code == 0 => Ok(()),
-        answer => Err(format!("{} cannot be deleted: {answer:?}", topic.name).into()),
+        response => Err(format!("{} cannot be deleted: {response:?}", topic.name).into()),
     }
 }

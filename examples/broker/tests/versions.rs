@@ -1,7 +1,7 @@
 //! How client and broker find a common version.
 
 use super::client::{Client, Failure, encode};
-use super::{Checks, Subject};
+use super::{Checks, TestBroker};
 use bytes::Buf;
 use kafka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, InitProducerIdRequest,
@@ -9,8 +9,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, StrBytes};
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let name = StrBytes::from_static_str("self-test");
     let request = ApiVersionsRequest::default()
         .with_client_software_name(name.clone())
@@ -32,16 +32,16 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
     let mut unknown = encode(4, 7, &request)?;
     unknown.get_mut(2..4).ok_or("too short")?.copy_from_slice(&99_i16.to_be_bytes());
     client.send(&unknown).await?;
-    let mut reply = client.receive().await?.ok_or("the broker has hung up")?;
+    let mut reply = client.receive().await?.ok_or("the broker has disconnected")?;
     let correlation_id = reply.try_get_i32()?;
     let response = ApiVersionsResponse::decode(&mut reply, 0)?;
     let ok = correlation_id == 7 && response.error_code == 35 && response.api_keys.len() == 1;
-    checks.that(ok, "an unknown version of ApiVersions is answered in version 0 with 35");
+    checks.that(ok, "an unknown version of ApiVersions gets error 35 in version 0");
 
     for (what, key, version) in
         [("an API that is not served", 4_i16, 0_i16), ("a version that is not served", 1, 99)]
     {
-        let mut client = Client::connect(subject.address).await?;
+        let mut client = Client::connect(test_broker.address).await?;
         let mut bytes = key.to_be_bytes().to_vec();
         bytes.extend(version.to_be_bytes());
         bytes.extend([0; 20]);

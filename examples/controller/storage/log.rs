@@ -5,7 +5,7 @@
 //! remaining batches are copied into a new file, which is renamed once it is complete.
 
 use super::files;
-use crate::torn::is_torn;
+use crate::torn_write::is_torn;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{MetadataBatch, MetadataBatches};

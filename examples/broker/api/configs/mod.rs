@@ -3,20 +3,20 @@
 pub(super) mod alter;
 pub(super) mod describe;
 
+use crate::api_error::ApiError;
 use crate::broker::Broker;
-use crate::refusal::Refusal;
-use crate::settings::{ConfigOverrides, Source, given_in};
+use crate::config::{ConfigOverrides, Source, overrides_in};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_protocol::protocol::StrBytes;
 use std::borrow::Cow;
 
-/// What has settings in Kafka, by the number that stands for it.
+/// The ids of Kafka's `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-/// The number that stands for where a value is from.
+/// The id of Kafka's `ConfigSource`.
 pub(super) const fn source_id(source: Source) -> i8 {
     match source {
         Source::Topic => 1,
@@ -28,21 +28,21 @@ pub(super) const fn source_id(source: Source) -> i8 {
     }
 }
 
-pub(super) fn text(text: impl Into<Cow<'static, str>>) -> StrBytes {
-    match text.into() {
-        Cow::Borrowed(text) => StrBytes::from_static_str(text),
-        Cow::Owned(text) => StrBytes::from_string(text),
+pub(super) fn string(value: impl Into<Cow<'static, str>>) -> StrBytes {
+    match value.into() {
+        Cow::Borrowed(value) => StrBytes::from_static_str(value),
+        Cow::Owned(value) => StrBytes::from_string(value),
     }
 }
 
 fn group_configs(broker: &Broker, group_id: &str) -> ConfigOverrides {
-    given_in(broker.topics().image(), ConfigResourceType::GROUP, group_id)
+    overrides_in(broker.topics().image(), ConfigResourceType::GROUP, group_id)
 }
 
 /// Whether a resource of the type `BROKER` is this one, or stands for all.
-fn check_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
+fn check_broker(broker: &Broker, name: &str) -> Result<(), ApiError> {
     let own = broker.node.id;
-    let refuse = |why: String| Err(Refusal::of(ErrorCode::InvalidRequest, &why));
+    let refuse = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(()),
         Ok(id) if id == own => Ok(()),

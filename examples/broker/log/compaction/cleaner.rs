@@ -1,6 +1,6 @@
-//! What stays of each batch.
+//! Filters each batch. Kafka: `Cleaner`.
 
-use super::latest::Latest;
+use super::offset_map::OffsetMap;
 use super::rewrite::{delete_horizon, emptied, with_records};
 use super::transactions::Transactions;
 use crate::records::Records;
@@ -9,21 +9,22 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io;
 
-/// What is known last of a producer.
+/// A producer's last record. Kafka: `LastRecord`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Last {
+pub(super) struct LastRecord {
     /// The offset of its last record, if it has written any.
     pub(super) data: Option<i64>,
     pub(super) epoch: i16,
 }
 
-/// Goes through a log from its start.
+/// Filters the batches of a log, from its start.
 #[derive(Debug)]
 pub(super) struct Cleaner {
-    pub(super) latest: Latest,
+    pub(super) offset_map: OffsetMap,
     pub(super) transactions: Transactions,
-    pub(super) last: HashMap<i64, Last>,
-    /// How long tombstones and spent markers stay. `None` if they go in this pass.
+    pub(super) last: HashMap<i64, LastRecord>,
+    /// How long tombstones and the markers of empty transactions are retained. `None` if this pass
+    /// removes them.
     pub(super) delete_retention_ms: Option<i64>,
     pub(super) now: i64,
     pub(super) codec_bytes: usize,
@@ -53,40 +54,43 @@ impl Cleaner {
         may_discard: bool,
     ) -> io::Result<Option<Cow<'b, [u8]>>> {
         let header = batch.header();
-        // Set when the batch was first seen with a tombstone, or with a marker that ends nothing.
+        // Set when the batch was first seen with a tombstone, or with the marker of an empty
+        // transaction.
         let horizon = delete_horizon(batch.bytes());
-        let is_over =
+        let is_expired =
             self.delete_retention_ms.is_none() || horizon.is_some_and(|it| it <= self.now);
-        if may_discard && (is_over || !header.is_control) {
+        if may_discard && (is_expired || !header.is_control) {
             return Ok(None);
         }
-        let stays = |record: &Record<'_>| self.stays(header, record, is_over);
-        let (mut kept, mut ends_soon) = (0, may_discard);
+        let should_retain = |record: &Record<'_>| self.should_retain(header, record, is_expired);
+        let (mut kept, mut needs_horizon) = (0, may_discard);
         let mut records = Records::of(batch, self.codec_bytes);
         while let Some(record) = records.next()? {
-            if stays(&record) {
+            if should_retain(&record) {
                 kept += 1;
-                ends_soon |= record.value.is_none() && !header.is_control;
+                needs_horizon |= record.value.is_none() && !header.is_control;
             }
         }
         drop(records);
-        let retention_ms = self.delete_retention_ms.filter(|_| ends_soon && horizon.is_none());
+        let retention_ms = self.delete_retention_ms.filter(|_| needs_horizon && horizon.is_none());
         let new_horizon = retention_ms.map(|ms| self.now.saturating_add(ms));
         Ok(match kept {
             0 => None,
             _ if kept == header.count && new_horizon.is_none() => {
                 Some(Cow::Borrowed(batch.bytes()))
             }
-            _ => Some(Cow::Owned(with_records(batch, stays, new_horizon, self.codec_bytes)?)),
+            _ => {
+                Some(Cow::Owned(with_records(batch, should_retain, new_horizon, self.codec_bytes)?))
+            }
         })
     }
 
-    fn stays(&self, header: &BatchHeader, record: &Record<'_>, is_over: bool) -> bool {
+    fn should_retain(&self, header: &BatchHeader, record: &Record<'_>, is_expired: bool) -> bool {
         let offset = header.base_offset.saturating_add(record.offset_delta.into());
         header.is_control
-            || offset >= self.latest.until
+            || offset >= self.offset_map.until
             || record.key.is_some_and(|key| {
-                !self.latest.is_replaced(key, offset) && (record.value.is_some() || !is_over)
+                !self.offset_map.is_replaced(key, offset) && (record.value.is_some() || !is_expired)
             })
     }
 

@@ -1,18 +1,18 @@
-//! Compaction: of records with the same key the last one stays. What goes and what stays is what
-//! Apache Kafka's log cleaner decides.
+//! Compaction: of records with the same key the last one stays. It retains the same records as
+//! Apache Kafka's log cleaner.
 //!
-//! 1. [`Log::plan`] decides under the log's lock whether enough is new, and takes the batches that
-//!    may be compacted: whole segments, but neither the last one nor any after the last stable
-//!    offset.
+//! 1. [`Log::plan`] decides under the log's lock whether the log is dirty enough, and takes the
+//!    batches that may be compacted: whole segments, but neither the last one nor any after the
+//!    last stable offset.
 //! 2. One group of segments after the other is rewritten without the lock, while the log is in use.
-//! 3. [`Log::replace`] puts each result in place, under the lock again. So the copy takes no more
+//! 3. [`Log::replace`] swaps each result in, under the lock again. So the copy takes no more
 //!    memory and disk space than one segment.
 //!
 //! Offsets never change. Batches leave gaps, and a segment keeps its last one, without records if
 //! need be, so that the next segment continues it.
 
 mod cleaner;
-mod latest;
+mod offset_map;
 mod plan;
 mod rewrite;
 #[cfg(test)]
@@ -25,11 +25,11 @@ use super::{Log, replacement};
 use crate::broker::lock;
 use crate::storage::Priority;
 use bytes::Bytes;
-use cleaner::{Cleaner, Last};
+use cleaner::{Cleaner, LastRecord};
 use kafka_coordination::Timestamp;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
-use latest::Latest;
+use offset_map::OffsetMap;
 use plan::{Group, Plan};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -43,11 +43,11 @@ const PRODUCERS: usize = 1_000;
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// Enough is new, by the topic's configs.
+    /// The dirty ratio or the maximum lag is reached.
     Schedule,
     /// The last pass had no memory for all keys.
     Continuation,
-    /// Space is needed, so on a single node tombstones and markers go at once.
+    /// Space is needed, so on a single node tombstones and markers are removed at once.
     Shortage,
 }
 
@@ -61,7 +61,7 @@ struct Pass {
     files: Option<Files>,
 }
 
-/// What takes the place of a group of segments.
+/// The replacement of a group of segments.
 #[derive(Debug)]
 struct Rewritten {
     group: Group,
@@ -69,7 +69,7 @@ struct Rewritten {
     aborted: Vec<AbortedTransaction>,
 }
 
-/// Compacts a log if enough of it is new. Returns whether it was.
+/// Compacts a log if it is dirty enough. Returns whether it was.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
     run(log, now, Cause::Schedule)
 }
@@ -99,14 +99,14 @@ fn run(log: &Mutex<Log>, now: Timestamp, mut cause: Cause) -> io::Result<bool> {
 impl Pass {
     fn begin(log: &Mutex<Log>, now: Timestamp, cause: Cause) -> Option<Self> {
         let plan = lock(log).plan(now, cause)?;
-        let latest = Latest::read(&plan);
-        let last = last_of_producers(log, &plan);
+        let offset_map = OffsetMap::read(&plan);
+        let last = last_records_of_producers(log, &plan);
         let Plan {
             until, mut groups, aborted, config, keeps_tombstones, files, codec_bytes, ..
         } = plan;
-        groups.retain(|group| group.base() < latest.until);
+        groups.retain(|group| group.base() < offset_map.until);
         let cleaner = Cleaner {
-            latest,
+            offset_map,
             transactions: Transactions::new(&aborted),
             last,
             delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
@@ -119,7 +119,7 @@ impl Pass {
     /// Rewrites the next group in which anything changes, and replaces its files.
     fn rewrite_next(&mut self) -> io::Result<Option<Rewritten>> {
         while let Some(group) = self.groups.pop_front() {
-            // Until they take the place of others, they are not counted.
+            // They count against the memory budget only once they are swapped in.
             let mut batches = Batches::new(group.base(), &Arc::default());
             let mut has_changed = group.segments.len() > 1;
             for batch in group.pieces.iter().flat_map(plan::batches) {
@@ -137,7 +137,7 @@ impl Pass {
                 continue;
             }
             if let Some(files) = &self.files {
-                // In a snapshot a transaction may be open whose marker goes now.
+                // In a snapshot a transaction may be open whose marker is removed now.
                 files.delete_snapshots_before(group.end)?;
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
@@ -147,7 +147,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// Puts `begun` and all further groups in place. Returns the offset below which every key has
+    /// Swaps in `begun` and all further groups. Returns the offset below which every key has
     /// been looked at.
     fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
         let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
@@ -168,13 +168,13 @@ impl Pass {
         // What retention has dropped meanwhile. The next retention check tries again.
         let _ = local.delete_old_segments();
         next.transpose()?;
-        local.compacted_until = self.cleaner.latest.until;
+        local.compacted_until = self.cleaner.offset_map.until;
         Ok(local.compacted_until)
     }
 }
 
 /// What the log knows of the producers whose batches were read.
-fn last_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last> {
+fn last_records_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, LastRecord> {
     let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last = HashMap::new();
     loop {
@@ -186,7 +186,7 @@ fn last_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last> {
         last.extend(ids.into_iter().filter_map(|id| {
             let entry = log.state.producers().producer(id)?;
             let data = entry.window().newest().map(|batch| batch.last_offset);
-            Some((id, Last { data, epoch: entry.epoch() }))
+            Some((id, LastRecord { data, epoch: entry.epoch() }))
         }));
     }
 }
@@ -204,7 +204,7 @@ impl Log {
         Ok(())
     }
 
-    /// Puts compacted batches in the place of those of a group. O(batches after the group).
+    /// Replaces the batches of a group by the compacted ones. O(batches after the group).
     fn replace(&mut self, rewritten: Rewritten) {
         let Rewritten { group, batches, aborted } = rewritten;
         let (local, offsets) = (&mut self.local, group.base()..group.end);

@@ -63,7 +63,7 @@ pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 }
 
 impl Log {
-    /// Begins a compaction, if enough is new.
+    /// Begins a compaction, if the log is dirty enough.
     pub(super) fn plan(&mut self, now: Timestamp, cause: Cause) -> Option<Plan> {
         let local = &mut self.local;
         let is_idle = !local.is_closed && local.compacting_until.is_none();
@@ -131,7 +131,7 @@ impl LocalLog {
         dirty > 0.0 && (dirty / all > config.min_dirty_ratio || age > config.max_lag_ms)
     }
 
-    /// Puts segments together that are no larger than one.
+    /// Groups consecutive segments that fit into one. Kafka: `groupSegmentsBySize`.
     fn groups(&self, until: i64) -> Vec<Group> {
         let mut groups: Vec<Group> = Vec::new();
         for (segment, end) in self.segments.within(until) {

@@ -1,6 +1,6 @@
 //! Encoding batches from which records were removed. The header keeps its offsets and sequences.
 
-use crate::{fields, records};
+use crate::{batch_fields, records};
 use kafka_coordination::producer::{Record, RecordBatch, TimestampType};
 use std::io;
 
@@ -10,18 +10,18 @@ const NO_TIMESTAMP: i64 = -1;
 
 /// The time after which tombstones and markers may be removed, if it is set.
 pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
-    let attributes = i16::from_be_bytes(fields::ATTRIBUTES.get(batch));
+    let attributes = i16::from_be_bytes(batch_fields::ATTRIBUTES.get(batch));
     let is_set = attributes & HAS_HORIZON != 0;
-    is_set.then(|| i64::from_be_bytes(fields::BASE_TIMESTAMP.get(batch)))
+    is_set.then(|| i64::from_be_bytes(batch_fields::BASE_TIMESTAMP.get(batch)))
 }
 
 /// The batch without records.
 pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
-    let mut emptied = batch.get(..fields::RECORDS).unwrap_or_default().to_vec();
-    fields::set_attributes(&mut emptied, fields::COMPRESSION | HAS_HORIZON, 0);
-    fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());
-    fields::COUNT.set(&mut emptied, 0_i32.to_be_bytes());
-    fields::seal(&mut emptied);
+    let mut emptied = batch.get(..batch_fields::RECORDS).unwrap_or_default().to_vec();
+    batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | HAS_HORIZON, 0);
+    batch_fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());
+    batch_fields::COUNT.set(&mut emptied, 0_i32.to_be_bytes());
+    batch_fields::seal(&mut emptied);
     emptied
 }
 
@@ -29,7 +29,7 @@ pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
 /// there is one.
 pub(super) fn with_records(
     batch: &RecordBatch<'_>,
-    stays: impl Fn(&Record<'_>) -> bool,
+    should_retain: impl Fn(&Record<'_>) -> bool,
     horizon: Option<i64>,
     limit: usize,
 ) -> io::Result<Vec<u8>> {
@@ -37,20 +37,20 @@ pub(super) fn with_records(
     let base = horizon.unwrap_or_else(|| header.base_timestamp.as_millis());
     let (mut count, mut largest) = (0_i32, NO_TIMESTAMP);
     let mut bytes = records::rewrite(batch, header.compression, limit, |record, out| {
-        if stays(record) {
+        if should_retain(record) {
             let timestamp = record.timestamp.as_millis();
             records::put(out, record, timestamp.wrapping_sub(base), record.offset_delta);
             (count, largest) = (count + 1, largest.max(timestamp));
         }
     })?;
     if let Some(horizon) = horizon {
-        fields::set_attributes(&mut bytes, HAS_HORIZON, HAS_HORIZON);
-        fields::BASE_TIMESTAMP.set(&mut bytes, horizon.to_be_bytes());
+        batch_fields::set_attributes(&mut bytes, HAS_HORIZON, HAS_HORIZON);
+        batch_fields::BASE_TIMESTAMP.set(&mut bytes, horizon.to_be_bytes());
     }
     if header.timestamp_type == TimestampType::CreateTime {
-        fields::MAX_TIMESTAMP.set(&mut bytes, largest.to_be_bytes());
+        batch_fields::MAX_TIMESTAMP.set(&mut bytes, largest.to_be_bytes());
     }
-    fields::COUNT.set(&mut bytes, count.to_be_bytes());
-    fields::seal(&mut bytes);
+    batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
+    batch_fields::seal(&mut bytes);
     Ok(bytes)
 }

@@ -15,7 +15,7 @@ use world::{
     Value, World, config, read,
 };
 
-/// What clients do, and what goes because of its age.
+/// The operations of clients, and retention by age.
 fn use_of_log() -> impl Strategy<Value = Step> {
     let records = prop::collection::vec((0..KEYS, prop::option::weighted(0.8, any::<u16>())), 1..4);
     prop_oneof![
@@ -65,7 +65,7 @@ proptest! {
     }
 }
 
-/// Rounds in which transactions are committed and aborted, and old records go.
+/// Rounds in which transactions are committed and aborted, and old records expire.
 fn rounds() -> impl Iterator<Item = Step> {
     (0..3).flat_map(|round| {
         let write = |producer, key, value| Step::Write { producer, records: vec![(key, value)] };
@@ -165,11 +165,11 @@ fn any_change_of_a_file_may_fail() {
 }
 
 /// A log in files, with segments of one batch each.
-fn world(rules: impl FnOnce(&mut LogConfig, &mut Compaction)) -> World {
+fn world(log_config: impl FnOnce(&mut LogConfig, &mut Compaction)) -> World {
     let mut config = config(false);
     config.config.segment_bytes = 1;
     let mut compaction = config.config.compaction.unwrap();
-    rules(&mut config.config, &mut compaction);
+    log_config(&mut config.config, &mut compaction);
     config.config.compaction = Some(compaction);
     World::new(config, true, "producer")
 }
@@ -183,7 +183,7 @@ fn offsets(world: &World) -> Vec<i64> {
 }
 
 #[test]
-fn earlier_values_go_but_for_those_in_the_last_segment() {
+fn earlier_values_are_removed_except_in_the_active_segment() {
     let mut world = world(|_, _| {});
     for value in 0..4 {
         write(&mut world, NON_IDEMPOTENT, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
@@ -197,7 +197,7 @@ fn earlier_values_go_but_for_those_in_the_last_segment() {
 }
 
 #[test]
-fn a_key_without_a_value_stays_for_its_time() {
+fn a_tombstone_stays_for_delete_retention_ms() {
     let mut world = world(|_, _| {});
     write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
     write(&mut world, NON_IDEMPOTENT, &[(0, None)]);
@@ -215,7 +215,7 @@ fn a_key_without_a_value_stays_for_its_time() {
 }
 
 #[test]
-fn enough_must_be_new_or_old() {
+fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
     let mut world = world(|_, compaction| {
         compaction.min_dirty_ratio = 0.5;
         compaction.max_lag_ms = 100;
@@ -246,8 +246,8 @@ fn young_records_and_open_transactions_are_left_alone() {
     assert_eq!(offsets(&world), [1, 2, 3, 4], "what is behind the open transaction stays");
 }
 
-/// Writes two batches, compacts the log, and lets keys without a value reach their age.
-fn go_on(world: &mut World, producer: i64, key: u8) {
+/// Writes two batches, compacts the log, and lets tombstones expire.
+fn write_and_compact(world: &mut World, producer: i64, key: u8) {
     write(world, producer, &[(key, Some(0))]);
     write(world, NON_IDEMPOTENT, &[(key + 1, Some(0))]);
     world.step(Step::Compact);
@@ -256,7 +256,7 @@ fn go_on(world: &mut World, producer: i64, key: u8) {
 
 #[test]
 fn a_transaction_is_not_open_again_whose_marker_has_gone() {
-    let mut world = world(|rules, _| rules.segment_bytes = 160);
+    let mut world = world(|log_config, _| log_config.segment_bytes = 160);
     write(&mut world, 0, &[(0, Some(0))]);
     write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
     // Here a snapshot is taken.
@@ -268,7 +268,7 @@ fn a_transaction_is_not_open_again_whose_marker_has_gone() {
     lock(&world.log).expire_producers(world.time());
     // The five last batches of this producer reach back to the snapshot.
     for key in [3, 5, 7, 9] {
-        go_on(&mut world, 2, key);
+        write_and_compact(&mut world, 2, key);
     }
     world.step(Step::Restart);
     world.check();

@@ -41,7 +41,7 @@ impl Transactions {
         }
         let producer = header.producer_id;
         if header.is_control {
-            return self.ends_nothing(batch);
+            return self.is_empty_transaction_marker(batch);
         }
         if !header.is_transactional {
             return false;
@@ -54,7 +54,7 @@ impl Transactions {
         false
     }
 
-    fn ends_nothing(&mut self, batch: &RecordBatch<'_>) -> bool {
+    fn is_empty_transaction_marker(&mut self, batch: &RecordBatch<'_>) -> bool {
         let producer = batch.header().producer_id;
         match batch.producer_batch().map(|batch| batch.content) {
             Ok(Content::Marker(marker)) if marker.kind == MarkerKind::Commit => {

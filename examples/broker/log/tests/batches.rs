@@ -1,4 +1,4 @@
-//! The batches in memory against a look at every one of them.
+//! The batches in memory, compared with a linear scan.
 
 use crate::budget::Budget;
 use crate::log::batches::Batches;
@@ -138,7 +138,7 @@ fn what_is_read_is_what_was_appended() {
     }
 }
 
-/// A reader of a million small batches gets pieces that a few calls of the system send.
+/// A reader of a million small batches gets pieces that a few system calls send.
 #[test]
 fn small_batches_come_in_large_pieces() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));

@@ -2,7 +2,7 @@
 
 use super::leader::marker;
 use crate::log::{Log, LogConfig, LogContext, Recovered};
-use crate::self_test::client::{Writer, batch_of};
+use crate::self_test::client::{BatchProducer, batch_of};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction, RecordBatch};
@@ -19,11 +19,11 @@ pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// Segments of a few batches, all of which stay.
 pub(super) fn config(retention_bytes: Option<usize>) -> LogContext {
-    let rules = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
-    LogContext { config: rules, ..LogContext::default() }
+    let log_config = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
+    LogContext { config: log_config, ..LogContext::default() }
 }
 
-/// Producers that write to a log by chance.
+/// Producers that write to a log at random.
 pub(super) struct Writers {
     random: Pcg32,
     sequences: BTreeMap<i64, i32>,
@@ -47,7 +47,7 @@ impl Writers {
         } else {
             let count = usize::try_from(self.below(3)).unwrap() + 1;
             let sequence = self.sequences.entry(id).or_default();
-            let writer = Writer { id, epoch: 0, sequence: *sequence, transactional };
+            let writer = BatchProducer { id, epoch: 0, sequence: *sequence, transactional };
             let records = batch_of(writer, &vec![NOW.as_millis(); count], 10).unwrap();
             *sequence += i32::try_from(count).unwrap();
             log.produce(&records, NOW).unwrap();
@@ -55,9 +55,9 @@ impl Writers {
     }
 }
 
-/// What readers and writers of a log notice.
+/// What readers and writers of a log can observe.
 #[derive(Debug, PartialEq)]
-pub(super) struct Noticed {
+pub(super) struct Observed {
     start: i64,
     end: i64,
     last_stable_offset: i64,
@@ -67,12 +67,12 @@ pub(super) struct Noticed {
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
-pub(super) fn noticed(log: &Log) -> Noticed {
+pub(super) fn observed(log: &Log) -> Observed {
     let producers = log.state.producers().producers().map(|(id, entry)| {
         let newest = entry.window().newest();
         (id, entry.coordinator_epoch(), entry.current_transaction(), newest)
     });
-    Noticed {
+    Observed {
         start: log.start(),
         end: log.end(),
         last_stable_offset: log.last_stable_offset(),
@@ -82,7 +82,7 @@ pub(super) fn noticed(log: &Log) -> Noticed {
     }
 }
 
-/// Of a producer's last batches those are known that no snapshot has swallowed.
+/// A producer's last batches are recovered, except those that only a snapshot covers.
 fn assert_windows(opened: &Log, kept: &Log) {
     for (id, entry) in kept.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
@@ -122,7 +122,7 @@ fn after_every_append_the_log_is_opened_as_it_was() {
             writers.step(&mut log);
             let image = directory.crash(&format!("image-{seed}")).unwrap();
             let (opened, recovered) = open(&image, &config);
-            assert_eq!(noticed(&opened), noticed(&log), "seed {seed}, step {step}");
+            assert_eq!(observed(&opened), observed(&log), "seed {seed}, step {step}");
             assert_windows(&opened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
                 let after = log.local.batches.len() - log.local.batches.first_from(snapshot);
@@ -138,16 +138,16 @@ fn after_every_append_the_log_is_opened_as_it_was() {
 
 /// However small the segments are, a client may retry all five batches that it has in flight.
 #[test]
-fn of_those_that_wrote_last_five_batches_are_known() {
+fn the_last_five_batches_of_recent_producers_are_recovered() {
     let mut config = config(None);
     config.config.segment_bytes = 1;
     let directory = Directory::new("windows").unwrap();
     let (mut log, _) = open(&directory, &config);
     let mut append = |id: i64, sequence: i32| {
-        let writer = Writer { id, epoch: 0, sequence, transactional: false };
+        let writer = BatchProducer { id, epoch: 0, sequence, transactional: false };
         log.produce(&batch_of(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
     };
-    // One is silent, one slow, one new.
+    // One is idle, one slow, one new.
     (0..9).for_each(|sequence| append(0, sequence));
     for round in 0..9 {
         append(1, round);
@@ -173,7 +173,7 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
         writers.step(&mut log);
         if directory.files("log").unwrap().len() == 4 {
             let last = directory.files("log").unwrap().pop().unwrap();
-            before.insert(fs::metadata(last).unwrap().len(), noticed(&log));
+            before.insert(fs::metadata(last).unwrap().len(), observed(&log));
         }
     }
     let (whole, shortest) =
@@ -184,7 +184,7 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
         let (opened, recovered) = open(&image, &config);
         let (bytes, expected) = before.range(..=len).next_back().unwrap();
-        assert_eq!(noticed(&opened), *expected, "{len} bytes");
+        assert_eq!(observed(&opened), *expected, "{len} bytes");
         assert_eq!(recovered.bytes_cut as u64, len - bytes);
     }
 }
@@ -213,7 +213,7 @@ fn retention_deletes_files_and_a_log_is_opened_at_its_start() {
         let image = directory.crash("retention-image").unwrap();
         let (opened, _) = open(&image, &config);
         assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
-        let (opened, kept) = (noticed(&opened), noticed(&log));
+        let (opened, kept) = (observed(&opened), observed(&log));
         assert_eq!((opened.start, opened.end), (kept.start, kept.end), "step {step}");
         assert_eq!(opened.last_stable_offset, kept.last_stable_offset, "step {step}");
     }

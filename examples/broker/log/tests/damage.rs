@@ -1,6 +1,6 @@
 //! Recovery removes only a torn write. Other damage is named, and no record is lost to it.
 
-use super::crash::{NOW, config, noticed, writers};
+use super::crash::{NOW, config, observed, writers};
 use crate::log::{Log, LogContext, Recovered, index};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -10,14 +10,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// A log with several segments, snapshots and aborted transactions, and its files.
-struct Subject {
+struct Fixture {
     directory: Directory,
     config: LogContext,
     log: Log,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-impl Subject {
+impl Fixture {
     fn new(name: &str, start: i64) -> Self {
         let (directory, config) = (Directory::new(name).unwrap(), config(None));
         let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
@@ -56,7 +56,7 @@ impl Subject {
     }
 
     fn assert_whole(&self, opened: &Log, what: &str) {
-        assert_eq!(noticed(opened), noticed(&self.log), "{what}");
+        assert_eq!(observed(opened), observed(&self.log), "{what}");
         let bytes =
             |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
         assert!(bytes(opened) == bytes(&self.log), "{what}");
@@ -86,36 +86,36 @@ fn flip(path: &Path, bytes: &[u8], bit: usize) {
 
 #[test]
 fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
-    let subject = Subject::new("flipped-segment", 0);
-    for path in subject.directory.files("log").unwrap() {
-        let whole = &subject.files[&path];
+    let fixture = Fixture::new("flipped-segment", 0);
+    for path in fixture.directory.files("log").unwrap() {
+        let whole = &fixture.files[&path];
         for (in_batch, bit) in bits(whole) {
             let what = format!("{}, bit {bit}", path.display());
             flip(&path, whole, bit);
             if (12..16).contains(&in_batch) {
                 // The leader epoch is known without the file.
-                subject.assert_whole(&subject.open().unwrap().0, &what);
-                subject.restore();
+                fixture.assert_whole(&fixture.open().unwrap().0, &what);
+                fixture.restore();
             } else {
-                subject.assert_refused(&path, &what);
+                fixture.assert_refused(&path, &what);
             }
         }
-        subject.restore();
+        fixture.restore();
     }
 }
 
 #[test]
 fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
-    let subject = Subject::new("flipped-derived", 0);
-    let derived = ["txnindex", "snapshot"].map(|kind| subject.directory.files(kind).unwrap());
+    let fixture = Fixture::new("flipped-derived", 0);
+    let derived = ["txnindex", "snapshot"].map(|kind| fixture.directory.files(kind).unwrap());
     for path in derived.concat() {
-        let whole = &subject.files[&path];
+        let whole = &fixture.files[&path];
         for bit in (0..whole.len() * 8).step_by(9) {
             flip(&path, whole, bit);
             let damaged = fs::read(&path).unwrap();
-            subject.assert_whole(&subject.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            fixture.assert_whole(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
             assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
-            subject.restore();
+            fixture.restore();
         }
     }
 }
@@ -134,94 +134,94 @@ fn an_index_entry_has_the_bytes_of_kafkas() {
 
 #[test]
 fn aborted_records_stay_aborted_without_their_index() {
-    let subject = Subject::new("no-index", 0);
-    let indexes = subject.directory.files("txnindex").unwrap();
+    let fixture = Fixture::new("no-index", 0);
+    let indexes = fixture.directory.files("txnindex").unwrap();
     for index in &indexes {
         fs::remove_file(index).unwrap();
     }
-    subject.assert_whole(&subject.open().unwrap().0, "without indexes");
-    assert!(indexes.iter().all(|index| fs::read(index).unwrap() == subject.files[index]));
+    fixture.assert_whole(&fixture.open().unwrap().0, "without indexes");
+    assert!(indexes.iter().all(|index| fs::read(index).unwrap() == fixture.files[index]));
 }
 
 #[test]
 fn a_missing_or_emptied_segment_is_named() {
-    let subject = Subject::new("missing", 0);
-    let last = subject.last_segment();
-    for path in subject.directory.files("log").unwrap() {
+    let fixture = Fixture::new("missing", 0);
+    let last = fixture.last_segment();
+    for path in fixture.directory.files("log").unwrap() {
         fs::remove_file(&path).unwrap();
-        subject.assert_refused(&path, "missing");
+        fixture.assert_refused(&path, "missing");
         if path != last {
             fs::write(&path, []).unwrap();
-            subject.assert_refused(&path, "emptied");
+            fixture.assert_refused(&path, "emptied");
         }
-        subject.restore();
+        fixture.restore();
     }
 }
 
 #[test]
 fn a_torn_write_is_removed_with_the_zeros_behind_it() {
-    let subject = Subject::new("torn", 0);
-    let path = subject.last_segment();
-    let whole = &subject.files[&path];
-    let last = subject.log.local.batches.get(subject.log.local.batches.len() - 1).unwrap();
+    let fixture = Fixture::new("torn", 0);
+    let path = fixture.last_segment();
+    let whole = &fixture.files[&path];
+    let last = fixture.log.local.batches.get(fixture.log.local.batches.len() - 1).unwrap();
     for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
         fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
-        let (opened, recovered) = subject.open().unwrap();
-        subject.assert_whole(&opened, &format!("{written} bytes and {zeros} zeros"));
+        let (opened, recovered) = fixture.open().unwrap();
+        fixture.assert_whole(&opened, &format!("{written} bytes and {zeros} zeros"));
         assert_eq!((recovered.bytes_cut, &fs::read(&path).unwrap()), (written + zeros, whole));
     }
 }
 
 #[test]
 fn an_overwritten_header_is_no_torn_write() {
-    let subject = Subject::new("overwritten", 0);
-    let path = subject.last_segment();
+    let fixture = Fixture::new("overwritten", 0);
+    let path = fixture.last_segment();
     for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
-        let mut damaged = subject.files[&path].clone();
+        let mut damaged = fixture.files[&path].clone();
         damaged[bytes.clone()].fill(value);
         fs::write(&path, damaged).unwrap();
-        subject.assert_refused(&path, &format!("{bytes:?}"));
+        fixture.assert_refused(&path, &format!("{bytes:?}"));
     }
     // Neither the length nor the checksum is left.
-    let mut damaged = subject.files[&path].clone();
+    let mut damaged = fixture.files[&path].clone();
     (damaged[9], damaged[18]) = (1, !damaged[18]);
     fs::write(&path, damaged).unwrap();
-    subject.assert_refused(&path, "two bytes");
+    fixture.assert_refused(&path, "two bytes");
 }
 
 #[test]
 fn the_start_may_have_whitespace_but_no_other_value() {
-    let subject = Subject::new("start", 3);
-    let path = subject.directory.path().join("start");
-    for text in ["3", "3\n", " 3\r\n", "\u{feff}3"] {
-        fs::write(&path, text).unwrap();
-        assert_eq!(subject.open().unwrap().0.start(), 3, "{text:?}");
+    let fixture = Fixture::new("start", 3);
+    let path = fixture.directory.path().join("start");
+    for content in ["3", "3\n", " 3\r\n", "\u{feff}3"] {
+        fs::write(&path, content).unwrap();
+        assert_eq!(fixture.open().unwrap().0.start(), 3, "{content:?}");
     }
-    for text in ["2", "13", "", "-3", "three"] {
-        fs::write(&path, text).unwrap();
-        subject.assert_refused(&path, text);
+    for content in ["2", "13", "", "-3", "three"] {
+        fs::write(&path, content).unwrap();
+        fixture.assert_refused(&path, content);
     }
     fs::remove_file(&path).unwrap();
-    subject.assert_refused(&path, "missing");
+    fixture.assert_refused(&path, "missing");
     // Earlier versions wrote no marker.
-    fs::remove_file(subject.directory.files("start").unwrap().pop().unwrap()).unwrap();
+    fs::remove_file(fixture.directory.files("start").unwrap().pop().unwrap()).unwrap();
     fs::write(&path, "1000").unwrap();
-    subject.assert_refused(&path, "beyond the end");
+    fixture.assert_refused(&path, "beyond the end");
     fs::write(&path, "2").unwrap();
-    assert_eq!(subject.open().unwrap().0.start(), 2);
+    assert_eq!(fixture.open().unwrap().0.start(), 2);
 }
 
 #[test]
 fn a_damaged_list_of_compacted_segments_deletes_none() {
-    let subject = Subject::new("list", 0);
-    let bases = subject.log.local.segments.bases();
-    let (list, first) = (subject.directory.path().join("cleaned"), subject.files.keys().nth(1));
-    for text in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
-        fs::write(&list, &text).unwrap();
-        let is_last = text.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
-        let named = if is_last || text.len() < 3 { &list } else { subject.directory.path() };
-        subject.assert_refused(named, &text);
+    let fixture = Fixture::new("list", 0);
+    let bases = fixture.log.local.segments.bases();
+    let (list, first) = (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
+    for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
+        fs::write(&list, &content).unwrap();
+        let is_last = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
+        let named = if is_last || content.len() < 3 { &list } else { fixture.directory.path() };
+        fixture.assert_refused(named, &content);
     }
     fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
-    subject.assert_refused(first.unwrap(), "a replacement without its new segment");
+    fixture.assert_refused(first.unwrap(), "a replacement without its new segment");
 }

@@ -10,8 +10,8 @@ use std::os::unix::fs::symlink;
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 fn config(segment_bytes: u64) -> LogContext {
-    let rules = LogConfig { segment_bytes, ..LogConfig::default() };
-    LogContext { config: rules, ..LogContext::default() }
+    let log_config = LogConfig { segment_bytes, ..LogConfig::default() };
+    LogContext { config: log_config, ..LogContext::default() }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The log of a replica in a cluster: truncation, leader epochs, a lost tail, and the high
 //! watermark.
 
-use super::crash::{NOW, config, noticed, writers};
+use super::crash::{NOW, config, observed, writers};
 use super::leader::partition;
 use crate::log::follower::Storage;
 use crate::log::{Compaction, Log, LogContext, Space, compact};
@@ -39,7 +39,7 @@ fn bytes(log: &Log) -> Vec<u8> {
 }
 
 fn assert_same(found: &Log, expected: &Log, what: &str) {
-    assert_eq!(noticed(found), noticed(expected), "{what}");
+    assert_eq!(observed(found), observed(expected), "{what}");
     assert_eq!(found.leader_epochs(), expected.leader_epochs(), "{what}");
     assert!(bytes(found) == bytes(expected), "{what}");
 }

@@ -1,7 +1,7 @@
-//! A member of a group of the next generation.
+//! A member of a consumer group (KIP-848).
 
-use crate::self_test::client::{Client, Failure, Named};
-use crate::self_test::member::PATIENCE_MS;
+use crate::self_test::client::{Client, Failure, TestTopic};
+use crate::self_test::member::TIMEOUT_MS;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -36,7 +36,7 @@ impl Consumer {
         Ok(Self { client, version: 1, group, id, epoch: 0, owned: Vec::new() })
     }
 
-    /// Goes on with another broker.
+    /// Connects to another broker.
     pub(super) async fn reconnect(&mut self, address: SocketAddr) -> Result<(), Failure> {
         self.client = Client::connect(address).await?;
         Ok(())
@@ -61,7 +61,7 @@ impl Consumer {
         let names = topics.iter().map(|topic| StrBytes::from_static_str(topic).into());
         let request = self.request().with_subscribed_topic_names(Some(names.collect()));
         self.send(
-            request.with_rebalance_timeout_ms(PATIENCE_MS).with_topic_partitions(Some(Vec::new())),
+            request.with_rebalance_timeout_ms(TIMEOUT_MS).with_topic_partitions(Some(Vec::new())),
         )
         .await
     }
@@ -70,13 +70,13 @@ impl Consumer {
         let regex = Some(StrBytes::from_static_str(regex));
         let request = self.request().with_subscribed_topic_regex(regex);
         self.send(
-            request.with_rebalance_timeout_ms(PATIENCE_MS).with_topic_partitions(Some(Vec::new())),
+            request.with_rebalance_timeout_ms(TIMEOUT_MS).with_topic_partitions(Some(Vec::new())),
         )
         .await
     }
 
-    /// Says what it has.
-    pub(super) async fn beat(&mut self) -> Result<i16, Failure> {
+    /// Sends a heartbeat with its owned partitions.
+    pub(super) async fn heartbeat(&mut self) -> Result<i16, Failure> {
         self.send(self.request().with_topic_partitions(Some(self.owned.clone()))).await
     }
 
@@ -105,7 +105,7 @@ impl Consumer {
     /// Commits an offset and reads it again, in this epoch; both error codes.
     pub(super) async fn commit_and_read(
         &mut self,
-        topic: &Named,
+        topic: &TestTopic,
         epoch: i32,
     ) -> Result<(i16, i16), Failure> {
         let group = StrBytes::from_static_str(self.group);

@@ -1,7 +1,7 @@
 //! Consumer groups on the wire.
 
 mod consumer;
-mod next;
+mod consumer_protocol;
 mod offsets;
 mod resource_limits;
 mod samples;
@@ -12,16 +12,16 @@ mod versions;
 pub(super) use samples::SAMPLES;
 
 use super::client::Failure;
-use super::{Checks, Subject};
+use super::{Checks, TestBroker};
 use crate::args::Args;
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { rebalance_delay_ms: 0, ..Args::default() };
-    let (subject, server) = Subject::start(args).await?;
-    versions::check(checks, &subject).await?;
-    offsets::check(checks, &subject).await?;
-    next::check(checks, &subject).await?;
-    streams::check(checks, &subject).await?;
+    let (test_broker, server) = TestBroker::start(args).await?;
+    versions::check(checks, &test_broker).await?;
+    offsets::check(checks, &test_broker).await?;
+    consumer_protocol::check(checks, &test_broker).await?;
+    streams::check(checks, &test_broker).await?;
     server.abort();
     stored::check(checks).await?;
     resource_limits::check(checks).await

@@ -1,8 +1,8 @@
-//! Offsets are committed, read again, and go with their topic.
+//! Offsets are committed, read again, and are deleted with their topic.
 
-use crate::self_test::client::{Client, Failure, Named};
+use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
-use crate::self_test::{Checks, Subject};
+use crate::self_test::{Checks, TestBroker};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -17,8 +17,8 @@ const GROUP: &str = "committing";
 /// Partition, offset and error.
 type Read = Vec<(i32, i64, i16)>;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("committed", 2).await?;
     for version in 2..=9 {
         let offset = i64::from(version);
@@ -36,14 +36,18 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
         checks.equal(
             some,
             vec![(0, 9, 0), (1, -1, 0)],
-            format_args!("OffsetFetch {version} tells each partition once"),
+            format_args!("OffsetFetch {version} returns each partition once"),
         );
     }
     for version in 2..=9 {
         let all = read(&mut client, version, None).await?;
-        checks.equal(all, vec![(0, 9, 0)], format_args!("OffsetFetch {version} tells all"));
+        checks.equal(
+            all,
+            vec![(0, 9, 0)],
+            format_args!("OffsetFetch {version} returns all offsets"),
+        );
     }
-    members(checks, subject, &topic).await?;
+    members(checks, test_broker, &topic).await?;
 
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic.name.clone().into()]);
     client.call(5, &delete).await?;
@@ -52,14 +56,18 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
 }
 
 /// In a group with members only these commit, in their generation.
-async fn members(checks: &mut Checks, subject: &Subject, topic: &Named) -> Result<(), Failure> {
-    let mut member = Member::connect(subject.address, GROUP).await?;
+async fn members(
+    checks: &mut Checks,
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
+    let mut member = Member::connect(test_broker.address, GROUP).await?;
     member.join().await?;
     let request = commit_of(topic, 1);
     let mine = request.clone().with_member_id(member.id.clone());
     let first = |codes: Vec<i16>| codes.first().copied();
     for (what, request, code) in [
-        ("a stranger cannot commit", request, 25),
+        ("an unknown member cannot commit", request, 25),
         ("nor a member without its generation", mine.clone(), 22),
         (
             "nor one before it has its assignment",
@@ -82,7 +90,7 @@ async fn members(checks: &mut Checks, subject: &Subject, topic: &Named) -> Resul
 }
 
 /// Of a partition, with metadata that is too long for the next one, and of one that does not exist.
-fn commit_of(topic: &Named, offset: i64) -> OffsetCommitRequest {
+fn commit_of(topic: &TestTopic, offset: i64) -> OffsetCommitRequest {
     let partition = |index| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(index)
@@ -111,8 +119,13 @@ async fn commit(
     Ok(partitions.into_iter().map(|partition| partition.error_code).collect())
 }
 
-/// What the group has committed for two partitions, one of which is asked for twice; for all without a topic.
-async fn read(client: &mut Client, version: i16, topic: Option<&Named>) -> Result<Read, Failure> {
+/// What the group has committed for two partitions, one of which is requested twice; for all
+/// without a topic.
+async fn read(
+    client: &mut Client,
+    version: i16,
+    topic: Option<&TestTopic>,
+) -> Result<Read, Failure> {
     let group = StrBytes::from_static_str(GROUP);
     let indexes = vec![0, 1, 0];
     if version < 8 {

@@ -1,13 +1,14 @@
-//! Members that wait. What they must not leave in the broker's memory meanwhile shows where the self-test's memory is
-//! counted.
+//! Members that wait. What they must not leave in the broker's memory meanwhile shows where the
+//! self-test's memory is counted.
 
 use crate::args::Args;
 use crate::self_test::client::Failure;
 use crate::self_test::member::Member;
-use crate::self_test::{Checks, Subject};
+use crate::self_test::{Checks, TestBroker};
 use bytes::Bytes;
 
-/// So many members send a megabyte that is nothing to the group: more than the whole self-test may hold.
+/// So many members send a megabyte that is nothing to the group: more than the whole self-test may
+/// hold.
 const MEMBERS: usize = 24;
 const MEGABYTE: usize = 1_000_000;
 /// How long the group waits for them.
@@ -15,10 +16,10 @@ const DELAY_MS: i32 = 500;
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { rebalance_delay_ms: DELAY_MS, ..Args::default() };
-    let (subject, server) = Subject::start(args).await?;
+    let (test_broker, server) = TestBroker::start(args).await?;
     let mut joining = Vec::new();
     for _ in 0..MEMBERS {
-        let mut member = Member::connect(subject.address, "waiting").await?;
+        let mut member = Member::connect(test_broker.address, "waiting").await?;
         member.id = member.client.call(9, &member.request()).await?.member_id;
         let later_field = Bytes::from(vec![b'r'; MEGABYTE]);
         let request = member.request().with_unknown_tagged_field(99, later_field);
@@ -27,11 +28,11 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
         member.client.send(&bytes).await?;
         joining.push(member);
     }
-    let mut answered = 0;
+    let mut responses = 0;
     for member in &mut joining {
-        answered += usize::from(member.client.receive().await?.is_some());
+        responses += usize::from(member.client.receive().await?.is_some());
     }
-    checks.equal(answered, MEMBERS, "members that bring much and wait are answered");
+    checks.equal(responses, MEMBERS, "members that bring much and wait get their responses");
     server.abort();
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! A request of each API about groups, of each version, with an element in each of its arrays. None makes a group: their
-//! members are strangers.
+//! A request of each API about groups, of each version, with an element in each of its arrays. None
+//! makes a group: their member ids are unknown.
 
 use crate::self_test::client::{Failure, encode};
-use crate::tests::hostile::{Sample, name};
+use crate::tests::malformed::{Sample, name};
 use bytes::Bytes;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;

@@ -1,12 +1,13 @@
-//! Groups with their members and offsets, those of open transactions too, outlive the broker; and they can be deleted.
+//! Groups with their members and offsets, those of open transactions too, outlive the broker; and
+//! they can be deleted.
 
 use super::consumer::Consumer;
-use super::next::settle;
+use super::consumer_protocol::reconcile;
 use crate::args::Args;
-use crate::self_test::client::{Client, Failure, Named};
+use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
 use crate::self_test::transactional::Transactional;
-use crate::self_test::{Checks, Subject};
+use crate::self_test::{Checks, TestBroker};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::offset_delete_request::{
@@ -28,48 +29,48 @@ const NONE: (i64, i16) = (-1, 0);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let directory = Directory::new("groups")?;
-    let (subject, server) = start(&directory).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = start(&directory).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("stored", 2).await?;
-    let mut classic = Member::connect(subject.address, "stored-classic").await?;
+    let mut classic = Member::connect(test_broker.address, "stored-classic").await?;
     classic.join().await?;
     let id = classic.id.clone();
     classic.sync(&[(&id, "everything")]).await?;
-    let mut next = Consumer::connect(subject.address, "stored-next", "one").await?;
+    let mut next = Consumer::connect(test_broker.address, "stored-next", "one").await?;
     next.join(&["stored"]).await?;
-    settle([&mut next], |counts| counts == [2]).await?;
+    reconcile([&mut next], |counts| counts == [2]).await?;
     next.commit_and_read(&topic, next.epoch).await?;
 
-    let mut producer = Transactional::init(subject.address, "stored", MINUTE_MS).await?;
+    let mut producer = Transactional::init(test_broker.address, "stored", MINUTE_MS).await?;
     let staged = producer.commit_offset(PAYING, &topic, 7).await?;
     checks.equal(staged, 0, "an offset is committed in a transaction");
-    checks.equal(read(&mut client, PAYING, &topic, false).await?, NONE, "nobody sees it yet");
+    checks.equal(read(&mut client, PAYING, &topic, false).await?, NONE, "no reader sees it yet");
     let (_, error) = read(&mut client, PAYING, &topic, true).await?;
-    checks.equal(error, UNSTABLE, "but those who ask for stable offsets: 88");
+    checks.equal(error, UNSTABLE, "except with require_stable: 88");
 
     let open = directory.crash("groups-open")?;
     server.abort();
-    let (subject, server) = start(&open).await?;
-    let mut client = Client::connect(subject.address).await?;
-    classic.client = Client::connect(subject.address).await?;
+    let (test_broker, server) = start(&open).await?;
+    let mut client = Client::connect(test_broker.address).await?;
+    classic.client = Client::connect(test_broker.address).await?;
     checks.equal(classic.heartbeat().await?, 0, "a classic member goes on after a crash");
     let epoch = next.epoch;
-    next.reconnect(subject.address).await?;
-    checks.equal(next.beat().await?, 0, "and so does one of the next generation");
+    next.reconnect(test_broker.address).await?;
+    checks.equal(next.heartbeat().await?, 0, "and so does a KIP-848 member");
     checks.equal((next.epoch, next.count()), (epoch, 2), "with what it had");
     checks.equal(read(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
 
-    producer.reconnect(subject.address).await?;
+    producer.reconnect(test_broker.address).await?;
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     let committed = read(&mut client, PAYING, &topic, true).await?;
     checks.equal(committed, (7, 0), "and its offset with it");
-    let mut producer = producer.renewed();
+    let mut producer = producer.with_transaction_v2();
     producer.commit_offset(PAYING, &topic, 9).await?;
     checks.equal(producer.end(false).await?, 0, "the next one is aborted");
     let ended = open.crash("groups-ended")?;
     server.abort();
-    let (subject, server) = start(&ended).await?;
-    let mut client = Client::connect(subject.address).await?;
+    let (test_broker, server) = start(&ended).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let committed = read(&mut client, PAYING, &topic, true).await?;
     checks.equal(committed, (7, 0), "and leaves the offset as it was");
     deleted(checks, &mut client, &topic).await?;
@@ -77,13 +78,17 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn start(directory: &Directory) -> Result<(Subject, JoinHandle<()>), Failure> {
+async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Failure> {
     let data_dir = Some(directory.path().to_owned());
-    Subject::start(Args { data_dir, rebalance_delay_ms: 0, ..Args::default() }).await
+    TestBroker::start(Args { data_dir, rebalance_delay_ms: 0, ..Args::default() }).await
 }
 
 /// Offsets and groups are deleted on request, but not those in use.
-async fn deleted(checks: &mut Checks, client: &mut Client, topic: &Named) -> Result<(), Failure> {
+async fn deleted(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     let partition = OffsetDeleteRequestPartition::default();
     let of_topic = OffsetDeleteRequestTopic::default()
         .with_name(topic.name.clone().into())
@@ -112,7 +117,7 @@ async fn deleted(checks: &mut Checks, client: &mut Client, topic: &Named) -> Res
 async fn read(
     client: &mut Client,
     group: &'static str,
-    topic: &Named,
+    topic: &TestTopic,
     is_stable: bool,
 ) -> Result<(i64, i16), Failure> {
     let wanted = OffsetFetchRequestTopics::default()

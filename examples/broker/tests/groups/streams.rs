@@ -4,7 +4,7 @@
 //! `tests/clients` runs Kafka Streams itself.
 
 use super::super::client::{Client, Failure};
-use super::super::{Checks, Subject};
+use super::super::{Checks, TestBroker};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::group::streams::TopologyDescription;
 use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 /// Where the error code of a heartbeat's or a push's response is.
 const ERROR_CODE: std::ops::Range<usize> = 9..11;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let client = &mut Client::connect(subject.address).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let client = &mut Client::connect(test_broker.address).await?;
     client.create("streams-lines", 3).await?;
     let response = call(client, heartbeat("words", 0, 1)).await?;
     checks.that(
@@ -27,9 +27,9 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
         "a streams group misses its changelog",
     );
     until(client, || heartbeat("words", 0, 1), |it| !has(it, b"Internal topics")).await?;
-    let topics = subject.broker.topics();
+    let topics = test_broker.broker.topics();
     let changelog = topics.by_name("words-changelog").ok_or("there is no changelog")?;
-    let policy = changelog.settings.given().get("cleanup.policy").map(String::as_str);
+    let policy = changelog.config.overrides().get("cleanup.policy").map(String::as_str);
     let created = (changelog.partition_count(), policy);
     checks.equal(created, (3, Some("compact")), "which the broker creates, with its configs");
     let reason = b"; Creation failed: replicated-changelog (";
@@ -86,10 +86,11 @@ async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Fai
     let mut bytes = BytesMut::new();
     encode_request(&header, &request, &mut bytes)?;
     client.send(&bytes).await?;
-    Ok(client.receive().await?.ok_or("the broker has hung up")?)
+    Ok(client.receive().await?.ok_or("the broker has disconnected")?)
 }
 
-/// Repeats a heartbeat until it succeeds with such a response: topics are created in the background.
+/// Repeats a heartbeat until it succeeds with such a response: topics are created in the
+/// background.
 async fn until(
     client: &mut Client,
     request: impl Fn() -> StreamsRequest,

@@ -1,17 +1,17 @@
-//! Each API in each version, asked by strangers.
+//! Each API in each version, with unknown member ids.
 
 use super::samples;
 use crate::self_test::client::{Client, Failure};
-use crate::self_test::{Checks, Subject};
-use crate::tests::hostile::name;
+use crate::self_test::{Checks, TestBroker};
+use crate::tests::malformed::name;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
     FindCoordinatorRequest, HeartbeatRequest, LeaveGroupRequest, SyncGroupRequest,
 };
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
-    coordinator(checks, subject, &mut client).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
+    coordinator(checks, test_broker, &mut client).await?;
     for version in 0..=9 {
         for (timeout, error) in [(10_000, 25), (1, 26), (i32::MAX, 26)] {
             let request = samples::join(version).with_session_timeout_ms(timeout);
@@ -19,7 +19,9 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
             checks.equal(
                 response.error_code,
                 error,
-                format_args!("JoinGroup {version} of a stranger with a session of {timeout} ms"),
+                format_args!(
+                    "JoinGroup {version} of an unknown member with a session of {timeout} ms"
+                ),
             );
         }
         let nameless = samples::join(version)
@@ -36,13 +38,13 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
             .with_protocol_type(protocol.clone())
             .with_protocol_name(protocol);
         let code = client.call(version, &request).await?.error_code;
-        checks.equal(code, 25, format_args!("SyncGroup {version} of a stranger"));
+        checks.equal(code, 25, format_args!("SyncGroup {version} of an unknown member"));
     }
     for version in 0..=4 {
         let request =
             HeartbeatRequest::default().with_group_id(name().into()).with_member_id(name());
         let code = client.call(version, &request).await?.error_code;
-        checks.equal(code, 25, format_args!("Heartbeat {version} of a stranger"));
+        checks.equal(code, 25, format_args!("Heartbeat {version} of an unknown member"));
     }
     for version in 0..=5 {
         let request = LeaveGroupRequest::default().with_group_id(name().into());
@@ -56,17 +58,17 @@ pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), 
                 _ => -1,
             }
         };
-        checks.equal(code, 25, format_args!("LeaveGroup {version} of strangers"));
+        checks.equal(code, 25, format_args!("LeaveGroup {version} of unknown members"));
     }
     Ok(())
 }
 
 async fn coordinator(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
-    let port = i32::from(subject.address.port());
+    let port = i32::from(test_broker.address.port());
     for version in 0..=6 {
         let request = FindCoordinatorRequest::default();
         let found = if version < 4 {

@@ -1,8 +1,8 @@
 //! Requests of admin clients and tools.
 
-use super::{join, start, start_with, text};
+use super::{join, start, start_with, string};
 use crate::args::{Args, Endpoint};
-use crate::settings::ConfigOverrides;
+use crate::config::ConfigOverrides;
 use crate::storage::{Metadata, Store, StoredTopic};
 use crate::tests::crash::Directory;
 use kafka_coordination::TopicId;
@@ -37,14 +37,14 @@ async fn every_operation_is_authorized() {
     for (is_requested, [group, topic, cluster]) in
         [(true, [3400, 3576, 8096]), (false, [i32::MIN; 3])]
     {
-        let request = DescribeGroupsRequest::default().with_groups(vec![text("gone").into()]);
+        let request = DescribeGroupsRequest::default().with_groups(vec![string("gone").into()]);
         let request = request.with_include_authorized_operations(is_requested);
         assert_eq!(client.call(5, &request).await.unwrap().groups[0].authorized_operations, group);
         let not_found = client.call(6, &request).await.unwrap();
         assert_eq!(not_found.groups[0].authorized_operations, i32::MIN);
 
         let request = ConsumerGroupDescribeRequest::default()
-            .with_group_ids(vec![text("group").into()])
+            .with_group_ids(vec![string("group").into()])
             .with_include_authorized_operations(is_requested);
         assert_eq!(client.call(1, &request).await.unwrap().groups[0].authorized_operations, group);
 
@@ -76,27 +76,27 @@ async fn what_is_named_twice_is_described_once() {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|it| it.error_code).collect::<Vec<_>>(), [0]);
 
-    let ids = vec![text("id").into(); 2];
+    let ids = vec![string("id").into(); 2];
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
     assert_eq!(client.call(0, &request).await.unwrap().transaction_states.len(), 1);
 }
 
 #[tokio::test]
 async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
-    let (subject, mut client) = start_with(Args::default()).await;
+    let (test_broker, mut client) = start_with(Args::default()).await;
     let topic = client.create("topic", 1).await.unwrap();
     let by_name = DeleteTopicState::default().with_name(Some(topic.name.into()));
     let by_id = DeleteTopicState::default().with_name(None).with_topic_id(topic.id.into());
     let request = DeleteTopicsRequest::default().with_topics(vec![by_name, by_id]);
     let response = client.call(6, &request).await.unwrap();
     assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), [42]);
-    assert!(subject.broker.topics().by_id(topic.id).is_some());
+    assert!(test_broker.broker.topics().by_id(topic.id).is_some());
 }
 
 #[tokio::test]
 async fn odd_requests_for_metadata_get_kafkas_errors() {
     let (_, mut client) = start_with(Args { auto_create: false, ..Args::default() }).await;
-    let wanted = MetadataRequestTopic::default().with_name(Some(text("a/b").into()));
+    let wanted = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
     assert_eq!(client.call(12, &request).await.unwrap().topics[0].error_code, 17);
 
@@ -106,9 +106,9 @@ async fn odd_requests_for_metadata_get_kafkas_errors() {
     }
 
     for (name, partition, expected) in [("topic", 0, 3), ("topic", -1, 42), ("other", 0, 42)] {
-        let cursor = Cursor::default().with_topic_name(text(name).into());
+        let cursor = Cursor::default().with_topic_name(string(name).into());
         let request = DescribeTopicPartitionsRequest::default()
-            .with_topics(vec![TopicRequest::default().with_name(text("topic").into())])
+            .with_topics(vec![TopicRequest::default().with_name(string("topic").into())])
             .with_cursor(Some(cursor.with_partition_index(partition)));
         assert_eq!(client.call(0, &request).await.unwrap().topics[0].error_code, expected);
     }
@@ -119,10 +119,10 @@ async fn patterns_have_the_syntax_of_re2j() {
     let mut client = start().await;
     client.call(3, &FindCoordinatorRequest::default().with_key_type(1)).await.unwrap();
     for (pattern, expected) in [(r"\Qa.b\E", 0), (r"[\w-.]+", 0), (r"\pL+", 0), ("a**", 128)] {
-        let request = join(pattern).with_subscribed_topic_regex(Some(text(pattern)));
+        let request = join(pattern).with_subscribed_topic_regex(Some(string(pattern)));
         assert_eq!(client.call(1, &request).await.unwrap().error_code, expected, "{pattern}");
         let request =
-            ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(pattern)));
+            ListTransactionsRequest::default().with_transactional_id_pattern(Some(string(pattern)));
         assert_eq!(client.call(2, &request).await.unwrap().error_code, expected, "{pattern}");
     }
 }
@@ -138,21 +138,21 @@ async fn every_response_that_names_the_broker_has_the_advertised_address() {
     for key_type in [0, 1] {
         let request = FindCoordinatorRequest::default().with_key_type(key_type);
         let single = client.call(3, &request).await.unwrap();
-        let request = request.with_coordinator_keys(vec![text("key")]);
+        let request = request.with_coordinator_keys(vec![string("key")]);
         let batched = client.call(6, &request).await.unwrap().coordinators.remove(0);
         found.extend([(single.host, single.port), (batched.host, batched.port)]);
     }
-    assert_eq!(found, vec![(text("kafka.example"), 19_092); 6]);
+    assert_eq!(found, vec![(string("kafka.example"), 19_092); 6]);
 }
 
 /// Earlier releases accepted these values.
 #[tokio::test]
 async fn a_stored_topic_opens_with_configs_that_are_refused_now() {
     let directory = Directory::new("refused-configs").unwrap();
-    let settings: ConfigOverrides = ["compression.gzip.level", "max.decompressed.message.bytes"]
+    let configs: ConfigOverrides = ["compression.gzip.level", "max.decompressed.message.bytes"]
         .map(|name| (name.to_owned(), "0".to_owned()))
         .into();
-    let topic = StoredTopic { name: "old".to_owned(), partitions: 1, settings: settings.clone() };
+    let topic = StoredTopic { name: "old".to_owned(), partitions: 1, configs: configs.clone() };
     let store = Store::open(directory.path()).unwrap();
     let mut journal = Metadata::open(&store, "cluster".to_owned()).unwrap();
     journal.recover(&store).unwrap();
@@ -160,6 +160,6 @@ async fn a_stored_topic_opens_with_configs_that_are_refused_now() {
     drop((store, journal));
 
     let args = Args { data_dir: Some(directory.path().to_owned()), ..Args::default() };
-    let (subject, _) = start_with(args).await;
-    assert_eq!(subject.broker.topics().by_name("old").unwrap().settings.given(), &settings);
+    let (test_broker, _) = start_with(args).await;
+    assert_eq!(test_broker.broker.topics().by_name("old").unwrap().config.overrides(), &configs);
 }

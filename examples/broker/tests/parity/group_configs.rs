@@ -2,9 +2,9 @@
 
 use super::{join, start, start_with};
 use crate::args::Args;
+use crate::config::ConfigOverrides;
 use crate::internal::GROUPS;
 use crate::self_test::client::Client;
-use crate::settings::ConfigOverrides;
 use crate::tests::configs::{alter, described};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
@@ -30,13 +30,13 @@ async fn heartbeat(client: &mut Client, group: &'static str) -> (String, i8, i32
 #[tokio::test]
 async fn the_coordinator_applies_the_configs_of_a_group() {
     let (_, mut client) = start_with(Args { heartbeat_ms: 500, ..Args::default() }).await;
-    let of_broker = ("500".to_owned(), 4, 500);
-    assert_eq!(heartbeat(&mut client, "readers").await, of_broker);
+    let broker_synonym = ("500".to_owned(), 4, 500);
+    assert_eq!(heartbeat(&mut client, "readers").await, broker_synonym);
     set_heartbeat(&mut client, Some("7000")).await;
     assert_eq!(heartbeat(&mut client, "readers").await, ("7000".to_owned(), 8, 7_000));
-    assert_eq!(heartbeat(&mut client, "others").await, of_broker);
+    assert_eq!(heartbeat(&mut client, "others").await, broker_synonym);
     set_heartbeat(&mut client, None).await;
-    assert_eq!(heartbeat(&mut client, "readers").await, of_broker);
+    assert_eq!(heartbeat(&mut client, "readers").await, broker_synonym);
 }
 
 #[tokio::test]
@@ -69,11 +69,11 @@ async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
     let second = first.crash("group-configs-2").unwrap();
     start_with(args(&second)).await;
     let third = second.crash("group-configs-3").unwrap();
-    let (subject, mut client) = start_with(args(&third)).await;
+    let (test_broker, mut client) = start_with(args(&third)).await;
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
-    let offsets = subject.broker.topics().by_name(GROUPS).unwrap().id;
-    subject.broker.delete_topic(offsets).unwrap();
+    let offsets = test_broker.broker.topics().by_name(GROUPS).unwrap().id;
+    test_broker.broker.delete_topic(offsets).unwrap();
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
     set_heartbeat(&mut client, None).await;
@@ -88,7 +88,7 @@ async fn the_configs_of_all_groups_have_a_limit_and_can_be_deleted_at_it() {
     let set = |group: usize, configs: &ConfigOverrides| {
         let group_id = format!("{group:030000}");
         let altered = broker.alter_group_configs(&group_id, |_| Ok(configs.clone()));
-        altered.map_err(|refusal| refusal.code)
+        altered.map_err(|error| error.code)
     };
     let configs = ConfigOverrides::from([(SESSION.to_owned(), "50000".to_owned())]);
     let refused = (0..200).find(|group| set(*group, &configs).is_err()).unwrap();

@@ -1,11 +1,11 @@
 //! Requests about single partitions.
 
-use super::{start, start_with, text};
+use super::{start, start_with, string};
 use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
-use crate::fields;
+use crate::batch_fields;
 use crate::internal::{GROUPS, TRANSACTIONS};
-use crate::self_test::client::{Client, Named, Writer, batch, batch_of, produce};
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
 use crate::self_test::transactional::Transactional;
 use crate::tests::configs::create_with;
 use bytes::Bytes;
@@ -30,7 +30,11 @@ async fn send(client: &mut Client, request: &ProduceRequest) -> Vec<PartitionPro
     response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect()
 }
 
-async fn send_one(client: &mut Client, topic: &Named, records: Bytes) -> PartitionProduceResponse {
+async fn send_one(
+    client: &mut Client,
+    topic: &TestTopic,
+    records: Bytes,
+) -> PartitionProduceResponse {
     send(client, &produce(topic, 0, records)).await.remove(0)
 }
 
@@ -39,7 +43,7 @@ fn invalid_records(response: &PartitionProduceResponse) -> (i16, Vec<i32>) {
 }
 
 /// Deletes the records of partition 0 before each offset; the new starts.
-async fn delete_records(client: &mut Client, topic: &Named, offsets: &[i64]) -> Vec<i64> {
+async fn delete_records(client: &mut Client, topic: &TestTopic, offsets: &[i64]) -> Vec<i64> {
     let topics = offsets.iter().map(|offset| {
         let partitions = vec![DeleteRecordsPartition::default().with_offset(*offset)];
         DeleteRecordsTopic::default()
@@ -55,7 +59,7 @@ async fn delete_records(client: &mut Client, topic: &Named, offsets: &[i64]) -> 
 async fn list_offsets(
     client: &mut Client,
     version: i16,
-    topic: &Named,
+    topic: &TestTopic,
     partitions: Vec<ListOffsetsPartition>,
 ) -> Vec<(i16, i64)> {
     let topic = ListOffsetsTopic::default().with_name(topic.name.clone().into());
@@ -84,8 +88,8 @@ async fn produce_lists_each_invalid_record() {
     let records = [(&b"a"[..], None), (b"", None), (b"c", None)].into_iter();
     let mut records = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
     // The key length of the second record, from 0 to -1.
-    records[fields::RECORDS + 8 + 4] = 1;
-    fields::seal(&mut records);
+    records[batch_fields::RECORDS + 8 + 4] = 1;
+    batch_fields::seal(&mut records);
     let response = send_one(&mut client, &keyed, records.into()).await;
     assert_eq!(invalid_records(&response), (87, vec![1]));
     assert!(response.record_errors[0].batch_index_error_message.is_some());
@@ -110,7 +114,7 @@ async fn a_response_lists_a_bounded_number_of_invalid_records() {
 async fn what_the_log_refuses_comes_with_the_log_start_offset() {
     let mut client = start().await;
     let topic = create_with(&mut client, "topic", &[("max.message.bytes", "200")]).await.unwrap();
-    let writer = |sequence| Writer { id: 7, epoch: 0, sequence, transactional: false };
+    let writer = |sequence| BatchProducer { id: 7, epoch: 0, sequence, transactional: false };
     send_one(&mut client, &topic, batch_of(writer(0), &[1, 1, 1], 1).unwrap()).await;
     assert_eq!(delete_records(&mut client, &topic, &[2]).await, [2]);
     for (records, expected) in [
@@ -129,7 +133,7 @@ async fn a_duplicate_gets_the_append_time_of_the_stored_batch() {
     let mut client = start().await;
     let configs = [("message.timestamp.type", "LogAppendTime")];
     let topic = create_with(&mut client, "topic", &configs).await.unwrap();
-    let writer = Writer { id: 7, epoch: 0, sequence: 0, transactional: false };
+    let writer = BatchProducer { id: 7, epoch: 0, sequence: 0, transactional: false };
     let records = batch_of(writer, &[1], 1).unwrap();
     let first = send_one(&mut client, &topic, records.clone()).await;
     assert!(first.log_append_time_ms > 1);
@@ -171,23 +175,23 @@ async fn list_offsets_refuses_what_kafka_refuses() {
 
 #[tokio::test]
 async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowhere() {
-    let (subject, mut client) = start_with(Args::default()).await;
-    subject.broker.ensure_topic(GROUPS).unwrap();
-    let topic = WritableTxnMarkerTopic::default().with_name(text(GROUPS).into());
+    let (test_broker, mut client) = start_with(Args::default()).await;
+    test_broker.broker.ensure_topic(GROUPS).unwrap();
+    let topic = WritableTxnMarkerTopic::default().with_name(string(GROUPS).into());
     let topics = vec![topic.with_partition_indexes(vec![7])];
     let markers = vec![WritableTxnMarker::default().with_topics(topics)];
     let response = client.call(1, &WriteTxnMarkersRequest::default().with_markers(markers)).await;
     assert_eq!(response.unwrap().markers[0].topics[0].partitions[0].error_code, 3);
-    let offsets = Named { id: TopicId::ZERO, name: text(GROUPS) };
+    let offsets = TestTopic { id: TopicId::ZERO, name: string(GROUPS) };
     assert_eq!(list_offsets(&mut client, 9, &offsets, vec![at(-1)]).await, [(0, 0)]);
 }
 
 #[tokio::test]
 async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
-    let (subject, _) = start_with(Args::default()).await;
-    let mut producer = Transactional::init(subject.address, "id", 60_000).await.unwrap();
+    let (test_broker, _) = start_with(Args::default()).await;
+    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
     for name in [TRANSACTIONS, GROUPS] {
-        let topic = Named { id: TopicId::ZERO, name: text(name) };
+        let topic = TestTopic { id: TopicId::ZERO, name: string(name) };
         assert_eq!(producer.add(&topic, 0).await.unwrap(), 29, "{name}");
     }
 }

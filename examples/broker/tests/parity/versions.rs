@@ -1,6 +1,6 @@
 //! What old clients depend on.
 
-use super::{start, text};
+use super::{start, string};
 use crate::self_test::client::{batch, encode, produce};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
@@ -8,8 +8,8 @@ use kafka_protocol::messages::{
 };
 
 fn named(name: &str) -> ApiVersionsRequest {
-    let request = ApiVersionsRequest::default().with_client_software_name(text(name));
-    request.with_client_software_version(text(name))
+    let request = ApiVersionsRequest::default().with_client_software_name(string(name));
+    request.with_client_software_version(string(name))
 }
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn create_topics_takes_defaults_in_every_version() {
     for version in 2..=7 {
         let topics = [(-1, -1), (2, -1), (-1, 1)].map(|(partitions, replicas)| {
             CreatableTopic::default()
-                .with_name(text(&format!("v{version}p{partitions}r{replicas}")).into())
+                .with_name(string(&format!("v{version}p{partitions}r{replicas}")).into())
                 .with_num_partitions(partitions)
                 .with_replication_factor(replicas)
         });
@@ -64,7 +64,7 @@ async fn create_topics_takes_defaults_in_every_version() {
 #[tokio::test]
 async fn find_coordinator_names_no_error_as_kafka_does() {
     let mut client = start().await;
-    let request = FindCoordinatorRequest::default().with_key(text("group"));
+    let request = FindCoordinatorRequest::default().with_key(string("group"));
     for version in 1..=3 {
         let response = client.call(version, &request).await.unwrap();
         assert_eq!((response.error_code, response.error_message.as_deref()), (0, Some("NONE")));

@@ -3,7 +3,7 @@
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::partition::Partition;
-use crate::self_test::client::{Client, Named};
+use crate::self_test::client::{Client, TestTopic};
 use crate::tests::crash::Directory;
 use crate::{peers, server};
 use clap::Parser;
@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Cluster {
     /// The broker with id `i` is at index `i`.
@@ -42,7 +42,7 @@ pub(super) struct Node {
 
 /// Waits until a condition holds.
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waited = timeout(PATIENCE, async {
+    let waited = timeout(TIMEOUT, async {
         while !holds() {
             sleep(Duration::from_millis(5)).await;
         }
@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     /// Creates the topic `orders` with one partition, which the first replica leads.
-    pub(super) fn create(&mut self, replicas: &[i32], configs: &[(&str, &str)]) -> Named {
+    pub(super) fn create(&mut self, replicas: &[i32], configs: &[(&str, &str)]) -> TestTopic {
         let topic = orders(7);
         self.commit(&topic_records(&topic, replicas, configs));
         topic
@@ -156,12 +156,12 @@ pub(super) fn batches(partition: &Partition) -> Vec<u8> {
     partition.log().read(0..i64::MAX, usize::MAX, true).pieces.concat()
 }
 
-pub(super) const fn orders(id: u128) -> Named {
-    Named { id: TopicId::from_u128(id), name: StrBytes::from_static_str("orders") }
+pub(super) const fn orders(id: u128) -> TestTopic {
+    TestTopic { id: TopicId::from_u128(id), name: StrBytes::from_static_str("orders") }
 }
 
 pub(super) fn topic_records<'a>(
-    topic: &'a Named,
+    topic: &'a TestTopic,
     replicas: &'a [i32],
     configs: &[(&'a str, &'a str)],
 ) -> Vec<MetadataRecord<'a>> {
@@ -177,7 +177,7 @@ pub(super) fn topic_records<'a>(
 
 /// A change of the partition. A leader, also the same one, starts a new leader epoch.
 pub(super) fn change<'a>(
-    topic: &Named,
+    topic: &TestTopic,
     leader: Option<i32>,
     replicas: &'a [i32],
     isr: &'a [i32],

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, change, topic_records, until};
 use super::{BOTH, MINUTE_MS, TWO};
 use crate::internal::{GROUPS, TRANSACTIONS};
-use crate::self_test::client::{Client, Named};
+use crate::self_test::client::{Client, TestTopic};
 use crate::self_test::transactional::Transactional;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
@@ -19,9 +19,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const GROUP: StrBytes = StrBytes::from_static_str("billing");
-const OFFSETS: Named = Named { id: TopicId::from_u128(8), name: StrBytes::from_static_str(GROUPS) };
-const STATE: Named =
-    Named { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTIONS) };
+const OFFSETS: TestTopic =
+    TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(GROUPS) };
+const STATE: TestTopic =
+    TestTopic { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTIONS) };
 
 /// The error code of `OffsetFetch`, and the group's only offset.
 async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
@@ -86,7 +87,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 
         // Broker 0 has the coordinator on broker 1 add its two partitions.
         let producer = Transactional::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
-        let mut producer = producer.renewed();
+        let mut producer = producer.with_transaction_v2();
         producer.reconnect(addresses[0]).await.unwrap();
         assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
         assert_eq!(producer.commit_offset("billing", &topic, 5).await.unwrap(), 0);

@@ -3,7 +3,7 @@
 mod cluster;
 mod coordinators;
 
-use crate::self_test::client::{Client, Named, Writer, batch, batch_of, produce};
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
 use crate::self_test::fetcher::Fetcher;
 use crate::storage::disk::injection;
 use bytes::Bytes;
@@ -32,14 +32,14 @@ fn record() -> Bytes {
 }
 
 /// The batch with this sequence of one idempotent producer.
-fn numbered(sequence: i32) -> Bytes {
-    batch_of(Writer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
+fn nth_batch(sequence: i32) -> Bytes {
+    batch_of(BatchProducer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
 }
 
 /// Produces with `acks=all` if there is a timeout, otherwise with `acks=1`.
 async fn send(
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     records: Bytes,
     timeout_ms: Option<i32>,
 ) -> (i16, i64) {
@@ -52,7 +52,7 @@ async fn send(
 }
 
 /// Returns the error code and the low watermark.
-async fn delete_records(client: &mut Client, topic: &Named, offset: i64) -> (i16, i64) {
+async fn delete_records(client: &mut Client, topic: &TestTopic, offset: i64) -> (i16, i64) {
     let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
     let topic = DeleteRecordsTopic::default().with_name(topic.name.clone().into());
     let request =
@@ -63,7 +63,7 @@ async fn delete_records(client: &mut Client, topic: &Named, offset: i64) -> (i16
 }
 
 /// A consumer's fetch from offset 0, without a session.
-async fn consume(client: &mut Client, topic: &Named, rack: &'static str) -> FetchResponse {
+async fn consume(client: &mut Client, topic: &TestTopic, rack: &'static str) -> FetchResponse {
     let partitions = vec![FetchPartition::default().with_partition_max_bytes(1 << 20)];
     let topic = FetchTopic::default().with_topic_id(topic.id.into()).with_partitions(partitions);
     let request = FetchRequest::default().with_rack_id(StrBytes::from_static_str(rack));
@@ -76,8 +76,8 @@ async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
     let topic = cluster.create(BOTH, &[("min.insync.replicas", "2")]);
     let mut client = cluster.nodes[0].client().await;
     let timed_out = ErrorCode::RequestTimedOut.code();
-    assert_eq!(send(&mut client, &topic, numbered(0), Some(20)).await, (timed_out, 0));
-    assert_eq!(send(&mut client, &topic, numbered(0), Some(20)).await, (timed_out, 0), "a retry");
+    assert_eq!(send(&mut client, &topic, nth_batch(0), Some(20)).await, (timed_out, 0));
+    assert_eq!(send(&mut client, &topic, nth_batch(0), Some(20)).await, (timed_out, 0), "a retry");
     let response = consume(&mut client, &topic, "").await;
     let partition = &response.responses[0].partitions[0];
     assert_eq!(
@@ -86,13 +86,13 @@ async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
     );
 
     cluster.nodes[1].start_fetching();
-    assert_eq!(send(&mut client, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
-    assert_eq!(send(&mut client, &topic, numbered(1), Some(MINUTE_MS)).await, (0, 1));
+    assert_eq!(send(&mut client, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut client, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 1));
     assert_eq!(cluster.nodes[1].replica().log().end(), 2);
     cluster.converge([0, 1], 2).await;
 
     cluster.commit(&change(&topic, None, BOTH, &[0]));
-    let refused = send(&mut client, &topic, numbered(2), Some(MINUTE_MS)).await;
+    let refused = send(&mut client, &topic, nth_batch(2), Some(MINUTE_MS)).await;
     assert_eq!(refused, (ErrorCode::NotEnoughReplicas.code(), -1));
 }
 
@@ -102,25 +102,25 @@ async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
     let topic = cluster.create(BOTH, &[]);
     cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
     let (mut old, mut new) = (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
-    assert_eq!(send(&mut old, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
     // The old leader learns of the election last, and takes writes until then.
     cluster.nodes[1].apply(&change(&topic, Some(1), BOTH, BOTH));
-    assert_eq!(send(&mut old, &topic, numbered(1), None).await, (0, 1));
+    assert_eq!(send(&mut old, &topic, nth_batch(1), None).await, (0, 1));
     assert_eq!(send(&mut new, &topic, record(), None).await, (0, 1));
     let depose = async {
         let replica = cluster.nodes[0].replica();
         until("the append", || replica.log().end() == 3).await;
         cluster.nodes[0].apply(&change(&topic, Some(1), BOTH, BOTH));
     };
-    let (failed, ()) = tokio::join!(send(&mut old, &topic, numbered(2), Some(MINUTE_MS)), depose);
+    let (failed, ()) = tokio::join!(send(&mut old, &topic, nth_batch(2), Some(MINUTE_MS)), depose);
     assert_eq!(failed.0, ErrorCode::NotLeaderOrFollower.code());
     cluster.converge([0, 1], 2).await;
 
     // The truncated batches are no duplicates when the old leader leads again.
     cluster.commit(&change(&topic, Some(0), BOTH, BOTH));
-    assert_eq!(send(&mut old, &topic, numbered(0), Some(MINUTE_MS)).await, (0, 0));
-    assert_eq!(send(&mut old, &topic, numbered(1), Some(MINUTE_MS)).await, (0, 2));
+    assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut old, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));
     cluster.converge([0, 1], 3).await;
 
     let epochs = (0..3).map(|epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch));
@@ -223,7 +223,7 @@ async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
     let old = cluster.create(BOTH, &[]);
     cluster.nodes[1].start_fetching();
     let mut client = cluster.nodes[0].client().await;
-    assert_eq!(send(&mut client, &old, numbered(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut client, &old, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
     let new = orders(8);
     let mut records = topic_records(&new, BOTH, &[]);
@@ -244,7 +244,7 @@ async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
 }
 
 #[tokio::test]
-async fn a_replica_that_is_moved_away_is_deleted_or_else_set_aside() {
+async fn a_reassigned_replica_is_deleted_or_renamed_as_stray() {
     let mut cluster = Cluster::start(TWO).await;
     let topic = cluster.create(BOTH, &[]);
     cluster.nodes[1].start_fetching();

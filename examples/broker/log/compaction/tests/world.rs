@@ -2,11 +2,11 @@
 
 use crate::args::Args;
 use crate::broker::lock;
+use crate::config::{ConfigOverrides, Defaults, TopicConfig};
 use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
 use crate::log::tests::leader::marker;
 use crate::log::{Compaction, Log, LogConfig, LogContext};
 use crate::records::Records;
-use crate::settings::{ConfigOverrides, Defaults, Settings};
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{Appended, IsolationLevel};
@@ -83,7 +83,7 @@ pub(super) enum Sent {
 pub(super) struct World {
     pub(super) directory: Option<Directory>,
     config: LogContext,
-    settings: Settings,
+    topic_config: TopicConfig,
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
     process: usize,
@@ -109,14 +109,14 @@ pub(super) fn config(deletes: bool) -> LogContext {
         max_lag_ms: i64::MAX,
         delete_retention_ms: DELETE_RETENTION_MS,
     };
-    let rules = LogConfig {
+    let log_config = LogConfig {
         retention_ms: deletes.then_some(RETENTION_MS),
         may_delete: deletes,
         segment_bytes: 400,
         compaction: Some(compaction),
         ..LogConfig::default()
     };
-    LogContext { config: rules, ..LogContext::default() }
+    LogContext { config: log_config, ..LogContext::default() }
 }
 
 impl World {
@@ -124,14 +124,14 @@ impl World {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("compaction-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let directory = has_files.then(|| Directory::new(&name).unwrap());
-        let given =
+        let overrides =
             ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
-        let settings = Settings::new(&Defaults::of(&Args::default()), given).unwrap();
+        let topic_config = TopicConfig::new(&Defaults::of(&Args::default()), overrides).unwrap();
         let log = Mutex::new(Log::in_memory(&config));
         let mut world = Self {
             directory,
             config,
-            settings,
+            topic_config,
             log,
             process: 0,
             crashes: true,
@@ -250,7 +250,7 @@ impl World {
     }
 
     fn produce(&self, batch: &[u8]) -> Result<Appended, ErrorCode> {
-        lock(&self.log).produce_with(&self.settings.validator, batch, self.time())
+        lock(&self.log).produce_with(&self.topic_config.validator, batch, self.time())
     }
 
     fn end_transaction(&self, producer: i64, commits: bool) -> Result<Appended, ErrorCode> {
@@ -280,9 +280,9 @@ impl World {
         match appended {
             Ok(appended) => assert_eq!(appended.offsets.start, self.end),
             Err(_) if !self.crashes => return,
-            Err(refusal) if self.may_have_lost_sequence(&sent, refusal) => return,
-            Err(refusal) => {
-                assert!(injection::is_failing(), "{refusal:?}");
+            Err(error) if self.may_have_lost_sequence(&sent, error) => return,
+            Err(error) => {
+                assert!(injection::is_failing(), "{error:?}");
                 // The client has no response, so the batch may be stored or not.
                 injection::clear();
                 self.restart();
@@ -291,7 +291,7 @@ impl World {
                 }
             }
         }
-        self.note(sent, batch);
+        self.record_stored(sent, batch);
     }
 
     /// A snapshot that cannot be written fails nothing, so that a full disk can be emptied. After a
@@ -302,8 +302,8 @@ impl World {
         self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
-    /// Takes note of what was stored.
-    fn note(&mut self, sent: Sent, batch: Vec<u8>) {
+    /// Adds a stored batch to the model.
+    fn record_stored(&mut self, sent: Sent, batch: Vec<u8>) {
         match sent {
             Sent::Records(producer, records) => {
                 self.last.insert(producer, (batch, self.end));

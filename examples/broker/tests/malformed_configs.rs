@@ -1,7 +1,7 @@
-//! Requests about settings, records and log directories, to be distorted.
+//! Requests about configs, records and log directories, to be mutated.
 
 use super::client::encode;
-use super::hostile::{Sample, name};
+use super::malformed::{Sample, name};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };

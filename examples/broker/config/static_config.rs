@@ -5,7 +5,7 @@
 
 use super::definitions::DEFINITIONS;
 use super::group::heartbeat_bounds;
-use super::value::Kind::{self, Boolean, Int, Long, Word};
+use super::value::Kind::{self, Boolean, Int, Long, OneOf};
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
 use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
@@ -25,14 +25,14 @@ const MINUTE_MS: i64 = 60_000;
 const CONFIGS: &[(&str, Kind)] = &[
     ("auto.create.topics.enable", Boolean),
     ("broker.heartbeat.interval.ms", COUNT),
-    ("broker.rack", Kind::Text),
+    ("broker.rack", Kind::AnyString),
     ("default.replication.factor", REPLICAS),
     ("group.consumer.assignment.interval.ms", Int(0, 15_000)),
     ("group.consumer.heartbeat.interval.ms", COUNT),
     ("group.consumer.max.size", COUNT),
     (
         "group.consumer.migration.policy",
-        Word(&["bidirectional", "upgrade", "downgrade", "disabled"]),
+        OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]),
     ),
     ("group.consumer.session.timeout.ms", COUNT),
     ("group.initial.rebalance.delay.ms", AMOUNT),
@@ -68,7 +68,7 @@ const CONFIGS: &[(&str, Kind)] = &[
     ("replica.fetch.response.max.bytes", COUNT),
     ("replica.fetch.wait.max.ms", AMOUNT),
     ("replica.lag.time.max.ms", Long(2)),
-    ("replica.selector.class", Word(&[RACK_AWARE])),
+    ("replica.selector.class", OneOf(&[RACK_AWARE])),
     ("transaction.max.timeout.ms", COUNT),
     ("transaction.remove.expired.transaction.cleanup.interval.ms", COUNT),
     ("transaction.state.log.min.isr", COUNT),
@@ -102,12 +102,12 @@ const TOPIC_CONFIGS: &[&str] = &[
 fn kind(name: &str) -> Option<Kind> {
     let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let mut of_topics = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
-    own.or_else(|| Some(of_topics.find(|it| it.of_broker == Some(name))?.kind))
+    own.or_else(|| Some(of_topics.find(|it| it.broker_synonym == Some(name))?.kind))
 }
 
 /// Parses and validates `KEY=VALUE`.
-pub(crate) fn parse(text: &str) -> Result<(String, String), String> {
-    let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
+    let pair = argument.split_once('=').filter(|(name, _)| !name.trim().is_empty());
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
     let name = name.trim();
     // The value of another config may be a password.
@@ -118,34 +118,34 @@ pub(crate) fn parse(text: &str) -> Result<(String, String), String> {
 
 /// The configs that the broker was started with. Of two values of a key the later one counts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Statics(BTreeMap<String, String>);
+pub(crate) struct StaticConfig(BTreeMap<String, String>);
 
-impl FromIterator<(String, String)> for Statics {
+impl FromIterator<(String, String)> for StaticConfig {
     fn from_iter<I: IntoIterator<Item = (String, String)>>(configs: I) -> Self {
         Self(configs.into_iter().collect())
     }
 }
 
-impl Statics {
+impl StaticConfig {
     /// The keys that have no effect.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str).filter(|name| kind(name).is_none())
     }
 
-    /// The value of a config, if it was given.
+    /// The value of a config, if it is set.
     pub(crate) fn get<T: FromStr>(&self, name: &str) -> Option<T> {
         debug_assert!(kind(name).is_some(), "{name} is not among the configs that have an effect");
         self.0.get(name)?.parse().ok()
     }
 
-    /// Overwrites `value` if the config was given.
+    /// Overwrites `value` if the config is set.
     pub(crate) fn set<T: FromStr>(&self, name: &str, value: &mut T) {
-        if let Some(given) = self.get(name) {
-            *value = given;
+        if let Some(configured) = self.get(name) {
+            *value = configured;
         }
     }
 
-    /// `config`, changed by `with` if the config was given.
+    /// `config`, changed by `with` if the config is set.
     pub(crate) fn with<C, T: FromStr>(&self, config: C, name: &str, with: fn(C, T) -> C) -> C {
         match self.get(name) {
             Some(value) => with(config, value),
@@ -162,8 +162,8 @@ impl Statics {
             "log.roll.ms" => in_units("log.roll.hours", 60 * MINUTE_MS),
             _ => None,
         };
-        let given = self.0.get(name).filter(|_| kind(name).is_some());
-        given.cloned().or_else(|| converted.map(|ms| ms.to_string()))
+        let configured = self.0.get(name).filter(|_| kind(name).is_some());
+        configured.cloned().or_else(|| converted.map(|ms| ms.to_string()))
     }
 
     pub(crate) fn groups(&self, mut config: GroupConfig) -> GroupConfig {

@@ -1,10 +1,10 @@
-//! What each setting does to a topic, and the words in which Kafka refuses values.
+//! What each config does to a topic, and Kafka's messages for invalid values.
 
 use super::alter::Change;
 use super::definitions::{DEFINITIONS, find};
-use super::{ConfigOverrides, Defaults, Settings, Source, group, of_internal};
+use super::{ConfigOverrides, Defaults, Source, TopicConfig, group, internal_topic_overrides};
 use crate::args::Args;
-use crate::fields;
+use crate::batch_fields;
 use crate::internal::{GROUPS, TRANSACTIONS};
 use crate::records::tests::{NOW, admit, header, one_record};
 use crate::self_test::client;
@@ -15,12 +15,12 @@ fn defaults() -> Defaults {
     Defaults::of(&Args::default())
 }
 
-fn given(settings: &[(&str, &str)]) -> ConfigOverrides {
-    settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+fn overrides(pairs: &[(&str, &str)]) -> ConfigOverrides {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn settings(given: &[(&str, &str)]) -> Settings {
-    Settings::new(&defaults(), self::given(given)).unwrap()
+fn topic_config(pairs: &[(&str, &str)]) -> TopicConfig {
+    TopicConfig::new(&defaults(), overrides(pairs)).unwrap()
 }
 
 /// A batch of one record, whose timestamp is so much later than now.
@@ -29,18 +29,18 @@ fn batch(value: &[u8], later: i64) -> Vec<u8> {
 }
 
 #[test]
-fn every_default_is_a_value_that_can_be_given() {
+fn every_topic_default_is_valid() {
     let names: Vec<_> = DEFINITIONS.iter().map(|definition| definition.name).collect();
     assert!(names.is_sorted(), "they are searched by name");
     for definition in DEFINITIONS {
         let (value, _) = defaults().value(definition);
-        Settings::new(&defaults(), given(&[(definition.name, &value)])).unwrap();
-        assert!(!definition.about.is_empty(), "{}", definition.name);
+        TopicConfig::new(&defaults(), overrides(&[(definition.name, &value)])).unwrap();
+        assert!(!definition.documentation.is_empty(), "{}", definition.name);
     }
 }
 
 #[test]
-fn values_are_refused_in_kafkas_words() {
+fn invalid_values_get_kafkas_messages() {
     for (name, value, expected) in [
         ("no.such", "1", "Unknown topic config name: no.such"),
         (
@@ -108,12 +108,12 @@ fn values_are_refused_in_kafkas_words() {
              Topic cannot be configured with remote log storage.",
         ),
     ] {
-        let refused = Settings::new(&defaults(), given(&[(name, value)]));
+        let refused = TopicConfig::new(&defaults(), overrides(&[(name, value)]));
         assert_eq!(refused.unwrap_err(), expected);
     }
-    let lags = given(&[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")]);
+    let lags = overrides(&[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")]);
     assert_eq!(
-        Settings::new(&defaults(), lags).unwrap_err(),
+        TopicConfig::new(&defaults(), lags).unwrap_err(),
         "conflict topic config setting min.compaction.lag.ms (2) > max.compaction.lag.ms (1)"
     );
 }
@@ -128,48 +128,48 @@ fn odd_values_that_kafka_accepts_are_described_as_it_does() {
         ("retention.ms", "+05", "5"),
         ("min.cleanable.dirty.ratio", "1", "1.0"),
     ] {
-        let (found, _) = settings(&[(name, value)]).value(&defaults(), find(name).unwrap());
+        let (found, _) = topic_config(&[(name, value)]).value(&defaults(), find(name).unwrap());
         assert_eq!(found, described);
     }
 }
 
 #[test]
-fn every_default_of_a_group_is_a_value_that_can_be_given() {
+fn every_group_default_is_valid() {
     assert!(group::DEFINITIONS.is_sorted_by_key(|definition| definition.name));
     for heartbeat_ms in [100, 5_000, 20_000] {
         let defaults = Defaults::of(&Args { heartbeat_ms, ..Args::default() });
         for definition in group::DEFINITIONS {
             let (value, _) = defaults.value(definition);
-            group::validate(&defaults, &given(&[(definition.name, &value)])).unwrap();
+            group::validate(&defaults, &overrides(&[(definition.name, &value)])).unwrap();
         }
     }
 }
 
 #[test]
-fn a_topic_says_where_each_value_is_from() {
+fn each_topic_config_has_its_source() {
     let args = Args { retention_bytes: Some(5_000), ..Args::default() };
     let defaults = Defaults::of(&args);
-    let settings = Settings::new(&defaults, given(&[("retention.ms", "7")])).unwrap();
-    let value = |name| settings.value(&defaults, find(name).unwrap());
+    let config = TopicConfig::new(&defaults, overrides(&[("retention.ms", "7")])).unwrap();
+    let value = |name| config.value(&defaults, find(name).unwrap());
     assert_eq!(value("retention.ms"), ("7".to_owned(), Source::Topic));
     assert_eq!(value("retention.bytes"), ("5000".to_owned(), Source::Broker));
     assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), Source::Default));
 }
 
 #[test]
-fn records_go_as_the_policy_says() {
-    let rules = settings(&[]).log;
-    assert!(rules.retention_ms.is_none() && rules.retention_bytes.is_none() && rules.may_delete);
-    assert!(rules.compaction.is_none());
+fn retention_follows_the_cleanup_policy() {
+    let log = topic_config(&[]).log;
+    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && log.may_delete);
+    assert!(log.compaction.is_none());
 
     let limits = [("retention.ms", "10"), ("retention.bytes", "100")];
-    let rules = settings(&limits).log;
-    assert_eq!((rules.retention_ms, rules.retention_bytes), (Some(10), Some(100 + (1 << 20))));
+    let log = topic_config(&limits).log;
+    assert_eq!((log.retention_ms, log.retention_bytes), (Some(10), Some(100 + (1 << 20))));
 
     let compact = [limits[0], limits[1], ("cleanup.policy", "compact")];
-    let rules = settings(&compact).log;
-    assert!(rules.retention_ms.is_none() && rules.retention_bytes.is_none() && !rules.may_delete);
-    assert!(rules.compaction.is_some());
+    let log = topic_config(&compact).log;
+    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && !log.may_delete);
+    assert!(log.compaction.is_some());
 
     let both = [
         limits[0],
@@ -181,23 +181,23 @@ fn records_go_as_the_policy_says() {
         ("segment.ms", "1000"),
         ("segment.bytes", "2097152"),
     ];
-    let rules = settings(&both).log;
-    let compaction = rules.compaction.unwrap();
-    assert!(rules.retention_ms == Some(10) && rules.may_delete);
+    let log = topic_config(&both).log;
+    let compaction = log.compaction.unwrap();
+    assert!(log.retention_ms == Some(10) && log.may_delete);
     assert_eq!((compaction.min_lag_ms, compaction.max_lag_ms), (3, 4));
     assert_eq!((compaction.delete_retention_ms, compaction.min_dirty_ratio), (5, 0.25));
     // The last segment is never compacted, so it ends before records have waited for too long.
-    assert_eq!((rules.segment_ms, rules.segment_bytes), (4, 2 << 20));
+    assert_eq!((log.segment_ms, log.segment_bytes), (4, 2 << 20));
 }
 
 #[test]
 fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
     let defaults = Defaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [GROUPS, TRANSACTIONS] {
-        let rules = Settings::new(&defaults, of_internal(name)).unwrap().log;
-        assert!(rules.compaction.is_some() && rules.retention_bytes.is_none(), "{name}");
+        let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
+        assert!(log.compaction.is_some() && log.retention_bytes.is_none(), "{name}");
     }
-    assert!(of_internal("other").is_empty());
+    assert!(internal_topic_overrides("other").is_empty());
 }
 
 #[test]
@@ -248,15 +248,15 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
 
 /// Searches by time go by the latest timestamp of a batch.
 #[test]
-fn a_false_latest_timestamp_is_put_right() {
+fn a_wrong_max_timestamp_is_corrected() {
     let mut sent = batch(b"v", 0);
-    fields::MAX_TIMESTAMP.set(&mut sent, (NOW.as_millis() + 5).to_be_bytes());
-    fields::seal(&mut sent);
+    batch_fields::MAX_TIMESTAMP.set(&mut sent, (NOW.as_millis() + 5).to_be_bytes());
+    batch_fields::seal(&mut sent);
     assert_eq!(header(&admit(&[], sent).unwrap()).max_timestamp, NOW);
 }
 
 #[test]
-fn records_are_compressed_as_the_topic_says() {
+fn records_get_the_compression_type_of_the_topic() {
     for (name, expected) in [
         ("uncompressed", Compression::None),
         ("gzip", Compression::Gzip),
@@ -276,13 +276,13 @@ fn records_are_compressed_as_the_topic_says() {
 }
 
 #[test]
-fn one_setting_is_changed_at_a_time() {
+fn configs_are_altered_incrementally() {
     let defaults = defaults();
-    let mut topic = given(&[("retention.ms", "5")]);
+    let mut topic = overrides(&[("retention.ms", "5")]);
     let mut apply = |change: Change, name: &str| {
         change.apply(DEFINITIONS, &defaults, &mut topic, name).map(|()| topic.get(name).cloned())
     };
-    let some = |text: &str| Ok(Some(text.to_owned()));
+    let some = |value: &str| Ok(Some(value.to_owned()));
     let policy = "cleanup.policy";
     assert_eq!(apply(Change::Append("compact,delete".to_owned()), policy), some("delete,compact"));
     assert_eq!(apply(Change::Subtract("delete".to_owned()), policy), some("compact"));
@@ -300,7 +300,7 @@ fn one_setting_is_changed_at_a_time() {
 #[test]
 fn static_configs_are_the_defaults_of_topics() {
     let value = |configs: &[&str], name: &str| {
-        let config = configs.iter().map(|it| super::statics::parse(it).unwrap()).collect();
+        let config = configs.iter().map(|it| super::static_config::parse(it).unwrap()).collect();
         let defaults = Defaults::of(&Args { config, ..Args::default() });
         defaults.value(find(name).unwrap())
     };

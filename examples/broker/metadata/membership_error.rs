@@ -1,4 +1,4 @@
-//! Why the broker does not join a cluster, or leaves it. Each message names what helps.
+//! Why the broker does not join a cluster, or leaves it. Each message names the remedy.
 
 use super::ClusterArgs;
 use kafka_coordination::ErrorCode;
@@ -12,7 +12,7 @@ use thiserror::Error;
 pub(crate) const MISSING_FEATURES: &[&str] = &["share.version"];
 
 #[derive(Debug, Error)]
-pub(crate) enum Refusal {
+pub(crate) enum MembershipError {
     #[error(
         "no active controller was reached within {timeout_ms} ms (last: {failure}). Check that \
          --controllers lists their controller listeners, and that a majority of them is running"
@@ -67,7 +67,7 @@ pub(crate) enum Refusal {
     Storage(#[from] io::Error),
 }
 
-impl Refusal {
+impl MembershipError {
     pub(super) fn log(error: impl Display) -> Self {
         Self::Log(error.to_string())
     }
@@ -79,17 +79,17 @@ pub(super) fn check_cluster(
     registration: &Registration,
     image: &ClusterImage,
     (leader_id, address): (i32, String),
-) -> Result<(), Refusal> {
+) -> Result<(), MembershipError> {
     let own = registration.broker_id;
     if own == leader_id || image.controllers().any(|(id, _)| id == own) {
-        return Err(Refusal::ControllerId { id: own });
+        return Err(MembershipError::ControllerId { id: own });
     }
     if let Some(&(name, level)) = registration.unsupported_features(image).first() {
         let (is_missing, name) = (MISSING_FEATURES.contains(&name), name.to_owned());
         return Err(if is_missing && !args.ignored_features.contains(&name) {
-            Refusal::MissingFeature { name, level, address }
+            MembershipError::MissingFeature { name, level, address }
         } else {
-            Refusal::FeatureLevel { name, level, address }
+            MembershipError::FeatureLevel { name, level, address }
         });
     }
     check_acls(args, image)?;
@@ -104,10 +104,10 @@ pub(super) fn check_cluster(
             format!("{}{kind}", it.name)
         });
         let others = others.collect::<Vec<_>>().join(", ");
-        Err(Refusal::Listener { id, name: args.listener.clone(), others })
+        Err(MembershipError::Listener { id, name: args.listener.clone(), others })
     })
 }
 
-pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(), Refusal> {
-    if image.has_acls() && !args.ignore_acls { Err(Refusal::Acls) } else { Ok(()) }
+pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(), MembershipError> {
+    if image.has_acls() && !args.ignore_acls { Err(MembershipError::Acls) } else { Ok(()) }
 }

@@ -1,11 +1,11 @@
 //! Memory for requests and responses in flight, which is reserved before it is used.
 //!
 //! A connection that finds no room waits. That puts the pool under pressure, and holders that make
-//! no progress then have to give their reservation up. The newest waiter is served first, so that a
+//! no progress then lose their reservation. The newest waiter is served first, so that a
 //! client does not queue behind many that never read.
 
 use crate::broker::lock;
-use crate::budget::{Budget, Part};
+use crate::budget::{Allocation, Budget};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const RENEWAL: Duration = Duration::from_millis(250);
 const PRESSURE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub(crate) struct MemoryPool {
     small: Arc<Budget>,
     large: Arc<Budget>,
     queue: Mutex<Queue>,
@@ -28,25 +28,25 @@ pub(crate) struct Pool {
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiters: BTreeMap<Place, Arc<Notify>>,
-    tickets: u64,
+    waiters: BTreeMap<QueueKey, Arc<Notify>>,
+    last_id: u64,
     last_shortage: Option<Instant>,
 }
 
 /// Bytes of a pool, which are free again when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    pool: Arc<Pool>,
-    part: Part,
+    pool: Arc<MemoryPool>,
+    allocation: Allocation,
     bytes: usize,
 }
 
-/// A place in the queue: when the request arrived, and a number that makes it unique.
-type Place = (Instant, u64);
+/// A position in the queue: when the request arrived, and a unique id.
+type QueueKey = (Instant, u64);
 
-struct Ticket<'a>(&'a Pool, Place);
+struct Waiter<'a>(&'a MemoryPool, QueueKey);
 
-impl Pool {
+impl MemoryPool {
     pub(crate) fn new(large: usize, small: usize) -> Arc<Self> {
         let [large, small] = [large, small].map(|bytes| Arc::new(Budget::new(bytes)));
         Arc::new(Self { small, large, queue: Mutex::default(), shortage: Notify::new() })
@@ -69,9 +69,9 @@ impl Pool {
             self.shortage.notify_waiters();
             return None;
         };
-        let mut part = Part::of(budget);
-        part.take(bytes);
-        Some(Reservation { pool: Arc::clone(self), part, bytes })
+        let mut allocation = Allocation::of(budget);
+        allocation.take(bytes);
+        Some(Reservation { pool: Arc::clone(self), allocation, bytes })
     }
 
     /// Reserves as soon as there is room.
@@ -89,9 +89,9 @@ impl Pool {
             return reservation;
         }
         let freed = Arc::new(Notify::new());
-        let ticket = self.enqueue(arrived, Arc::clone(&freed));
+        let waiter = self.enqueue(arrived, Arc::clone(&freed));
         loop {
-            let is_next = lock(&self.queue).waiters.keys().next_back() == Some(&ticket.1);
+            let is_next = lock(&self.queue).waiters.keys().next_back() == Some(&waiter.1);
             if (is_next || bytes <= SMALL)
                 && let Some(reservation) = self.try_reserve(bytes)
             {
@@ -101,12 +101,12 @@ impl Pool {
         }
     }
 
-    fn enqueue(&self, arrived: Instant, freed: Arc<Notify>) -> Ticket<'_> {
+    fn enqueue(&self, arrived: Instant, freed: Arc<Notify>) -> Waiter<'_> {
         let mut queue = lock(&self.queue);
-        queue.tickets += 1;
-        let place = (arrived, queue.tickets);
-        queue.waiters.insert(place, freed);
-        Ticket(self, place)
+        queue.last_id += 1;
+        let key = (arrived, queue.last_id);
+        queue.waiters.insert(key, freed);
+        Waiter(self, key)
     }
 
     fn wake_newest(&self) {
@@ -129,7 +129,7 @@ impl Reservation {
     /// Frees all but so many bytes.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
-        self.part.set(self.bytes);
+        self.allocation.set(self.bytes);
         self.pool.wake_newest();
     }
 
@@ -141,12 +141,12 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.part.set(0);
+        self.allocation.set(0);
         self.pool.wake_newest();
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         lock(&self.0.queue).waiters.remove(&self.1);
         self.0.wake_newest();

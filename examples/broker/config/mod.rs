@@ -1,12 +1,13 @@
-//! The settings of topics: what a topic was given, what is in force, and what that means to its logs.
+//! The configs of topics: their overrides, their effective values, and what those mean for a log.
 //!
-//! All settings of Apache Kafka's topics are known ([`definitions`]). Those that make a difference on one broker are obeyed:
-//! by [`LogValidator`] when records come, and by [`LogConfig`] when they go. [`group`] has the configs of groups.
+//! All configs of Apache Kafka's topics are known ([`definitions`]). Those that have an effect here
+//! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
+//! [`group`] has the configs of groups.
 
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod group;
-pub(crate) mod statics;
+pub(crate) mod static_config;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
@@ -17,10 +18,10 @@ use definitions::{Definition, find};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
-use statics::Statics;
+use static_config::StaticConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use value::parts;
+use value::list_items;
 
 /// A topic's config overrides, by name.
 pub(crate) type ConfigOverrides = BTreeMap<String, String>;
@@ -28,7 +29,7 @@ pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 /// What the broker was started with, in place of Kafka's own defaults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
-    statics: Arc<Statics>,
+    static_config: Arc<StaticConfig>,
     /// The image with the dynamic configs of brokers, and this broker's id.
     dynamic: Option<(ClusterImage, i32)>,
     /// Whether the retention time is Kafka's, as in a cluster. A single node keeps its records.
@@ -41,22 +42,22 @@ pub(crate) struct Defaults {
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The topic was given it.
+    /// An override of the topic.
     Topic,
-    /// The group was given it.
+    /// An override of the group.
     Group,
     /// The cluster has it as a dynamic config of this broker, or of all brokers.
     DynamicBroker,
     DynamicDefault,
-    /// The broker was started with it.
+    /// A static config or an option of the broker.
     Broker,
     Default,
 }
 
-/// The settings of a topic.
+/// The configs of a topic.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    given: ConfigOverrides,
+pub(crate) struct TopicConfig {
+    overrides: ConfigOverrides,
     pub(crate) validator: LogValidator,
     pub(crate) log: LogConfig,
 }
@@ -64,7 +65,7 @@ pub(crate) struct Settings {
 impl Defaults {
     pub(crate) fn of(args: &Args) -> Self {
         Self {
-            statics: Arc::new(args.statics()),
+            static_config: Arc::new(args.static_config()),
             dynamic: None,
             expires_records: args.is_member(),
             retention_bytes: args.retention_bytes,
@@ -95,7 +96,7 @@ impl Defaults {
             let resource =
                 if source == Source::DynamicBroker { id.to_string() } else { String::new() };
             let value =
-                image.config(ConfigResourceType::BROKER, &resource, definition.of_broker?)?;
+                image.config(ConfigResourceType::BROKER, &resource, definition.broker_synonym?)?;
             definition.kind.check(definition.name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
@@ -114,17 +115,17 @@ impl Defaults {
 
     /// The static config that is the default of this one, if it is set.
     fn configured(&self, definition: &Definition) -> Option<String> {
-        self.statics.default_of(definition.of_broker?)
+        self.static_config.default_of(definition.broker_synonym?)
     }
 
-    /// The value in force for a topic or a group, and where it is from: `source` if it was given.
+    /// The effective value for a topic or a group, and its source: `source` for an override.
     pub(crate) fn resolve(
         &self,
-        given: &ConfigOverrides,
+        overrides: &ConfigOverrides,
         source: Source,
         definition: &Definition,
     ) -> (String, Source) {
-        match given.get(definition.name) {
+        match overrides.get(definition.name) {
             Some(value) => (definition.kind.canonical(value), source),
             None => self.value(definition),
         }
@@ -132,7 +133,7 @@ impl Defaults {
 }
 
 /// The dynamic configs of a topic, a group or a broker.
-pub(crate) fn given_in(
+pub(crate) fn overrides_in(
     image: &ClusterImage,
     kind: ConfigResourceType,
     name: &str,
@@ -140,9 +141,9 @@ pub(crate) fn given_in(
     image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// What a topic of this name is given that the broker makes for itself.
-pub(crate) fn of_internal(name: &str) -> ConfigOverrides {
-    let given: &[(&str, &str)] = match name {
+/// The config overrides with which the broker creates an internal topic.
+pub(crate) fn internal_topic_overrides(name: &str) -> ConfigOverrides {
+    let overrides: &[(&str, &str)] = match name {
         "__consumer_offsets" => &[("cleanup.policy", "compact"), ("compression.type", "producer")],
         "__transaction_state" => &[
             ("cleanup.policy", "compact"),
@@ -152,85 +153,85 @@ pub(crate) fn of_internal(name: &str) -> ConfigOverrides {
         ],
         _ => &[],
     };
-    given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-impl Settings {
-    /// The settings of a topic that was given these; in Kafka's words why it cannot have them.
-    pub(crate) fn new(defaults: &Defaults, given: ConfigOverrides) -> Result<Self, String> {
-        for (name, value) in &given {
+impl TopicConfig {
+    /// Validates a topic's overrides. The error is Kafka's message.
+    pub(crate) fn new(defaults: &Defaults, overrides: ConfigOverrides) -> Result<Self, String> {
+        for (name, value) in &overrides {
             let definition =
                 find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
             definition.kind.check(name, value)?;
         }
-        let values = Values { defaults, given: &given };
-        let (least, most) =
-            (values.number("min.compaction.lag.ms"), values.number("max.compaction.lag.ms"));
-        if least > most {
+        let values = Values { defaults, overrides: &overrides };
+        let (min, max) =
+            (values.long("min.compaction.lag.ms"), values.long("max.compaction.lag.ms"));
+        if min > max {
             return Err(format!(
-                "conflict topic config setting min.compaction.lag.ms ({least}) > \
-                 max.compaction.lag.ms ({most})"
+                "conflict topic config setting min.compaction.lag.ms ({min}) > \
+                 max.compaction.lag.ms ({max})"
             ));
         }
-        if values.is_on("remote.storage.enable") {
+        if values.boolean("remote.storage.enable") {
             return Err("Tiered Storage functionality is disabled in the broker. \
                         Topic cannot be configured with remote log storage."
                 .to_owned());
         }
-        Ok(Self::restore(defaults, given))
+        Ok(Self::restore(defaults, overrides))
     }
 
-    /// The settings of a topic of the data directory. They are not validated again: an earlier
+    /// The configs of a topic of the data directory. They are not validated again: an earlier
     /// release accepted values that this one refuses.
-    pub(crate) fn restore(defaults: &Defaults, given: ConfigOverrides) -> Self {
-        let values = Values { defaults, given: &given };
+    pub(crate) fn restore(defaults: &Defaults, overrides: ConfigOverrides) -> Self {
+        let values = Values { defaults, overrides: &overrides };
         let (validator, log) = (values.validator(), values.log());
-        Self { given, validator, log }
+        Self { overrides, validator, log }
     }
 
-    /// What the topic was given.
-    pub(crate) fn given(&self) -> &ConfigOverrides {
-        &self.given
+    /// The configs that were set on the topic.
+    pub(crate) fn overrides(&self) -> &ConfigOverrides {
+        &self.overrides
     }
 
-    /// The value in force, and where it is from.
+    /// The effective value, and its source.
     pub(crate) fn value(&self, defaults: &Defaults, definition: &Definition) -> (String, Source) {
-        defaults.resolve(&self.given, Source::Topic, definition)
+        defaults.resolve(&self.overrides, Source::Topic, definition)
     }
 }
 
 /// Values that were checked.
 struct Values<'a> {
     defaults: &'a Defaults,
-    given: &'a ConfigOverrides,
+    overrides: &'a ConfigOverrides,
 }
 
 impl Values<'_> {
-    fn text(&self, name: &str) -> String {
-        let given = self.given.get(name).map(|value| value.trim().to_owned());
-        given.or_else(|| Some(self.defaults.value(find(name)?).0)).unwrap_or_default()
+    fn string(&self, name: &str) -> String {
+        let value = self.overrides.get(name).map(|value| value.trim().to_owned());
+        value.or_else(|| Some(self.defaults.value(find(name)?).0)).unwrap_or_default()
     }
 
-    fn number(&self, name: &str) -> i64 {
-        self.text(name).parse().unwrap_or(0)
+    fn long(&self, name: &str) -> i64 {
+        self.string(name).parse().unwrap_or(0)
     }
 
-    fn is_on(&self, name: &str) -> bool {
-        self.text(name).eq_ignore_ascii_case("true")
+    fn boolean(&self, name: &str) -> bool {
+        self.string(name).eq_ignore_ascii_case("true")
     }
 
     fn validator(&self) -> LogValidator {
-        let size = |name| usize::try_from(self.number(name)).unwrap_or(0);
+        let size = |name| usize::try_from(self.long(name)).unwrap_or(0);
         let mut validator = LogValidator::default();
         validator.max_message_bytes = size("max.message.bytes");
         validator.max_decompressed_message_bytes = size("max.decompressed.message.bytes");
         validator.is_compacted = self.has_policy("compact");
-        if self.text("message.timestamp.type") == "LogAppendTime" {
+        if self.string("message.timestamp.type") == "LogAppendTime" {
             validator.timestamp_type = TimestampType::LogAppendTime;
         }
-        validator.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
-        validator.timestamp_after_max_ms = self.number("message.timestamp.after.max.ms");
-        validator.compression = match self.text("compression.type").as_str() {
+        validator.timestamp_before_max_ms = self.long("message.timestamp.before.max.ms");
+        validator.timestamp_after_max_ms = self.long("message.timestamp.after.max.ms");
+        validator.compression = match self.string("compression.type").as_str() {
             "uncompressed" => Some(producer::Compression::None),
             "gzip" => Some(producer::Compression::Gzip),
             "snappy" => Some(producer::Compression::Snappy),
@@ -243,41 +244,41 @@ impl Values<'_> {
 
     fn log(&self) -> LogConfig {
         let deletes = self.has_policy("delete");
-        let segment_bytes = self.number("segment.bytes").unsigned_abs();
+        let segment_bytes = self.long("segment.bytes").unsigned_abs();
         let compaction = self.has_policy("compact").then(|| Compaction {
-            min_dirty_ratio: self.text("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
-            min_lag_ms: self.number("min.compaction.lag.ms"),
-            max_lag_ms: self.number("max.compaction.lag.ms"),
-            delete_retention_ms: self.number("delete.retention.ms"),
+            min_dirty_ratio: self.string("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
+            min_lag_ms: self.long("min.compaction.lag.ms"),
+            max_lag_ms: self.long("max.compaction.lag.ms"),
+            delete_retention_ms: self.long("delete.retention.ms"),
         });
-        let segment_ms = self.number("segment.ms");
+        let segment_ms = self.long("segment.ms");
         LogConfig {
             retention_bytes: self.retention_bytes(segment_bytes).filter(|_| deletes),
-            retention_ms: Some(self.number("retention.ms")).filter(|ms| deletes && *ms >= 0),
+            retention_ms: Some(self.long("retention.ms")).filter(|ms| deletes && *ms >= 0),
             may_delete: deletes || compaction.is_none(),
             segment_bytes,
-            // The last segment is not compacted, so none may be the last one for longer than records may wait.
+            // The active segment is not compacted, so it rolls within `max.compaction.lag.ms`.
             segment_ms: compaction.map_or(segment_ms, |it| segment_ms.min(it.max_lag_ms)),
             compaction,
         }
     }
 
-    /// The broker's own limit holds to the batch. As in Kafka, that of a topic is a least: what is over it stays until it
-    /// fills a segment.
+    /// `--retention-bytes` is enforced batch by batch. As in Kafka, a topic's `retention.bytes` is
+    /// a minimum: the excess stays until it fills a segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
         let is_option = |it: &Definition| {
             self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()
         };
-        if !self.given.contains_key("retention.bytes")
+        if !self.overrides.contains_key("retention.bytes")
             && find("retention.bytes").is_some_and(is_option)
         {
             return self.defaults.retention_bytes;
         }
-        let least = u64::try_from(self.number("retention.bytes")).ok()?;
-        Some(usize::try_from(least.saturating_add(segment_bytes)).unwrap_or(usize::MAX))
+        let min = u64::try_from(self.long("retention.bytes")).ok()?;
+        Some(usize::try_from(min.saturating_add(segment_bytes)).unwrap_or(usize::MAX))
     }
 
     fn has_policy(&self, policy: &str) -> bool {
-        parts(&self.text("cleanup.policy")).any(|part| part == policy)
+        list_items(&self.string("cleanup.policy")).any(|part| part == policy)
     }
 }

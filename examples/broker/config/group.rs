@@ -3,8 +3,8 @@
 //! Those of consumer groups and streams groups go to the coordinator. Those of share groups are
 //! validated and described, and have no effect: the broker has no such groups.
 
-use super::definitions::{Definition, new, own};
-use super::value::Kind::{Boolean, Bounded, Int, OffsetReset, Text, Word, Words};
+use super::definitions::{Definition, new, with_synonym};
+use super::value::Kind::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
 use super::{ConfigOverrides, Defaults};
 use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
@@ -23,15 +23,15 @@ const NO_SHARE_GROUPS: &str = "For share groups, which this broker does not have
 
 /// A config whose default is the broker's config of the same name with the prefix `group.`.
 macro_rules! inherited {
-    ($name:literal, $kind:expr, $default:literal, $about:expr) => {
-        own($name, $kind, $default, concat!("group.", $name)).about($about)
+    ($name:literal, $kind:expr, $default:literal, $documentation:expr) => {
+        with_synonym($name, $kind, $default, concat!("group.", $name)).documentation($documentation)
     };
 }
 
 /// A config that the broker has no default of.
 macro_rules! plain {
     ($name:expr, $kind:expr, $default:literal) => {
-        new($name, $kind, $default).inherits(Some(($name, $default))).about(NO_SHARE_GROUPS)
+        new($name, $kind, $default).inherits(Some(($name, $default))).documentation(NO_SHARE_GROUPS)
     };
 }
 
@@ -56,12 +56,12 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "The time without a heartbeat after which a member of a consumer group is fenced."
     ),
     plain!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
-    plain!(DEAD_LETTER_TOPIC, Text, ""),
+    plain!(DEAD_LETTER_TOPIC, AnyString, ""),
     inherited!("share.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_SHARE_GROUPS),
     plain!("share.auto.offset.reset", OffsetReset, "latest"),
     inherited!("share.delivery.count.limit", Bounded(2, 10), "5", NO_SHARE_GROUPS),
     inherited!("share.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_SHARE_GROUPS),
-    plain!("share.isolation.level", Word(ISOLATION_LEVELS), "read_uncommitted"),
+    plain!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
     inherited!("share.partition.max.record.locks", Bounded(100, 4_000), "2000", NO_SHARE_GROUPS),
     inherited!("share.record.lock.duration.ms", Bounded(15_000, 60_000), "30000", NO_SHARE_GROUPS),
     plain!("share.renew.acknowledge.enable", Boolean, "true"),
@@ -72,8 +72,8 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "1000",
         "The least time between two assignments of a streams group."
     ),
-    own("streams.assignor.name", Word(&["sticky"]), "sticky", "group.streams.assignors")
-        .about("The assignor of a streams group's tasks."),
+    with_synonym("streams.assignor.name", OneOf(&["sticky"]), "sticky", "group.streams.assignors")
+        .documentation("The assignor of a streams group's tasks."),
     inherited!(
         "streams.heartbeat.interval.ms",
         Bounded(5_000, 15_000),
@@ -94,7 +94,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     ),
     inherited!(
         "streams.rack.aware.assignment.tags",
-        Words(&[]),
+        ListOf(&[]),
         "",
         "The client tags that each member should have. The sticky assignor ignores them."
     ),
@@ -114,45 +114,45 @@ pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
 }
 
 /// Validates the configs of a group. The error is Kafka's message.
-pub(crate) fn validate(defaults: &Defaults, given: &ConfigOverrides) -> Result<(), String> {
-    for (name, value) in given {
+pub(crate) fn validate(defaults: &Defaults, overrides: &ConfigOverrides) -> Result<(), String> {
+    for (name, value) in overrides {
         let definition = Definition::find(DEFINITIONS, name)
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
-        let (least, most) = heartbeat_bounds(defaults.heartbeat_ms);
-        let kind = if name == HEARTBEAT_INTERVAL { Bounded(least, most) } else { definition.kind };
+        let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
+        let kind = if name == HEARTBEAT_INTERVAL { Bounded(min, max) } else { definition.kind };
         kind.check(name, value)?;
     }
-    if given.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
+    if overrides.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
         return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
     }
     Ok(())
 }
 
-fn number(given: &ConfigOverrides, name: &str) -> Option<i32> {
-    given.get(name)?.trim().parse().ok()
+fn int(overrides: &ConfigOverrides, name: &str) -> Option<i32> {
+    overrides.get(name)?.trim().parse().ok()
 }
 
 /// The configs of a consumer group that the coordinator applies.
-pub(crate) fn for_coordinator(given: &ConfigOverrides) -> GroupSettings {
-    let mut settings = GroupSettings::default();
-    settings.consumer_assignment_interval_ms = number(given, ASSIGNMENT_INTERVAL);
-    settings.consumer_heartbeat_interval_ms = number(given, HEARTBEAT_INTERVAL);
-    settings.consumer_session_timeout_ms = number(given, SESSION_TIMEOUT);
-    settings
+pub(crate) fn for_coordinator(overrides: &ConfigOverrides) -> GroupSettings {
+    let mut configs = GroupSettings::default();
+    configs.consumer_assignment_interval_ms = int(overrides, ASSIGNMENT_INTERVAL);
+    configs.consumer_heartbeat_interval_ms = int(overrides, HEARTBEAT_INTERVAL);
+    configs.consumer_session_timeout_ms = int(overrides, SESSION_TIMEOUT);
+    configs
 }
 
 /// Those of a streams group.
-pub(crate) fn for_streams(given: &ConfigOverrides) -> StreamsSettings {
+pub(crate) fn for_streams(overrides: &ConfigOverrides) -> StreamsSettings {
     let tags = |list: &String| {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
     };
-    let mut settings = StreamsSettings::default();
-    settings.assignment_interval_ms = number(given, "streams.assignment.interval.ms");
-    settings.assignor = given.get("streams.assignor.name").map(|name| name.trim().into());
-    settings.heartbeat_interval_ms = number(given, "streams.heartbeat.interval.ms");
-    settings.initial_rebalance_delay_ms = number(given, "streams.initial.rebalance.delay.ms");
-    settings.rack_aware_tags = given.get("streams.rack.aware.assignment.tags").map(tags);
-    settings.session_timeout_ms = number(given, "streams.session.timeout.ms");
-    settings.standby_replicas = number(given, "streams.num.standby.replicas");
-    settings
+    let mut configs = StreamsSettings::default();
+    configs.assignment_interval_ms = int(overrides, "streams.assignment.interval.ms");
+    configs.assignor = overrides.get("streams.assignor.name").map(|name| name.trim().into());
+    configs.heartbeat_interval_ms = int(overrides, "streams.heartbeat.interval.ms");
+    configs.initial_rebalance_delay_ms = int(overrides, "streams.initial.rebalance.delay.ms");
+    configs.rack_aware_tags = overrides.get("streams.rack.aware.assignment.tags").map(tags);
+    configs.session_timeout_ms = int(overrides, "streams.session.timeout.ms");
+    configs.standby_replicas = int(overrides, "streams.num.standby.replicas");
+    configs
 }

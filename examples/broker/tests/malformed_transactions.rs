@@ -1,7 +1,7 @@
-//! Requests about transactions, to be distorted.
+//! Requests about transactions, to be mutated.
 
 use super::client::encode;
-use super::hostile::{Sample, name};
+use super::malformed::{Sample, name};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };

@@ -1,4 +1,4 @@
-//! What a request may take of the memory, from its decoding to its response.
+//! Memory accounting for a request, from its decoding to its response.
 //!
 //! Reservations are made in one order, so that no two connections wait for each other: the frame,
 //! the work on it, a decoder, the response.
@@ -6,9 +6,9 @@
 use crate::api::{self, RequestOutcome};
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
-use crate::pool::{Reservation, SMALL};
+use crate::memory_pool::{Reservation, SMALL};
+use crate::network::QUERY_PERMIT;
 use crate::server::Peer;
-use crate::traffic::TURN_TO_QUERY;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_coordination::wire::streams::StreamsApi;
@@ -28,7 +28,7 @@ pub(crate) fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
 
-/// What an element of a request takes, decoded and with its part of the response.
+/// The memory of one decoded element of a request, including its part of the response.
 const fn element_bytes(key: Option<ApiKey>) -> usize {
     match key {
         // The response lists all configs of a topic.
@@ -63,47 +63,47 @@ pub(crate) async fn handle(
     frame: Bytes,
     received: Reservation,
 ) -> RequestOutcome {
-    let (traffic, key) = (&broker.traffic, api_key(&frame));
+    let (network, key) = (&broker.network, api_key(&frame));
     let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
     if !fits(broker, decoded) {
         return RequestOutcome::Close;
     }
     // Records are copied once. Other bytes also become state, a write, and a batch.
     let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
-    let mut work = Some(traffic.work.reserve(decoded + copies * frame.len()).await);
+    let mut work = Some(network.work.reserve(decoded + copies * frame.len()).await);
     drop(received);
     let is_streams_query =
         Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
     if key.is_some_and(is_query) || is_streams_query {
         return query(broker, peer, &frame).await;
     }
-    let answer = if key == Some(ApiKey::Produce) {
+    let outcome = if key == Some(ApiKey::Produce) {
         peer.work = work.take().map(|reservation| (reservation, decoded));
-        let answer = api::handle(broker, peer, frame).await;
+        let outcome = api::handle(broker, peer, frame).await;
         work = peer.work.take().map(|(reservation, _)| reservation);
-        answer
+        outcome
     } else {
         // These wait for other members, and have dropped their request by then.
         let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
-        let mut answer = pin!(api::handle(broker, peer, frame));
+        let mut outcome = pin!(api::handle(broker, peer, frame));
         poll_fn(|context| {
-            let polled = answer.as_mut().poll(context);
+            let polled = outcome.as_mut().poll(context);
             work.take_if(|_| waits);
             polled
         })
         .await
     };
-    let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
+    let Some(bytes) = try_reserve_response(broker, peer, &outcome) else { return outcome };
     // A response may wait for room only while other memory accounts for it. A member joins again.
     if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
         return RequestOutcome::Close;
     }
-    peer.response = Some(traffic.responses.reserve(bytes).await);
-    answer
+    peer.response = Some(network.responses.reserve(bytes).await);
+    outcome
 }
 
-/// Builds one such response at a time. If there is no room for it, it is dropped, and built again
-/// once there is.
+/// Handles a [query](is_query), one at a time. If its response does not fit into memory, it is
+/// dropped, and built again once it does.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication, and must not hold up `Metadata`
 /// meanwhile: clients need that most when a replica has failed.
@@ -112,29 +112,33 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
     let may_wait = broker.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
     loop {
         // A request that holds memory for its response already is the newest here.
-        let mut turn = Some(broker.traffic.queries.reserve(TURN_TO_QUERY).await);
-        let answer = {
-            let mut answer = pin!(api::handle(broker, peer, frame.clone()));
+        let mut permit = Some(broker.network.queries.reserve(QUERY_PERMIT).await);
+        let outcome = {
+            let mut outcome = pin!(api::handle(broker, peer, frame.clone()));
             poll_fn(|context| {
-                let polled = answer.as_mut().poll(context);
-                turn.take_if(|_| may_wait && polled.is_pending());
+                let polled = outcome.as_mut().poll(context);
+                permit.take_if(|_| may_wait && polled.is_pending());
                 polled
             })
             .await
         };
-        let Some(bytes) = unreserved(broker, peer, &answer) else { return answer };
-        drop((answer, turn));
-        peer.response = Some(broker.traffic.responses.reserve_since(bytes, arrived).await);
+        let Some(bytes) = try_reserve_response(broker, peer, &outcome) else { return outcome };
+        drop((outcome, permit));
+        peer.response = Some(broker.network.responses.reserve_since(bytes, arrived).await);
     }
 }
 
 /// Reserves for a response without waiting. Returns its size if there is no room.
-fn unreserved(broker: &Broker, peer: &mut Peer, answer: &RequestOutcome) -> Option<usize> {
-    let RequestOutcome::Reply(frame) = answer else { return None };
+fn try_reserve_response(
+    broker: &Broker,
+    peer: &mut Peer,
+    outcome: &RequestOutcome,
+) -> Option<usize> {
+    let RequestOutcome::Reply(frame) = outcome else { return None };
     let bytes = frame.remaining();
     if peer.response.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
         peer.response = None;
-        peer.response = broker.traffic.responses.try_reserve(bytes);
+        peer.response = broker.network.responses.try_reserve(bytes);
     }
     peer.response.is_none().then_some(bytes)
 }
@@ -173,8 +177,8 @@ pub(crate) fn needs_codec(broker: &Broker, request: &RequestKind) -> bool {
             let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
             let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
             let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());
-            let wanted = topic.and_then(|topic| topic.settings.validator.compression);
-            let mut codecs = batches.map(|(batch, _)| batch.header().compression).chain(wanted);
+            let target = topic.and_then(|topic| topic.config.validator.compression);
+            let mut codecs = batches.map(|(batch, _)| batch.header().compression).chain(target);
             codecs.any(|codec| codec != Compression::None)
         }),
         RequestKind::ListOffsets(request) => {

@@ -1,12 +1,12 @@
-//! Requests that are coming in, and responses that are going out.
+//! Reading requests from connections, and writing responses.
 //!
-//! Both take memory for as long as their peer takes, so each has a reservation in a [`Pool`]. While
+//! Both hold memory until their transfer ends, so each has a reservation in a [`MemoryPool`]. While
 //! others wait for that memory, slow peers lose their connection.
 
 use crate::console::RateLimitedWarning;
 use crate::frame::{Incoming, MAX_REQUEST};
 use crate::memory::Limits;
-use crate::pool::{Pool, Reservation};
+use crate::memory_pool::{MemoryPool, Reservation};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -19,57 +19,57 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-/// How long a peer may take or send nothing (Kafka's `connections.max.idle.ms`).
+/// How long a connection may be idle (Kafka's `connections.max.idle.ms`).
 const IDLE: Duration = Duration::from_secs(600);
 /// Under pressure a peer may stall for so long.
 const STALL: Duration = Duration::from_secs(2);
 /// Under pressure a peer has so long, and then has to keep up this rate.
 const GRACE: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND: u64 = 64 << 10;
-/// The most bytes that a connection hands to the system at once. Then it is the others' turn.
-const TURN: usize = 256 << 10;
-/// How often a peer that takes or sends nothing is looked at.
-const LOOK: Duration = Duration::from_millis(500);
+/// The most bytes of one write to a socket. After each, the task yields to other connections.
+const MAX_WRITE: usize = 256 << 10;
+/// How often a stalled transfer is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// All of the pool of queries.
-pub(crate) const TURN_TO_QUERY: usize = 1 << 20;
+/// A reservation that takes the whole pool of queries, and so acts as a lock.
+pub(crate) const QUERY_PERMIT: usize = 1 << 20;
 
 static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// All that is under way.
+/// The memory of all requests and responses in flight.
 #[derive(Debug)]
-pub(crate) struct Traffic {
+pub(crate) struct Network {
     max_request: usize,
-    requests: Arc<Pool>,
+    requests: Arc<MemoryPool>,
     /// Requests that are being handled, or wait for records.
-    pub(crate) work: Arc<Pool>,
-    pub(crate) responses: Arc<Pool>,
+    pub(crate) work: Arc<MemoryPool>,
+    pub(crate) responses: Arc<MemoryPool>,
     /// A permit for each request that decompresses.
     pub(crate) decoders: Semaphore,
-    /// Has room for one [`TURN_TO_QUERY`], which is held while a response is built that grows with
+    /// Has room for one [`QUERY_PERMIT`], which is held while a response is built that grows with
     /// the state of the broker.
-    pub(crate) queries: Arc<Pool>,
+    pub(crate) queries: Arc<MemoryPool>,
 }
 
-/// One request or response under way.
+/// One request or response in flight.
 #[derive(Debug)]
 struct Transfer {
     reservation: Reservation,
     begun: Instant,
-    /// The bytes that have come or gone.
+    /// The bytes transferred so far.
     done: u64,
 }
 
-impl Traffic {
+impl Network {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let pool = || Pool::new(limits.pool, limits.small);
+        let pool = || MemoryPool::new(limits.pool, limits.small);
         Self {
             max_request: MAX_REQUEST.min(limits.pool),
             requests: pool(),
             work: pool(),
             responses: pool(),
             decoders: Semaphore::new(limits.decoders()),
-            queries: Pool::new(TURN_TO_QUERY, 0),
+            queries: MemoryPool::new(QUERY_PERMIT, 0),
         }
     }
 
@@ -121,12 +121,13 @@ impl Transfer {
         Self { reservation, begun: Instant::now(), done: 0 }
     }
 
-    /// Waits until the peer has taken or sent some bytes; how many. Fails if that takes too long.
+    /// Waits until some bytes are transferred, and returns their number. Fails if that takes too
+    /// long.
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
         let waits_since = Instant::now();
-        while waits_since.elapsed() < IDLE && !self.is_in_the_way(waits_since.elapsed()) {
-            if let Ok(moved) = timeout(LOOK, &mut io).await {
+        while waits_since.elapsed() < IDLE && !self.should_close(waits_since.elapsed()) {
+            if let Ok(moved) = timeout(CHECK_INTERVAL, &mut io).await {
                 let moved = moved?;
                 self.done += moved as u64;
                 return Ok(moved);
@@ -136,7 +137,7 @@ impl Transfer {
     }
 
     /// Whether the peer, which has stalled for so long, is slow while others need the memory.
-    fn is_in_the_way(&self, stalled: Duration) -> bool {
+    fn should_close(&self, stalled: Duration) -> bool {
         let age = self.begun.elapsed();
         let is_slow = age > GRACE && self.done < age.as_secs() * BYTES_PER_SECOND;
         (stalled >= STALL || is_slow) && self.reservation.is_under_pressure()
@@ -173,7 +174,7 @@ impl Buf for Frame {
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let mut left = TURN;
+        let mut left = MAX_WRITE;
         let pieces = self.pieces.iter().map_while(|piece| {
             let part = piece.get(..left.min(piece.len())).filter(|part| !part.is_empty())?;
             left -= part.len();
@@ -203,38 +204,38 @@ mod tests {
 
     #[test]
     fn slow_peers_lose_their_connection_only_under_pressure() {
-        let pool = Pool::new(1_000_000, 0);
+        let pool = MemoryPool::new(1_000_000, 0);
         let transfer = |age: Duration, done: u64| {
             let begun = Instant::now().checked_sub(age).unwrap();
             Transfer { reservation: pool.try_reserve(200_000).unwrap(), begun, done }
         };
         let (slow, new) = (transfer(60 * SECOND, 10), transfer(SECOND, 0));
         let steady = transfer(60 * SECOND, 61 * BYTES_PER_SECOND);
-        assert!(!slow.is_in_the_way(STALL), "no connection needs the memory");
+        assert!(!slow.should_close(STALL), "no connection needs the memory");
         assert!(pool.try_reserve(500_000).is_none());
-        assert!(slow.is_in_the_way(Duration::ZERO) && steady.is_in_the_way(STALL));
-        assert!(!new.is_in_the_way(SECOND) && !steady.is_in_the_way(SECOND));
+        assert!(slow.should_close(Duration::ZERO) && steady.should_close(STALL));
+        assert!(!new.should_close(SECOND) && !steady.should_close(SECOND));
     }
 
     #[test]
-    fn a_frame_goes_out_in_turns() {
-        let pieces = [(1, 10), (2, 3 * TURN), (3, 0), (4, 7)];
+    fn a_frame_is_sent_in_bounded_writes() {
+        let pieces = [(1, 10), (2, 3 * MAX_WRITE), (3, 0), (4, 7)];
         let pieces = pieces.map(|(byte, len)| Bytes::from(vec![byte; len]));
-        let len = u32::try_from(3 * TURN + 17).unwrap();
+        let len = u32::try_from(3 * MAX_WRITE + 17).unwrap();
         let all = [&len.to_be_bytes()[..], &pieces.concat()].concat();
         let mut frame = Frame::of(pieces).unwrap();
-        let (mut sent, mut turns) = (Vec::new(), 0);
+        let (mut sent, mut writes) = (Vec::new(), 0);
         while frame.has_remaining() {
             let mut slices = [IoSlice::new(&[]); 3];
             let count = frame.chunks_vectored(&mut slices);
-            let turn: Vec<_> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
-            assert!((1..=TURN).contains(&turn.len()));
+            let written: Vec<_> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
+            assert!((1..=MAX_WRITE).contains(&written.len()));
             // The system takes less than it is offered.
-            let taken = turn.len().div_ceil(2);
-            sent.extend_from_slice(&turn[..taken]);
+            let taken = written.len().div_ceil(2);
+            sent.extend_from_slice(&written[..taken]);
             frame.advance(taken);
-            turns += 1;
+            writes += 1;
         }
-        assert!(sent == all && turns > 6);
+        assert!(sent == all && writes > 6);
     }
 }

@@ -1,4 +1,4 @@
-//! The fields of a record batch that a broker sets, by where they stand in its bytes.
+//! The fields of a record batch that a broker sets, by their positions.
 
 /// A field of so many bytes.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ impl<const N: usize> Field<N> {
     }
 }
 
-/// Changes the attributes of a batch: of the bits in `mask` those stay that `bits` has.
+/// Replaces the attribute bits in `mask` by `bits`.
 pub(crate) fn set_attributes(batch: &mut [u8], mask: i16, bits: i16) {
     let attributes = i16::from_be_bytes(ATTRIBUTES.get(batch));
     ATTRIBUTES.set(batch, (attributes & !mask | bits).to_be_bytes());
@@ -50,7 +50,7 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 /// Sets the length and the checksum.
 pub(crate) fn seal(batch: &mut [u8]) {
     set_length(batch);
-    // Of all that stands after it.
+    // It covers all bytes after it.
     let checksum = crc32c::crc32c(batch.get(ATTRIBUTES.0..).unwrap_or_default());
     CHECKSUM.set(batch, checksum.to_be_bytes());
 }

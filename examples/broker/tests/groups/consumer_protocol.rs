@@ -1,9 +1,9 @@
-//! Groups of the next generation: the broker assigns, and topics change under them.
+//! Consumer groups (KIP-848): server-side assignment, and changes of their topics.
 
 use super::consumer::Consumer;
-use crate::self_test::client::{Client, Failure, Named};
+use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
-use crate::self_test::{Checks, Subject};
+use crate::self_test::{Checks, TestBroker};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::{
@@ -13,44 +13,45 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::sleep;
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut client = Client::connect(subject.address).await?;
-    refused(checks, subject).await?;
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut client = Client::connect(test_broker.address).await?;
+    refused(checks, test_broker).await?;
     let topic = client.create("assigned", 4).await?;
-    let mut one = Consumer::connect(subject.address, "next", "one").await?;
-    let mut other = Consumer::connect(subject.address, "next", "other").await?;
+    let mut one = Consumer::connect(test_broker.address, "next", "one").await?;
+    let mut other = Consumer::connect(test_broker.address, "next", "other").await?;
     one.join(&["assigned", "later"]).await?;
     checks.equal(one.count(), 4, "the first member is assigned everything");
     other.join(&["assigned", "later"]).await?;
-    settle([&mut one, &mut other], |counts| counts == [2, 2]).await?;
+    reconcile([&mut one, &mut other], |counts| counts == [2, 2]).await?;
     checks.equal((one.count(), other.count()), (2, 2), "two members have two partitions each");
 
-    changes(checks, subject, &mut client, &topic, [&mut one, &mut other]).await?;
-    shown(checks, &mut client).await?;
+    changes(checks, test_broker, &mut client, &topic, [&mut one, &mut other]).await?;
+    described(checks, &mut client).await?;
     offsets(checks, &topic, &mut one).await?;
 
-    let mut classic = Member::connect(subject.address, "next").await?;
+    let mut classic = Member::connect(test_broker.address, "next").await?;
     checks.equal(classic.join().await?.error_code, 23, "a classic member cannot join: 23");
     checks.equal(other.leave().await?, 0, "a member leaves");
-    settle([&mut one], |counts| counts == [9]).await?;
+    reconcile([&mut one], |counts| counts == [9]).await?;
     checks.equal(one.count(), 9, "and the other takes over");
     checks.equal(one.leave().await?, 0, "until it leaves too");
     checks.equal(
-        one.beat().await?,
+        one.heartbeat().await?,
         25,
         "and the group is gone, so that it would have to join again",
     );
-    regexes(checks, subject, &mut client).await
+    regexes(checks, test_broker, &mut client).await
 }
 
-/// Has members send heartbeats until they have so many partitions, and are in the same epoch. The broker assigns no more often than once
-/// a second. If that does not help, the check that follows fails.
-pub(super) async fn settle<const N: usize>(
+/// Has members send heartbeats until they have so many partitions, and are in the same epoch. The
+/// broker assigns no more often than once a second. If that does not help, the check that follows
+/// fails.
+pub(super) async fn reconcile<const N: usize>(
     mut members: [&mut Consumer; N],
     is_wanted: impl Fn([usize; N]) -> bool,
 ) -> Result<(), Failure> {
     for _ in 0..400 {
-        beat(&mut members).await?;
+        heartbeat(&mut members).await?;
         let epochs = members.each_ref().map(|member| member.epoch);
         let counts = members.each_ref().map(|member| member.count());
         if is_wanted(counts) && epochs.iter().all(|epoch| Some(epoch) == epochs.first()) {
@@ -61,9 +62,9 @@ pub(super) async fn settle<const N: usize>(
     Ok(())
 }
 
-async fn beat(members: &mut [&mut Consumer]) -> Result<(), Failure> {
+async fn heartbeat(members: &mut [&mut Consumer]) -> Result<(), Failure> {
     for member in members {
-        match member.beat().await? {
+        match member.heartbeat().await? {
             0 => {}
             error => return Err(format!("heartbeat: error {error}").into()),
         }
@@ -71,12 +72,12 @@ async fn beat(members: &mut [&mut Consumer]) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn refused(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    for (version, group) in (0..).zip(["nobody's", "nobody's either"]) {
-        let mut stranger = Consumer::connect(subject.address, group, "stranger").await?;
+async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    for (version, group) in (0..).zip(["missing", "missing-too"]) {
+        let mut stranger = Consumer::connect(test_broker.address, group, "stranger").await?;
         stranger.version = version;
         stranger.epoch = 1;
-        let code = stranger.beat().await?;
+        let code = stranger.heartbeat().await?;
         checks.equal(code, 69, format_args!("ConsumerGroupHeartbeat {version} of no group: 69"));
         stranger.id = StrBytes::default();
         stranger.epoch = 0;
@@ -88,11 +89,11 @@ async fn refused(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> 
             stranger.leave().await?;
         }
     }
-    let mut classic = Member::connect(subject.address, "classic").await?;
+    let mut classic = Member::connect(test_broker.address, "classic").await?;
     classic.join().await?;
-    let mut stranger = Consumer::connect(subject.address, "classic", "stranger").await?;
+    let mut stranger = Consumer::connect(test_broker.address, "classic", "stranger").await?;
     let code = stranger.join(&["any"]).await?;
-    checks.equal(code, 69, "a member of the next generation cannot join a classic group: 69");
+    checks.equal(code, 69, "a KIP-848 member cannot join a classic group: 69");
     classic.leave().await?;
     Ok(())
 }
@@ -100,23 +101,23 @@ async fn refused(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> 
 /// What changes of topics do to the group's epoch.
 async fn changes(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
-    topic: &Named,
+    topic: &TestTopic,
     mut members: [&mut Consumer; 2],
 ) -> Result<(), Failure> {
-    let counts = || subject.broker.cached().groups;
+    let counts = || test_broker.broker.state_stats().groups;
     let before = counts();
     client.create("unrelated", 1).await?;
-    beat(&mut members).await?;
+    heartbeat(&mut members).await?;
     let now = counts();
     checks.equal(
         (now.epochs, now.comparisons),
         (before.epochs, before.comparisons),
-        "a topic that nobody wants is not even looked at",
+        "a topic without subscribers is not even compared",
     );
-    subject.broker.touch_topic(topic.id).map_err(ErrorCode::name)?;
-    beat(&mut members).await?;
+    test_broker.broker.touch_topic(topic.id).map_err(ErrorCode::name)?;
+    heartbeat(&mut members).await?;
     let now = counts();
     checks.equal(
         (now.epochs, now.comparisons),
@@ -131,12 +132,12 @@ async fn changes(
     let request = CreatePartitionsRequest::default().with_topics(vec![wanted]);
     client.call(3, &request).await?;
     let [one, other] = members;
-    settle([&mut *one, &mut *other], |counts| counts == [3, 3]).await?;
+    reconcile([&mut *one, &mut *other], |counts| counts == [3, 3]).await?;
     checks.equal((one.count(), other.count()), (3, 3), "added partitions come with heartbeats");
     checks.equal(counts().epochs, before.epochs + 1, "and with one epoch");
 
     client.create("later", 3).await?;
-    settle([&mut *one, &mut *other], |[one, other]| one.max(other) == 5 && one + other == 9)
+    reconcile([&mut *one, &mut *other], |[one, other]| one.max(other) == 5 && one + other == 9)
         .await?;
     let shares = (one.count().max(other.count()), one.count() + other.count());
     checks.equal(shares, (5, 9), "a topic that was subscribed to before it was there is shared");
@@ -145,7 +146,7 @@ async fn changes(
     Ok(())
 }
 
-async fn shown(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn described(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let name = StrBytes::from_static_str("next");
     for version in 0..=1 {
         let request = ConsumerGroupDescribeRequest::default()
@@ -164,16 +165,20 @@ async fn shown(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> 
     let response = client.call(5, &consumers).await?;
     let names: Vec<_> = response.groups.iter().map(|group| group.group_id.as_str()).collect();
     let has = |name| names.contains(&name);
-    checks.that(has("next") && !has("classic"), "ListGroups tells it from classic ones");
+    checks.that(has("next") && !has("classic"), "ListGroups distinguishes it from classic ones");
     Ok(())
 }
 
-async fn offsets(checks: &mut Checks, topic: &Named, member: &mut Consumer) -> Result<(), Failure> {
+async fn offsets(
+    checks: &mut Checks,
+    topic: &TestTopic,
+    member: &mut Consumer,
+) -> Result<(), Failure> {
     let epoch = member.epoch;
     for (epoch, codes, what) in [
         (epoch, (0, 0), "a member commits offsets and reads them"),
         (epoch - 1, (0, 113), "it commits those of its partitions in an earlier epoch too: 0, 113"),
-        (-1, (25, 25), "a stranger does neither: 25"),
+        (-1, (25, 25), "an unknown member does neither: 25"),
     ] {
         checks.equal(member.commit_and_read(topic, epoch).await?, codes, what);
     }
@@ -182,15 +187,15 @@ async fn offsets(checks: &mut Checks, topic: &Named, member: &mut Consumer) -> R
 
 async fn regexes(
     checks: &mut Checks,
-    subject: &Subject,
+    test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
     client.create("regex-one", 2).await?;
     client.create("regex-two", 2).await?;
-    let mut member = Consumer::connect(subject.address, "matching", "one").await?;
+    let mut member = Consumer::connect(test_broker.address, "matching", "one").await?;
     checks.equal(member.join_matching("regex-(").await?, 128, "a bad regular expression: 128");
     checks.equal(member.join_matching("regex-.*").await?, 0, "a good one is matched");
-    settle([&mut member], |counts| counts == [4]).await?;
+    reconcile([&mut member], |counts| counts == [4]).await?;
     checks.equal(member.count(), 4, "and its topics are assigned");
     member.leave().await?;
     Ok(())

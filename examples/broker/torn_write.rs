@@ -1,4 +1,5 @@
-//! Telling a torn write at the end of a segment from damage. The controller shares this file.
+//! Distinguishes a torn (partial) write at the end of a segment from corruption. The controller
+//! shares this file.
 //!
 //! A write that a crash interrupts leaves the start of one batch. File systems may add zeros. Such
 //! a batch was never acknowledged, and recovery removes it. Anything else may have been.

@@ -12,7 +12,7 @@ const OVERHEAD: usize = 80;
 
 /// The offsets of the last records of the keys that are new since the last pass.
 #[derive(Debug)]
-pub(super) struct Latest {
+pub(super) struct OffsetMap {
     offsets: HashMap<Box<[u8]>, i64>,
     /// Keys from this offset on were not looked at.
     pub(super) until: i64,
@@ -20,22 +20,23 @@ pub(super) struct Latest {
     room: usize,
 }
 
-impl Latest {
+impl OffsetMap {
     /// Reads as many keys as there is memory for, and one at least.
     pub(super) fn read(plan: &Plan) -> Self {
-        let mut latest = Self { offsets: HashMap::new(), until: plan.until, room: plan.key_bytes };
+        let mut offset_map =
+            Self { offsets: HashMap::new(), until: plan.until, room: plan.key_bytes };
         let mut transactions = Transactions::new(&plan.aborted);
         for batch in plan.batches() {
             let counts = !transactions.may_discard(&batch) && !batch.header().is_control;
             if counts
                 && batch.header().last_offset() >= plan.dirty_from
-                && let ControlFlow::Break(until) = latest.add(&batch, plan)
+                && let ControlFlow::Break(until) = offset_map.add(&batch, plan)
             {
-                latest.until = until;
+                offset_map.until = until;
                 break;
             }
         }
-        latest
+        offset_map
     }
 
     /// Adds the keys of a batch. Breaks with the offset of the first one that does not fit.

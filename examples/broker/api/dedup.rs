@@ -5,23 +5,23 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 /// The entries of a request, each once and in their order, and whether each was repeated.
-pub(super) fn each_once<T, K: Eq + Hash>(
-    wanted: Vec<T>,
+pub(super) fn dedup<T, K: Eq + Hash>(
+    requested: Vec<T>,
     key: impl Fn(&T) -> K,
 ) -> impl Iterator<Item = (T, bool)> {
-    let mut named: HashMap<K, usize> = HashMap::new();
-    for one in &wanted {
-        *named.entry(key(one)).or_default() += 1;
+    let mut counts: HashMap<K, usize> = HashMap::new();
+    for entry in &requested {
+        *counts.entry(key(entry)).or_default() += 1;
     }
-    wanted.into_iter().filter_map(move |one| {
-        let times = named.remove(&key(&one))?;
-        Some((one, times > 1))
+    requested.into_iter().filter_map(move |entry| {
+        let count = counts.remove(&key(&entry))?;
+        Some((entry, count > 1))
     })
 }
 
 /// The partitions of a request by topic, each once, and whether each was repeated. As in Kafka, the
 /// last entry of a partition counts, and a topic without partitions is left out.
-pub(super) fn each_partition_once<K: Eq + Hash, P>(
+pub(super) fn dedup_partitions<K: Eq + Hash, P>(
     topics: impl IntoIterator<Item = (K, Vec<P>)>,
     index: impl Fn(&P) -> i32,
 ) -> impl Iterator<Item = (K, impl Iterator<Item = (P, bool)>)> {

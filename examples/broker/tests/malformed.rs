@@ -1,10 +1,12 @@
-//! Bytes that no honest client sends. The broker responds or disconnects, and serves the next client.
+//! Bytes that no honest client sends. The broker responds or disconnects, and serves the next
+//! client.
 //!
-//! A request of each API and version is sent once for each of its bytes with a huge number from there on, which turns
-//! every count and length that it has into a claim of billions, and once cut off there.
+//! A request of each API and version is sent once for each of its bytes with a huge number from
+//! there on, which turns every count and length that it has into a claim of billions, and once cut
+//! off there.
 
 use super::client::{Client, Failure, batch, encode, produce};
-use super::{Checks, Subject, hostile_configs, hostile_transactions};
+use super::{Checks, TestBroker, malformed_configs, malformed_transactions};
 use crate::frame;
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
@@ -28,8 +30,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the broker may take for a request, none of which asks it to wait.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the broker may take for a request, none of which has a wait time.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is written over a request: counts of four bytes, of two, and varints, as large as they get.
 const HUGE: [&[u8]; 4] = [
@@ -39,64 +41,65 @@ const HUGE: [&[u8]; 4] = [
     &[0x7f],
 ];
 
-pub(super) async fn check(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
-    let mut sender = Sender { subject, connection: None, sent: 0, answered: 0 };
-    let samples = samples().into_iter().chain(hostile_transactions::samples());
-    let samples = samples.chain(hostile_configs::samples());
+pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let mut sender = Sender { test_broker, connection: None, sent: 0, responses: 0 };
+    let samples = samples().into_iter().chain(malformed_transactions::samples());
+    let samples = samples.chain(malformed_configs::samples());
     for (api, versions, sample) in samples.chain(super::groups::SAMPLES) {
-        let (sent, answered) = (sender.sent, sender.answered);
+        let (sent, responses) = (sender.sent, sender.responses);
         for version in versions {
-            sender.distort(&sample(version)?).await?;
+            sender.mutate(&sample(version)?).await?;
         }
-        let (sent, answered) = (sender.sent - sent, sender.answered - answered);
+        let (sent, responses) = (sender.sent - sent, sender.responses - responses);
         checks.that(
             true,
-            format_args!("{api} outlives {sent} distorted requests; {answered} are answered"),
+            format_args!("{api} outlives {sent} mutated requests; {responses} get a response"),
         );
     }
-    frames(checks, subject).await?;
-    let mut client = Client::connect(subject.address).await?;
+    frames(checks, test_broker).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     let response = client.call(0, &ApiVersionsRequest::default()).await?;
     checks.equal(response.error_code, 0, "the broker goes on serving");
     Ok(())
 }
 
-/// Frames that are none.
-async fn frames(checks: &mut Checks, subject: &Subject) -> Result<(), Failure> {
+/// Invalid frames.
+async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let over = i32::try_from(frame::MAX_REQUEST)? + 1;
     for (what, length) in [
         ("a negative length", -1),
         ("the largest length", i32::MAX),
         ("a length over the limit", over),
     ] {
-        let mut client = Client::connect(subject.address).await?;
+        let mut client = Client::connect(test_broker.address).await?;
         client.send_raw(&length.to_be_bytes()).await?;
-        let answer = timeout(PATIENCE, client.receive()).await??;
-        checks.that(answer.is_none(), format_args!("{what} closes the connection"));
+        let response = timeout(TIMEOUT, client.receive()).await??;
+        checks.that(response.is_none(), format_args!("{what} closes the connection"));
     }
     // Not an error until the rest fails to come; it costs the broker a small buffer.
     let mut patient = Vec::new();
     for _ in 0..100 {
-        let mut client = Client::connect(subject.address).await?;
+        let mut client = Client::connect(test_broker.address).await?;
         client.send_raw(&(over - 1).to_be_bytes()).await?;
         patient.push(client);
     }
-    let mut client = Client::connect(subject.address).await?;
+    let mut client = Client::connect(test_broker.address).await?;
     client.call(0, &ApiVersionsRequest::default()).await?;
     checks.that(true, "a hundred clients that announce the largest request are no burden");
     Ok(())
 }
 
 struct Sender<'a> {
-    subject: &'a Subject,
+    test_broker: &'a TestBroker,
     connection: Option<Client>,
     sent: usize,
-    answered: usize,
+    responses: usize,
 }
 
 impl Sender<'_> {
-    /// Sends a request in all its distorted forms. Its first eight bytes are what they must be to arrive anywhere.
-    async fn distort(&mut self, request: &[u8]) -> Result<(), Failure> {
+    /// Sends a request in all its mutations. Its first eight bytes are what they must be to arrive
+    /// anywhere.
+    async fn mutate(&mut self, request: &[u8]) -> Result<(), Failure> {
         for at in 8..request.len() {
             for huge in HUGE {
                 let mut bytes = request.to_vec();
@@ -115,13 +118,13 @@ impl Sender<'_> {
     async fn send(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let mut client = match self.connection.take() {
             Some(client) => client,
-            None => Client::connect(self.subject.address).await?,
+            None => Client::connect(self.test_broker.address).await?,
         };
         client.send(bytes).await?;
         self.sent += 1;
-        let answer = timeout(PATIENCE, client.receive()).await;
-        if answer.map_err(|_| format!("no answer to {bytes:02x?}"))??.is_some() {
-            self.answered += 1;
+        let response = timeout(TIMEOUT, client.receive()).await;
+        if response.map_err(|_| format!("no response to {bytes:02x?}"))??.is_some() {
+            self.responses += 1;
             self.connection = Some(client);
         }
         Ok(())
@@ -130,8 +133,8 @@ impl Sender<'_> {
 
 pub(super) type Sample = fn(i16) -> Result<Vec<u8>, Failure>;
 
-/// For each API a request of each version, with an element in each of its arrays. None changes anything that would take
-/// memory.
+/// For each API a request of each version, with an element in each of its arrays. None changes
+/// anything that would take memory.
 fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 11] {
     [
         ("Produce", 3..=13, |version| {
@@ -217,8 +220,8 @@ pub(super) fn name() -> StrBytes {
     StrBytes::from_static_str("hostile")
 }
 
-fn topic() -> super::client::Named {
-    super::client::Named { id: TopicId::from_u128(7), name: name() }
+fn topic() -> super::client::TestTopic {
+    super::client::TestTopic { id: TopicId::from_u128(7), name: name() }
 }
 
 /// A fetch without a wait.

@@ -1,0 +1,28 @@
+//! An error code with its message. Kafka: `ApiError`.
+
+use kafka_coordination::ErrorCode;
+use std::borrow::Cow;
+use std::fmt::Display;
+
+/// Why a part of a request is refused.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiError {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: Cow<'static, str>,
+}
+
+impl ApiError {
+    pub(crate) const fn new(code: ErrorCode, message: &'static str) -> Self {
+        Self { code, message: Cow::Borrowed(message) }
+    }
+
+    pub(crate) fn of(code: ErrorCode, error: &impl Display) -> Self {
+        Self { code, message: Cow::Owned(error.to_string()) }
+    }
+}
+
+impl From<ErrorCode> for ApiError {
+    fn from(code: ErrorCode) -> Self {
+        Self::new(code, code.name())
+    }
+}
