@@ -3,6 +3,8 @@
 use crate::broker::lock;
 use crate::log::Recovered;
 use kafka_coordination::group::GroupStats;
+use kafka_coordination::wire::streams::StreamsApi;
+use kafka_protocol::messages::ApiKey;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -63,16 +65,20 @@ pub(crate) struct Client {
     pub(crate) duplicates: Counter,
     /// Responses to its produce requests that were dropped on purpose.
     pub(crate) responses_dropped: Counter,
-    /// The names and versions of the APIs called.
-    apis: Mutex<BTreeMap<&'static str, BTreeSet<i16>>>,
+    /// The keys and versions of the APIs called.
+    apis: Mutex<BTreeMap<i16, BTreeSet<i16>>>,
 }
 
 impl Client {
-    pub(crate) fn called(&self, api: &'static str, version: i16) {
-        lock(&self.apis).entry(api).or_default().insert(version);
+    pub(crate) fn called(&self, api_key: i16, version: i16) {
+        lock(&self.apis).entry(api_key).or_default().insert(version);
     }
 
     fn json(&self, (name, version): &(String, String)) -> Value {
+        let apis: BTreeMap<_, _> = lock(&self.apis)
+            .iter()
+            .map(|(key, versions)| (api_name(*key), versions.clone()))
+            .collect();
         json!({
             "name": name,
             "version": version,
@@ -86,8 +92,16 @@ impl Client {
             "records_appended": self.records_appended.value(),
             "duplicates": self.duplicates.value(),
             "responses_dropped": self.responses_dropped.value(),
-            "apis": *lock(&self.apis),
+            "apis": apis,
         })
+    }
+}
+
+/// The name of an API in Kafka's protocol guide.
+fn api_name(api_key: i16) -> String {
+    match StreamsApi::from_key(api_key) {
+        Some(api) => api.name().to_owned(),
+        None => ApiKey::try_from(api_key).map(|key| format!("{key:?}")).unwrap_or_default(),
     }
 }
 

@@ -1,11 +1,12 @@
 //! `ApiVersions`: a client's first request, which also names its software.
 
-use super::{SERVED, cluster};
+use super::{cluster, served_apis};
 use crate::broker::Broker;
 use crate::server::Peer;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
 use kafka_coordination::wire::cluster::forwarded_versions;
+use kafka_coordination::wire::dispatch::api_versions_response;
 use kafka_coordination::wire::fields::IntendedNodeFields;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -45,7 +46,8 @@ pub(super) fn handle(
         peer.client = broker.stats.client(shortened(name), shortened(software_version));
         peer.client.connections.add(1);
     }
-    let mut apis: Vec<_> = SERVED.iter().map(api_version).collect();
+    let mut response = api_versions_response(version, served_apis(), &[]);
+    let apis = &mut response.api_keys;
     let mut kraft_version = 0;
     if let Some(controller) = broker.controller() {
         apis.retain(|api| forwarded_versions(api.api_key).is_none());
@@ -58,7 +60,7 @@ pub(super) fn handle(
         kraft_version = controller.quorum.borrow().kraft_version;
     }
     apis.extend(StreamsApi::ALL.iter().map(|&api| ApiVersion::from(api)));
-    let response = ApiVersionsResponse::default().with_api_keys(apis);
+
     let topics = broker.topics();
     let view = cluster::view(broker, &topics);
     // One node has no `metadata.version`, and clients ignore features without an epoch.
@@ -69,21 +71,8 @@ pub(super) fn handle(
 /// The response, in version 0, to a version that is not served: the client retries in one that is
 /// (KIP-35).
 pub(super) fn unsupported() -> ResponseKind {
-    let own = SERVED.iter().filter(|served| served.key == ApiKey::ApiVersions);
-    ApiVersionsResponse::default()
-        .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(own.map(api_version).collect())
-        .into()
-}
-
-fn api_version(served: &super::ServedApi) -> ApiVersion {
-    // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from version
-    // 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
-    let min = if served.key == ApiKey::Produce { 0 } else { *served.versions.start() };
-    ApiVersion::default()
-        .with_api_key(served.key as i16)
-        .with_min_version(min)
-        .with_max_version(*served.versions.end())
+    let own = served_apis().filter(|(key, _)| *key == ApiKey::ApiVersions);
+    api_versions_response(0, own, &[]).with_error_code(ErrorCode::UnsupportedVersion.code()).into()
 }
 
 fn shortened(name: &str) -> &str {

@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
 use kafka_coordination::wire::streams::StreamsApi;
-use kafka_coordination::wire::{Preamble, decode_request};
+use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
 use std::fmt::Display;
@@ -47,59 +47,31 @@ pub(crate) enum RequestOutcome {
     Close,
 }
 
-/// An API as the broker serves it.
-#[derive(Debug)]
-struct ServedApi {
-    key: ApiKey,
-    name: &'static str,
-    versions: RangeInclusive<i16>,
-}
-
-/// The APIs that are served and advertised, beside those of streams groups.
-const SERVED: [ServedApi; 39] = [
-    served(ApiKey::Produce, "Produce", 3..=13),
-    served(ApiKey::Fetch, "Fetch", 4..=18),
-    served(ApiKey::ListOffsets, "ListOffsets", 1..=11),
-    served(ApiKey::Metadata, "Metadata", 0..=13),
-    served(ApiKey::OffsetCommit, "OffsetCommit", 2..=10),
-    served(ApiKey::OffsetFetch, "OffsetFetch", 1..=10),
-    served(ApiKey::FindCoordinator, "FindCoordinator", 0..=6),
-    served(ApiKey::JoinGroup, "JoinGroup", 0..=9),
-    served(ApiKey::Heartbeat, "Heartbeat", 0..=4),
-    served(ApiKey::LeaveGroup, "LeaveGroup", 0..=5),
-    served(ApiKey::SyncGroup, "SyncGroup", 0..=5),
-    served(ApiKey::DescribeGroups, "DescribeGroups", 0..=6),
-    served(ApiKey::ListGroups, "ListGroups", 0..=5),
-    served(ApiKey::DeleteGroups, "DeleteGroups", 0..=3),
-    served(ApiKey::OffsetDelete, "OffsetDelete", 0..=0),
-    served(ApiKey::ApiVersions, "ApiVersions", 0..=5),
-    served(ApiKey::CreateTopics, "CreateTopics", 2..=7),
-    served(ApiKey::DeleteTopics, "DeleteTopics", 1..=6),
-    served(ApiKey::DeleteRecords, "DeleteRecords", 0..=2),
-    served(ApiKey::OffsetForLeaderEpoch, "OffsetForLeaderEpoch", 2..=4),
-    served(ApiKey::InitProducerId, "InitProducerId", 0..=5),
-    served(ApiKey::AddPartitionsToTxn, "AddPartitionsToTxn", 0..=5),
-    served(ApiKey::AddOffsetsToTxn, "AddOffsetsToTxn", 0..=4),
-    served(ApiKey::EndTxn, "EndTxn", 0..=5),
-    served(ApiKey::TxnOffsetCommit, "TxnOffsetCommit", 0..=6),
-    served(ApiKey::WriteTxnMarkers, "WriteTxnMarkers", 1..=2),
-    served(ApiKey::CreatePartitions, "CreatePartitions", 0..=3),
-    served(ApiKey::DescribeAcls, "DescribeAcls", 1..=3),
-    served(ApiKey::DescribeConfigs, "DescribeConfigs", 1..=4),
-    served(ApiKey::AlterConfigs, "AlterConfigs", 0..=2),
-    served(ApiKey::IncrementalAlterConfigs, "IncrementalAlterConfigs", 0..=1),
-    served(ApiKey::DescribeLogDirs, "DescribeLogDirs", 1..=5),
-    served(ApiKey::DescribeCluster, "DescribeCluster", 0..=2),
-    served(ApiKey::DescribeProducers, "DescribeProducers", 0..=0),
-    served(ApiKey::DescribeTransactions, "DescribeTransactions", 0..=0),
-    served(ApiKey::ListTransactions, "ListTransactions", 0..=2),
-    served(ApiKey::ConsumerGroupHeartbeat, "ConsumerGroupHeartbeat", 0..=1),
-    served(ApiKey::ConsumerGroupDescribe, "ConsumerGroupDescribe", 0..=1),
-    served(ApiKey::DescribeTopicPartitions, "DescribeTopicPartitions", 0..=0),
+/// The APIs that the broker serves itself, and not through the crate's `dispatch` or `streams`.
+const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
+    (ApiKey::Produce, 3..=13),
+    (ApiKey::Fetch, 4..=18),
+    (ApiKey::ListOffsets, 1..=11),
+    (ApiKey::Metadata, 0..=13),
+    (ApiKey::ApiVersions, 0..=5),
+    (ApiKey::CreateTopics, 2..=7),
+    (ApiKey::DeleteTopics, 1..=6),
+    (ApiKey::DeleteRecords, 0..=2),
+    (ApiKey::OffsetForLeaderEpoch, 2..=4),
+    (ApiKey::CreatePartitions, 0..=3),
+    (ApiKey::DescribeAcls, 1..=3),
+    (ApiKey::DescribeConfigs, 1..=4),
+    (ApiKey::AlterConfigs, 0..=2),
+    (ApiKey::IncrementalAlterConfigs, 0..=1),
+    (ApiKey::DescribeLogDirs, 1..=5),
+    (ApiKey::DescribeCluster, 0..=2),
+    (ApiKey::DescribeProducers, 0..=0),
+    (ApiKey::DescribeTopicPartitions, 0..=0),
 ];
 
-const fn served(key: ApiKey, name: &'static str, versions: RangeInclusive<i16>) -> ServedApi {
-    ServedApi { key, name, versions }
+/// The APIs that are served and advertised, beside those of streams groups.
+fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
+    OWN_APIS.into_iter().chain(dispatch::APIS)
 }
 
 /// Handles one request. Decoding takes at most a few times its size in memory, whatever it
@@ -117,19 +89,19 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     if let Some(api) = StreamsApi::from_key(api_key) {
         return streams::handle(broker, peer, api, preamble, frame).await;
     }
-    let Some(served) = SERVED.iter().find(|served| served.key as i16 == api_key) else {
+    let Some((key, versions)) = served_apis().find(|(key, _)| *key as i16 == api_key) else {
         return close(peer, format_args!("API key {api_key} is not served"));
     };
-    if !served.versions.contains(&version) {
-        return match served.key {
+    if !versions.contains(&version) {
+        return match key {
             ApiKey::ApiVersions => codec::encode(preamble, &api_versions::unsupported()),
-            _ => close(peer, format_args!("{} version {version} is not served", served.name)),
+            _ => close(peer, format_args!("{key:?} version {version} is not served")),
         };
     }
     let bytes = frame.len();
     let (header, request) = match block_if_large(bytes, || decode_request(frame)) {
         Ok(decoded) => decoded,
-        Err(error) => return close(peer, format_args!("invalid {} request: {error}", served.name)),
+        Err(error) => return close(peer, format_args!("invalid {key:?} request: {error}")),
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let header = detached(header);
@@ -145,7 +117,7 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     if let RequestKind::Fetch(request) = request {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
-        peer.client.called(served.name, version);
+        peer.client.called(api_key, version);
         return block_if_large(fetched.cost(), || codec::encode_fetch(preamble, fetched));
     }
     let silent = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
@@ -168,7 +140,7 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     let Some(response) = response else {
         return RequestOutcome::Close;
     };
-    peer.client.called(served.name, version);
+    peer.client.called(api_key, version);
     match response {
         // The only way to signal the error to a client that waits for no response.
         ResponseKind::Produce(response) if silent && produce::has_error(&response) => {

@@ -30,7 +30,7 @@ pub(super) async fn handle(
     if let Some(heartbeat) = response.heartbeat_mut() {
         broker.internal_topics.request(broker, heartbeat);
     }
-    peer.client.called(api.name(), preamble.api_version);
+    peer.client.called(preamble.api_key, preamble.api_version);
     let mut bytes = BytesMut::new();
     let encoded = encode_response(preamble, &response, &mut bytes).ok();
     encoded
