@@ -138,7 +138,9 @@ pub use request_id::RequestId;
 #[cfg(feature = "std")]
 pub use time::SystemClock;
 pub use time::{Clock, ManualClock, Monotonic, Timestamp};
-pub use topic::{ParseTopicIdError, TopicId, TopicIdPartition, TopicName, TopicPartition};
+pub use topic::{
+    ParseTopicIdError, TopicId, TopicIdPartition, TopicName, TopicNameError, TopicPartition,
+};
 pub use transaction_version::TransactionVersion;
 
 /// The examples in the README compile and run.

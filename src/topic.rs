@@ -11,6 +11,7 @@ use foldhash::fast::FixedState;
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::error_code::ErrorCode;
 use crate::id_text;
 
 /// A topic's unique id (KIP-516): two topics of one cluster never share it, even if one was deleted
@@ -161,6 +162,32 @@ impl<'de> serde::Deserialize<'de> for TopicId {
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
+    /// The most bytes of a valid name.
+    pub const MAX_LEN: usize = 249;
+
+    /// Checks that Kafka would create a topic with this name. Kafka: `Topic.validate`. O(length).
+    ///
+    /// ```
+    /// use kafka_coordination::{TopicName, TopicNameError};
+    ///
+    /// assert_eq!(TopicName::validate("orders.v1"), Ok(()));
+    /// assert_eq!(TopicName::validate(""), Err(TopicNameError::Empty));
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The first rule that the name breaks.
+    pub fn validate(name: &str) -> Result<(), TopicNameError> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        match name {
+            "" => Err(TopicNameError::Empty),
+            "." | ".." => Err(TopicNameError::Reserved(name.into())),
+            _ if name.len() > Self::MAX_LEN => Err(TopicNameError::TooLong(name.into())),
+            _ if !name.bytes().all(is_legal) => Err(TopicNameError::IllegalCharacter(name.into())),
+            _ => Ok(()),
+        }
+    }
+
     /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -219,6 +246,37 @@ impl From<Arc<str>> for TopicName {
     }
 }
 
+/// Why no topic can have a name. The messages are Kafka's.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TopicNameError {
+    /// The name is empty.
+    #[error("Topic name is invalid: the empty string is not allowed")]
+    Empty,
+    /// The name is `.` or `..`.
+    #[error("Topic name is invalid: '{0}' is not allowed")]
+    Reserved(String),
+    /// The name has more than [`TopicName::MAX_LEN`] bytes.
+    #[error(
+        "Topic name is invalid: the length of '{0}' is longer than the max allowed length {max}",
+        max = TopicName::MAX_LEN
+    )]
+    TooLong(String),
+    /// The name has a character other than ASCII letters, digits, `.`, `_` and `-`.
+    #[error(
+        "Topic name is invalid: '{0}' contains one or more characters other than ASCII \
+         alphanumerics, '.', '_' and '-'"
+    )]
+    IllegalCharacter(String),
+}
+
+impl TopicNameError {
+    /// The error code for a client: `INVALID_TOPIC_EXCEPTION`.
+    pub const fn code(&self) -> ErrorCode {
+        ErrorCode::InvalidTopicException
+    }
+}
+
 /// Whether a topic is the log of one of Kafka's coordinators.
 pub(crate) fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
@@ -226,8 +284,7 @@ pub(crate) fn is_internal(name: &str) -> bool {
 
 /// Whether Kafka would create a topic with this name.
 pub(crate) fn is_valid_name(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=249).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_legal)
+    TopicName::validate(name).is_ok()
 }
 
 /// A partition of a topic that is known by name.
@@ -296,6 +353,25 @@ mod tests {
         assert_eq!(TopicId::from_u128(u128::MAX).to_string(), "_____________________w");
         assert_eq!(ID.to_string(), "ABEiM0RVZneImaq7zN3u_w");
         assert_eq!(format!("{ID:?}"), "TopicId(ABEiM0RVZneImaq7zN3u_w)");
+    }
+
+    #[test]
+    fn invalid_names_get_kafkas_messages() {
+        assert_eq!(TopicName::validate(&"a".repeat(TopicName::MAX_LEN)), Ok(()));
+        assert_eq!(TopicName::validate("..._-Az09"), Ok(()));
+        let long = "a".repeat(TopicName::MAX_LEN + 1);
+        let too_long = format!("the length of '{long}' is longer than the max allowed length 249");
+        let illegal = "'a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'";
+        for (name, reason) in [
+            ("", "the empty string is not allowed"),
+            (".", "'.' is not allowed"),
+            ("..", "'..' is not allowed"),
+            (&long, &too_long),
+            ("a b", illegal),
+        ] {
+            let error = TopicName::validate(name).unwrap_err();
+            assert_eq!(error.to_string(), format!("Topic name is invalid: {reason}"));
+        }
     }
 
     #[test]

@@ -69,7 +69,7 @@ mod varint;
 use args::{Args, Endpoint};
 use broker::Broker;
 use clap::Parser;
-use kafka_coordination::ErrorCode;
+use kafka_coordination::{ErrorCode, TopicName};
 use metadata::member::{self, Stop};
 use metadata::{MetadataSource, Quorum};
 use signals::{Signal, Signals};
@@ -195,7 +195,7 @@ async fn join(
 
 /// Creates a topic of the command line, unless it exists.
 fn create_topic(broker: &Broker, name: &str, partitions: Option<i32>) -> Result<(), String> {
-    topics::check_name(name)?;
+    TopicName::validate(name).map_err(|error| error.to_string())?;
     if let Some(topic) = broker.topics().by_name(name) {
         let count = topic.partition_count();
         if let Some(wanted) = partitions.filter(|wanted| usize::try_from(*wanted) != Ok(count)) {

@@ -16,9 +16,6 @@ use std::sync::{Arc, Mutex};
 
 /// The most partitions of a single node: clients create topics, and each partition takes memory.
 const MAX_PARTITIONS: usize = 100_000;
-/// The longest name of a topic.
-pub(crate) const MAX_NAME: usize = 249;
-
 /// What a topic, a partition without records, and a config beside its value take in memory.
 const TOPIC_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = size_of::<Partition>() + 768;
@@ -163,9 +160,7 @@ impl Topics {
 
     /// Whether a topic of this name and size may be created.
     pub(crate) fn check_new(&self, name: &str, partitions: i32) -> Result<usize, ErrorCode> {
-        if check_name(name).is_err() {
-            return Err(ErrorCode::InvalidTopicException);
-        }
+        TopicName::validate(name).map_err(|error| error.code())?;
         if self.image.topic_by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
         }
@@ -216,25 +211,8 @@ impl Topics {
 
 /// The error of a request that describes a topic or a partition which does not exist.
 pub(crate) fn missing(name: &str) -> ErrorCode {
-    match check_name(name) {
+    match TopicName::validate(name) {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopicException,
+        Err(error) => error.code(),
     }
-}
-
-/// Validates a topic name. The error is Kafka's message.
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let reason = match name {
-        "" => "the empty string is not allowed".to_owned(),
-        "." | ".." => format!("'{name}' is not allowed"),
-        _ if name.len() > MAX_NAME => {
-            format!("the length of '{name}' is longer than the max allowed length {MAX_NAME}")
-        }
-        _ if !name.bytes().all(is_legal) => format!(
-            "'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
-        ),
-        _ => return Ok(()),
-    };
-    Err(format!("Topic name is invalid: {reason}"))
 }

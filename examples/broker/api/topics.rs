@@ -6,8 +6,7 @@ use crate::api_error::ApiError;
 use crate::broker::Broker;
 use crate::config::definitions::DEFINITIONS;
 use crate::config::{ConfigOverrides, TopicConfig};
-use crate::topics::check_name;
-use kafka_coordination::{ErrorCode, TopicId};
+use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
@@ -59,7 +58,7 @@ fn create_one(
     validate_only: bool,
 ) -> Result<CreatableTopicResult, ApiError> {
     let name = &requested.name;
-    check_name(name).map_err(|reason| ApiError::of(ErrorCode::InvalidTopicException, &reason))?;
+    TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
     let exists = || {
         let message = format!("Topic '{}' already exists.", &**name);
         ApiError::of(ErrorCode::TopicAlreadyExists, &message)

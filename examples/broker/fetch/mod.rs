@@ -25,11 +25,11 @@ use crate::network::Network;
 use crate::partition::Replicas;
 use crate::server::{Peer, block_if_large};
 use crate::stats::Stats;
-use crate::topics::{CurrentTopics, MAX_NAME, Topics};
+use crate::topics::{CurrentTopics, Topics};
 use bytes::Bytes;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, FetchCache, FetchContext};
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
+use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use read::{PartitionToRead, ReadPass, Reader};
 use std::hash::BuildHasher;
@@ -92,7 +92,7 @@ impl FetchHandler<'_> {
         mut request: FetchRequest,
     ) -> Fetched {
         // A session keeps the names of its topics, and no topic has such a name.
-        if request.topics.iter().any(|topic| topic.topic.len() > MAX_NAME) {
+        if request.topics.iter().any(|topic| topic.topic.len() > TopicName::MAX_LEN) {
             return self.refuse(peer, ErrorCode::InvalidRequest);
         }
         self.inject_fault(&peer.client, version, &mut request);

@@ -6,8 +6,7 @@ use crate::broker::Broker;
 use crate::config::alter::Change;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::{ConfigOverrides, TopicConfig, group, static_config};
-use crate::topics::check_name;
-use kafka_coordination::ErrorCode;
+use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, RequestKind, ResponseKind, alter_configs_response,
@@ -175,7 +174,7 @@ fn alter(broker: &Broker, resource: &Alteration, validate_only: bool) -> Result<
     if name.is_empty() {
         return Err(invalid("Default topic resources are not allowed.".to_owned()));
     }
-    check_name(name).map_err(|reason| ApiError::of(ErrorCode::InvalidTopicException, &reason))?;
+    TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
     let topics = broker.topics();
     let topic = topics.by_name(name);
     if validate_only || topic.is_none() {

@@ -5,9 +5,9 @@ use crate::api_error::ApiError;
 use crate::broker::Broker;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::{ConfigOverrides, Defaults, Source, group};
-use crate::topics::{Topics, check_name};
-use kafka_coordination::ErrorCode;
+use crate::topics::Topics;
 use kafka_coordination::metadata::ConfigResourceType;
+use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -99,7 +99,7 @@ fn topic_configs(
     name: &str,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
-    check_name(name).map_err(|reason| ApiError::of(ErrorCode::InvalidTopicException, &reason))?;
+    TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
     let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
     let config = &topics.by_name(name).ok_or_else(unknown)?.config;
     Ok(resource_configs(defaults, DEFINITIONS, config.overrides(), Source::Topic, options))
