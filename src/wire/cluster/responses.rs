@@ -8,10 +8,9 @@ use crate::metadata::{
 };
 use crate::sort::sort;
 use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
-use crate::wire::dispatch::coordinators_response;
+use crate::wire::dispatch::{add_features, coordinators_response};
 use crate::wire::text;
 use alloc::vec::Vec;
-use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -311,20 +310,9 @@ impl<'a> ClusterView<'a> {
             return response;
         }
         let image = self.view.image();
-        // Older clients fail on a minimum of 0 (KAFKA-17011).
-        let supported = supported.iter().filter(|it| version >= 4 || *it.levels.start() != 0);
-        let supported = supported.map(|it| {
-            let key = SupportedFeatureKey::default().with_name(text(&it.name));
-            key.with_min_version(*it.levels.start()).with_max_version(*it.levels.end())
-        });
+        let supported = supported.iter().map(|it| (&*it.name, it.levels.clone()));
         let kraft = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
-        let finalized = image.features().chain(kraft).map(|(name, level)| {
-            let key = FinalizedFeatureKey::default().with_name(text(name));
-            key.with_min_version_level(level).with_max_version_level(level)
-        });
-        response
-            .with_supported_features(supported.collect())
-            .with_finalized_features(finalized.collect())
+        add_features(response, version, supported, image.features().chain(kraft))
             .with_finalized_features_epoch(image.metadata_version().map_or(-1, |_| image.offset()))
     }
 }

@@ -69,8 +69,6 @@ pub fn api_versions_response(
     apis: impl IntoIterator<Item = (ApiKey, RangeInclusive<i16>)>,
     features: &[(&str, i16)],
 ) -> ApiVersionsResponse {
-    /// The first version whose clients can parse a supported level 0 (KAFKA-17492).
-    const KNOWS_LEVEL_0: i16 = 4;
     let apis = apis.into_iter().map(|(key, versions)| {
         // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from
         // version 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
@@ -78,17 +76,33 @@ pub fn api_versions_response(
         let api = ApiVersion::default().with_api_key(key as i16);
         api.with_min_version(min).with_max_version(*versions.end())
     });
-    let supported = features.iter().filter(|_| version >= KNOWS_LEVEL_0).map(|&(name, max)| {
-        SupportedFeatureKey::default().with_name(text(name)).with_max_version(max)
+    let response = ApiVersionsResponse::default().with_api_keys(apis.collect());
+    let supported = features.iter().map(|&(name, max)| (name, 0..=max));
+    let finalized = features.iter().copied().filter(|(_, level)| *level > 0);
+    add_features(response, version, supported, finalized).with_finalized_features_epoch(0)
+}
+
+/// Adds the supported and the finalized features to an `ApiVersions` response of this version.
+pub(in crate::wire) fn add_features<'a>(
+    response: ApiVersionsResponse,
+    version: i16,
+    supported: impl Iterator<Item = (&'a str, RangeInclusive<i16>)>,
+    finalized: impl Iterator<Item = (&'a str, i16)>,
+) -> ApiVersionsResponse {
+    /// The first version whose clients can parse a supported level 0 (KAFKA-17011, KAFKA-17492).
+    const KNOWS_LEVEL_0: i16 = 4;
+    let supported =
+        supported.filter(|(_, levels)| version >= KNOWS_LEVEL_0 || *levels.start() != 0);
+    let supported = supported.map(|(name, levels)| {
+        let feature = SupportedFeatureKey::default().with_name(text(name));
+        feature.with_min_version(*levels.start()).with_max_version(*levels.end())
     });
-    let finalized = features.iter().filter(|(_, level)| *level > 0).map(|&(name, level)| {
+    let finalized = finalized.map(|(name, level)| {
         let feature = FinalizedFeatureKey::default().with_name(text(name));
         feature.with_min_version_level(level).with_max_version_level(level)
     });
-    ApiVersionsResponse::default()
-        .with_api_keys(apis.collect())
+    response
         .with_supported_features(supported.collect())
-        .with_finalized_features_epoch(0)
         .with_finalized_features(finalized.collect())
 }
 

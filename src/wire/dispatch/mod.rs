@@ -92,9 +92,9 @@ mod transactions;
 
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
 pub use context::{Context, IdMatcher, Operation, Resource};
-#[cfg(feature = "cluster")]
-pub(super) use discovery::coordinators_response;
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
+#[cfg(feature = "cluster")]
+pub(super) use discovery::{add_features, coordinators_response};
 pub use offsets::AdmissionCall;
 
 use alloc::boxed::Box;
