@@ -298,12 +298,7 @@ impl ReplicaManager {
                 LogOperation::Truncate { end_offset } => {
                     log.truncate(end_offset, changes);
                     if end_offset <= leader_start_offset {
-                        log.set_high_watermark(end_offset, changes);
-                        let advanced = log.advance_start(end_offset, changes);
-                        debug_assert!(advanced.is_ok(), "the high watermark is there");
-                        // The diverged epoch now has no records. A later leader that still has
-                        // earlier ones would truncate the log below its high watermark for it.
-                        log.truncate(end_offset, changes);
+                        log.restart_at_end(changes);
                     }
                 }
                 LogOperation::TruncateFully { start_offset, .. } => {

@@ -182,6 +182,18 @@ impl LogState {
         self.set_bounds(offset, offset, changes);
     }
 
+    /// Empties a log that was truncated to the leader's log start offset or below: its start offset
+    /// and its high watermark move to its end.
+    pub(super) fn restart_at_end(&mut self, changes: &mut Changes) {
+        let offset = self.end_offset;
+        self.set_high_watermark(offset, changes);
+        let advanced = self.advance_start(offset, changes);
+        debug_assert!(advanced.is_ok(), "the high watermark is there");
+        // The diverged epoch now has no records. A later leader that still has earlier ones would
+        // truncate the log below its high watermark for it.
+        self.truncate(offset, changes);
+    }
+
     fn set_bounds(&mut self, start_offset: i64, end_offset: i64, changes: &mut Changes) {
         changes.truncated = true;
         changes.log_start_offset |= start_offset != self.start_offset;
