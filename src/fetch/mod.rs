@@ -153,9 +153,9 @@ pub use cache::{CacheStats, FetchCache};
 pub use config::{CacheConfig, ChangeTracking, ConfigError};
 pub use context::{ContextKind, FetchContext, FetchPartition, SlotFinder, Visit};
 pub use fetcher::{
-    AnsweredTopic, FetchPlan, FetcherSession, ForgottenPartition, ForgottenPartitions,
-    LeakedSession, Mismatch, PlannedPartitions, PlannedTopic, ResponseHead, ResponseVerdict,
-    RestoreError, SessionPartition, WishList,
+    AnsweredTopic, FetchPlan, FetcherSession, FetcherStats, ForgottenPartition,
+    ForgottenPartitions, LeakedSession, Mismatch, PlannedPartitions, PlannedTopic, ResponseHead,
+    ResponseVerdict, RestoreError, SessionPartition, WishList,
 };
 pub use marks::{Change, Marked};
 pub use read::{

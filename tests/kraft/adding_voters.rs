@@ -206,3 +206,28 @@ fn a_leader_that_resigns_responds_and_the_voters_are_those_of_the_log() {
     quorum.step_down();
     assert_eq!(quorum.code(request), Some(ErrorCode::None));
 }
+
+#[test]
+fn stats_count_accepted_changes_by_their_outcome() {
+    let counted = |quorum: &Quorum| {
+        let stats = quorum.changes.stats();
+        (stats.is_pending, stats.failed_probes, stats.timed_out, stats.succeeded)
+    };
+    let mut quorum = with_observer();
+    quorum.add_key(key(3));
+    // This one is refused at once.
+    quorum.remove_key(key(2));
+    assert_eq!(counted(&quorum), (true, 0, 0, 0));
+    let _ = quorum.probed(ProbeOutcome::NotSent);
+    assert_eq!(counted(&quorum), (false, 1, 0, 0));
+
+    quorum.add_key(key(3));
+    quorum.advance(REQUEST_TIMEOUT_MS.into());
+    assert_eq!(counted(&quorum), (false, 1, 1, 0));
+
+    quorum.catch_up(key(3));
+    quorum.add_key(key(3));
+    let _ = quorum.probed(SUPPORTED);
+    quorum.catch_up(key(2));
+    assert_eq!(counted(&quorum), (false, 1, 1, 1));
+}

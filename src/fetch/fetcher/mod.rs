@@ -7,6 +7,7 @@ mod builder;
 mod entries;
 mod plan;
 mod response;
+mod stats;
 mod topics;
 
 pub use builder::WishList;
@@ -15,6 +16,7 @@ pub use plan::{
     SessionPartition,
 };
 pub use response::{AnsweredTopic, LeakedSession, Mismatch, ResponseHead, ResponseVerdict};
+pub use stats::FetcherStats;
 
 use super::request::{FetchMetadata, FetchParams, PartitionRequest};
 use crate::topic::{TopicId, TopicName};
@@ -141,6 +143,8 @@ pub struct FetcherSession {
     replaced: Vec<Dropped>,
     /// The length of the forgotten part of `dropped`.
     forgotten: usize,
+    /// The counters of [`stats`](Self::stats), without its gauge.
+    counters: FetcherStats,
 }
 
 /// A partition that left the session, or that remains under another topic id.
@@ -177,6 +181,7 @@ impl FetcherSession {
             dropped: Vec::new(),
             replaced: Vec::new(),
             forgotten: 0,
+            counters: FetcherStats::default(),
         }
     }
 
@@ -220,6 +225,7 @@ impl FetcherSession {
     /// Call it if the request could not be sent, or if its response was lost. The next request is
     /// full and names the session, so that the broker closes it.
     pub fn handle_error(&mut self) {
+        self.counters.failed_requests = self.counters.failed_requests.saturating_add(1);
         self.next = self.next.next_close_existing_attempt_new();
     }
 

@@ -141,6 +141,7 @@ impl FetcherSession {
                 "fetch response is not processed"
             );
         }
+        self.counters.count_response(verdict);
         self.next = next;
         verdict
     }

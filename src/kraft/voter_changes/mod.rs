@@ -9,6 +9,7 @@ mod decision;
 mod error;
 mod pending;
 mod standalone;
+mod stats;
 
 pub use super::leader::{
     Election, Leader, LeaderError, ReplicaState, Upgrade, majority_end_offset,
@@ -18,6 +19,7 @@ pub use error::{ChangeError, UpgradeError};
 pub use standalone::{
     AppendId, ChangeConfig, ChangeEffect, Connection, ProbeId, ProbeOutcome, VoterChanges,
 };
+pub use stats::ChangeStats;
 
 #[doc(hidden)]
 pub use decision::{

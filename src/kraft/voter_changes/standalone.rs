@@ -6,6 +6,7 @@ use super::decision::{
 };
 use super::error::{ChangeError, UpgradeError};
 use super::pending::{Changes, EffectSink, View};
+use super::stats::ChangeStats;
 use crate::error_code::ErrorCode;
 use crate::kraft::config::{ReplicaConfigError, at_least};
 use crate::kraft::leader::Leader;
@@ -141,11 +142,19 @@ struct Queue {
     next_id: u64,
     probe: Option<ProbeId>,
     append: Option<AppendId>,
+    /// The counters of [`VoterChanges::stats`], without its gauge.
+    counters: ChangeStats,
 }
 
 impl Queue {
     const fn new() -> Self {
-        Self { effects: VecDeque::new(), next_id: 0, probe: None, append: None }
+        Self {
+            effects: VecDeque::new(),
+            next_id: 0,
+            probe: None,
+            append: None,
+            counters: ChangeStats::ZERO,
+        }
     }
 
     fn new_id(&mut self) -> u64 {
@@ -162,6 +171,7 @@ impl EffectSink for Queue {
         result: Result<(), ChangeError>,
         leader: Option<CurrentLeader>,
     ) {
+        self.counters.count_response(&result);
         self.effects.push_back(ChangeEffect::Answer { request, result, leader });
     }
 
@@ -426,6 +436,11 @@ impl VoterChanges {
     /// Whether a change is in progress: Kafka's metric `uncommitted-voter-change`.
     pub const fn pending(&self) -> PendingChange {
         self.changes.pending()
+    }
+
+    /// The metrics of the changes in this epoch. O(1).
+    pub fn stats(&self) -> ChangeStats {
+        ChangeStats { is_pending: self.pending() == PendingChange::Yes, ..self.queue.counters }
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).

@@ -90,3 +90,27 @@ fn a_session_opened_by_a_mismatched_response_is_closed_if_configured() {
         assert_eq!(session.next_metadata(), next);
     }
 }
+
+#[test]
+fn stats_count_each_kind_of_response() {
+    let (mut session, all) = asked(true);
+    let without_session = ResponseHead { session_id: 0, ..HEAD };
+    let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
+    let evicted = ResponseHead { error: ErrorCode::FetchSessionIdNotFound, ..without_session };
+    // Each row is a response, how many partitions it carries, and how often it is received.
+    let responses =
+        [(HEAD, 1, 2), (evicted, 0, 3), (throttled, 0, 4), (without_session, 2, 5), (HEAD, 1, 6)];
+    for (head, carried, times) in responses {
+        for _ in 0..times {
+            let _ = plan(&mut session, &[(X, "foo", 0, at(0)), (X, "foo", 1, at(0))]);
+            let _ = handle_head(&mut session, head, &all[..carried]);
+        }
+    }
+    session.handle_error();
+
+    let stats = session.stats();
+    assert_eq!((stats.partitions, stats.sessions_opened, stats.failed_requests), (2, 1, 1));
+    assert_eq!((stats.incremental_responses, stats.error_responses), (2, 3));
+    assert_eq!((stats.throttled_responses, stats.sessionless_responses), (4, 5));
+    assert_eq!(stats.invalid_responses, 6);
+}
