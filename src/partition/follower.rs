@@ -433,6 +433,9 @@ impl Partition {
         if error == ErrorCode::FencedLeaderEpoch {
             return self.fail("the leader has a newer epoch", cx);
         }
+        if error == ErrorCode::OffsetMovedToTieredStorage {
+            return self.fail("the next records are in tiered storage, which is not supported", cx);
+        }
         tracing::debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
         self.back_off(cx, now);
     }

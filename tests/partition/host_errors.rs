@@ -160,3 +160,13 @@ fn read_committed_stops_at_the_last_stable_offset() {
         assert_eq!(read.data, FetchData::Records(1..end));
     }
 }
+
+#[test]
+fn a_follower_whose_next_records_are_in_tiered_storage_stops() {
+    let mut host = Host::new(1);
+    host.register(2, (0, 0), &[2]);
+    let mut moved = response(-1, -1);
+    moved.error = ErrorCode::OffsetMovedToTieredStorage;
+    host.follow(moved, &[]);
+    assert!(host.partition().is_failed());
+}
