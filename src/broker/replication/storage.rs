@@ -11,7 +11,7 @@ use crate::partition::{LogOperation, LogUpdate, RemovalReason, ReplicaManager};
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicIdPartition, TopicName};
 use core::mem;
-use tracing::warn;
+use tracing::{debug, warn};
 
 /// The stored batches and checkpoints of one partition (feature `cluster`). Nothing has to be
 /// flushed before a method returns.
@@ -21,7 +21,7 @@ pub trait LogStorage {
     ///
     /// # Errors
     /// The batch is not stored. The follower backs off and fetches it again, so a lack of space
-    /// only pauses it.
+    /// only pauses it. The crate logs that at the debug level, so log the cause yourself.
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode>;
 
     /// Removes each batch that has a record at or above `end_offset`, and each checkpoint above it.
@@ -172,14 +172,23 @@ impl PartitionLog {
             }
         };
         if let Err(outcome) = truncated {
-            warn!(partition = ?self.partition(), ?outcome, "the log was not truncated");
+            // The host knows why its storage refuses, and the update is repeated after each backoff.
+            if matches!(outcome, Outcome::Refused) {
+                debug!(partition = ?self.partition(), "the storage has refused a truncation");
+            } else {
+                warn!(partition = ?self.partition(), ?outcome, "the log was not truncated");
+            }
             return UpdatedLog { update, outcome };
         }
         let appended = batches(records).take(count).try_for_each(|batch| {
             self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
         });
         if let Err(error) = appended {
-            warn!(partition = ?self.partition(), %error, "a fetched batch was not appended");
+            if matches!(error, LogError::Storage { .. }) {
+                debug!(partition = ?self.partition(), %error, "the storage has refused a batch");
+            } else {
+                warn!(partition = ?self.partition(), %error, "a fetched batch was not appended");
+            }
             return UpdatedLog { update, outcome: Outcome::Incomplete };
         }
         UpdatedLog { update, outcome: Outcome::Complete }
