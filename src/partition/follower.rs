@@ -333,14 +333,20 @@ impl ReplicaManager {
         end_offset: i64,
         now: Monotonic,
     ) -> Result<(), LogWriteError> {
-        let key = update.key;
-        update.append.take_if(|append| end_offset <= append.base_offset);
+        let (key, continues_log) =
+            (update.key, matches!(update.operation, LogOperation::Append { .. }));
+        let refused = update.append.take_if(|append| end_offset <= append.base_offset);
         if let Some(append) = &mut update.append {
             append.end_offset = append.end_offset.min(end_offset);
             append.new_epochs.retain(|entry| entry.start_offset < end_offset);
         }
         self.log_updated(update)?;
-        if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
+        let Some(partition) = self.partitions.get_mut(key) else { return Ok(()) };
+        // The leader's log start offset may be what makes room.
+        if let Some(append) = refused.filter(|_| continues_log) {
+            partition.follow_offsets(&append.response, &mut self.cx);
+        }
+        if partition.is_ready() {
             partition.back_off(&mut self.cx, now);
         }
         Ok(())
