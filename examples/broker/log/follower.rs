@@ -21,6 +21,8 @@ pub(super) struct Storage<'a> {
     /// At startup the transaction index, from which a checkpoint takes its part.
     aborted: Vec<AbortedTransaction>,
     now: Timestamp,
+    /// That of the response whose batches are appended.
+    leader_high_watermark: i64,
     /// The snapshot that was returned last.
     loaded: Option<i64>,
     batches_replayed: usize,
@@ -28,11 +30,17 @@ pub(super) struct Storage<'a> {
 
 impl Log {
     /// Executes the decision to append fetched batches, or to truncate.
-    pub(crate) fn update(&mut self, update: FollowerUpdate<'_>, now: Timestamp) -> UpdatedLog {
+    pub(crate) fn update(
+        &mut self,
+        update: FollowerUpdate<'_>,
+        leader_high_watermark: i64,
+        now: Timestamp,
+    ) -> UpdatedLog {
         self.limit_producers();
         let Self { state, local } = self;
         let is_truncation = matches!(update.operation(), LogOperation::Truncate { .. });
-        let updated = state.update(update, &mut Storage::new(local, Vec::new(), now), now);
+        let mut storage = Storage { leader_high_watermark, ..Storage::new(local, Vec::new(), now) };
+        let updated = state.update(update, &mut storage, now);
         if is_truncation {
             local.rewrite_active_index(state);
         }
@@ -48,7 +56,7 @@ impl<'a> Storage<'a> {
         aborted: Vec<AbortedTransaction>,
         now: Timestamp,
     ) -> Self {
-        Self { local, aborted, now, loaded: None, batches_replayed: 0 }
+        Self { local, aborted, now, leader_high_watermark: -1, loaded: None, batches_replayed: 0 }
     }
 
     /// What the crate has read.
@@ -60,9 +68,11 @@ impl<'a> Storage<'a> {
 
 impl LogStorage for Storage<'_> {
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
+        let (size, header) = (batch.bytes().len(), batch.header());
+        self.local.check_room_as_follower(size, header, self.leader_high_watermark, log)?;
         // A copy, so that the rest of the response does not stay in memory with the log.
         let bytes = Bytes::copy_from_slice(batch.bytes());
-        self.local.append(bytes, batch.header(), log, Priority::Normal, self.now)
+        self.local.append(bytes, header, log, Priority::Normal, self.now)
     }
 
     fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {

@@ -7,6 +7,7 @@ use crate::storage::disk::BLOCK;
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
+use kafka_coordination::producer::BatchHeader;
 use std::io;
 use std::sync::Arc;
 
@@ -181,6 +182,44 @@ impl LocalLog {
         }
     }
 
+    /// Refuses a fetched batch that would take the memory which the broker's other partitions need.
+    ///
+    /// Followers leave a sixteenth of it to leaders. A replica that is behind, and so outside the
+    /// ISR, takes of the last quarter only if all that it lacks fits. The log of a coordinator is
+    /// compacted as it fills, so its lag does not show whether it fits.
+    pub(super) fn check_room_as_follower(
+        &self,
+        bytes: usize,
+        header: &BatchHeader,
+        leader_high_watermark: i64,
+        state: &PartitionLog,
+    ) -> Result<(), ErrorCode> {
+        let memory = &self.space.records;
+        let (max, taken) = (memory.max(), memory.taken().saturating_add(bytes));
+        let is_exempt =
+            self.space.is_internal || header.is_control || self.over_retention(bytes) > 0;
+        if is_exempt || taken <= max - max / 4 {
+            return Ok(());
+        }
+        let missing = self.estimate_missing(bytes, header, leader_high_watermark);
+        if taken.saturating_add(missing) <= max - max / 16 {
+            return Ok(());
+        }
+        self.warn_of_full_memory(state);
+        Err(ErrorCode::KafkaStorageError)
+    }
+
+    /// The bytes from the end of the next batch up to `until`, if those offsets take as much as
+    /// the same number before them.
+    fn estimate_missing(&self, bytes: usize, header: &BatchHeader, until: i64) -> usize {
+        let end = header.last_offset().saturating_add(1);
+        let lag = until.saturating_sub(end).max(0);
+        let from = (end - lag).max(self.start()).min(header.base_offset);
+        let recent = (self.batches.size_within(from..end) + bytes) as u64;
+        let missing = recent.saturating_mul(lag.unsigned_abs()) / end.abs_diff(from).max(1);
+        usize::try_from(missing).unwrap_or(usize::MAX)
+    }
+
     fn warn_of_full_memory(&self, state: &PartitionLog) {
         let (what, remedy) = if self.space.is_internal {
             ("writes of a coordinator", "delete groups or offsets")
@@ -195,17 +234,17 @@ impl LocalLog {
             ));
         }
         PAUSED.warn(format_args!(
-            "the replica {}-{} does not fit: records in memory take {taken} bytes. It stays out of \
-             the ISR until there is room ({remedy}, reassign it, or raise --memory-bytes)",
+            "the replica {}-{} does not fit: records in memory take {taken} bytes, and the rest is \
+             kept for other partitions. It stays out of the ISR until there is room ({remedy}, \
+             reassign it, or raise --memory-bytes)",
             partition.topic, partition.partition
         ));
     }
 
     fn has_memory(&self, bytes: usize, priority: Priority) -> bool {
-        let (memory, size) = (&self.space.records, self.batches.size());
+        let memory = &self.space.records;
         let with_margin = memory.max().saturating_add(memory.max() / 16);
-        let over_retention = |most| (size + bytes).saturating_sub(most).min(size);
-        let max = match (priority, self.config.retention_bytes.map_or(0, over_retention)) {
+        let max = match (priority, self.over_retention(bytes)) {
             // These are bounded by what they end, which was accepted within the limit.
             (Priority::Release, _) => usize::MAX,
             (Priority::Fence, _) => with_margin,
@@ -214,6 +253,12 @@ impl LocalLog {
             (Priority::Normal, dropped) => with_margin.saturating_add(dropped),
         };
         memory.taken().saturating_add(bytes) <= max
+    }
+
+    /// How many bytes `retention.bytes` drops when so many are appended.
+    fn over_retention(&self, bytes: usize) -> usize {
+        let size = self.batches.size();
+        self.config.retention_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
     }
 
     /// The reserve must also cover what the batch adds to the claim of this log. A coordinator's

@@ -13,18 +13,18 @@ impl Partition {
         let update =
             self.replicas.update(|it, now| it.handle_fetched(fetch, &mut log.state, records, now));
         if let Some(update) = update {
-            self.execute(&mut log, update);
+            self.execute(&mut log, update, records.high_watermark());
         }
         self.follow_log_start(&mut log);
     }
 
     /// Executes a truncation that no fetch response has called for.
     pub(crate) fn truncate(&self, update: FollowerUpdate<'_>) {
-        self.execute(&mut self.log(), update);
+        self.execute(&mut self.log(), update, -1);
     }
 
-    fn execute(&self, log: &mut Log, update: FollowerUpdate<'_>) {
-        let updated = log.update(update, self.replicas.timestamp());
+    fn execute(&self, log: &mut Log, update: FollowerUpdate<'_>, leader_high_watermark: i64) {
+        let updated = log.update(update, leader_high_watermark, self.replicas.timestamp());
         let result = self.replicas.update(|it, now| it.log_updated(updated, &mut log.state, now));
         if let Err(code) = result {
             let (topic, partition) = (&self.topic, self.id.partition);

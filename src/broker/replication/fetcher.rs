@@ -60,6 +60,11 @@ impl<'a> FetchedRecords<'a> {
         Self { partition, valid, corrupt_epoch }
     }
 
+    /// The leader's high watermark. A log that ends below it is outside the ISR.
+    pub const fn high_watermark(&self) -> i64 {
+        self.partition.high_watermark
+    }
+
     fn headers(&self) -> impl Iterator<Item = FetchedBatch> {
         let valid = batches(self.valid).map(|batch| FetchedBatch {
             base_offset: batch.header().base_offset,

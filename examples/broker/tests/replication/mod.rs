@@ -25,6 +25,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const MINUTE_MS: i32 = 60_000;
 const TWO: &[&[&str]] = &[&[], &[]];
+const SECOND_IS_SMALL: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
 const BOTH: &[i32] = &[0, 1];
 
 fn record() -> Bytes {
@@ -215,6 +216,54 @@ async fn a_follower_without_room_pauses_and_then_catches_up() {
 
     assert_eq!(delete_records(&mut client, &topic, 12).await, (0, 12));
     cluster.converge([0, 1], 15).await;
+}
+
+/// Appends so many batches of a hundredth of the memory of a broker in [`SECOND_IS_SMALL`].
+async fn fill(client: &mut Client, topic: &TestTopic, batches: usize) {
+    for _ in 0..batches {
+        assert_eq!(send(client, topic, batch(&[1], 10_000).unwrap(), None).await.0, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_follower_that_does_not_fit_leaves_room_for_leaders() {
+    for (isr, room) in [(&[0][..], 20), (BOTH, 5)] {
+        let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+        let large = cluster.create(BOTH, &[]);
+        let led = TestTopic { name: StrBytes::from_static_str("led"), ..orders(8) };
+        cluster.commit(&topic_records(&led, &[1], &[]));
+        cluster.commit(&change(&large, None, BOTH, isr));
+        fill(&mut cluster.nodes[0].client().await, &large, 150).await;
+        cluster.nodes[1].start_fetching();
+        let fetches = &cluster.nodes[0].broker.stats.fetches;
+        until("further attempts", || fetches.full.value() + fetches.incremental.value() > 5).await;
+        assert!(cluster.nodes[1].replica().log().end() > 70);
+        fill(&mut cluster.nodes[1].client().await, &led, room).await;
+    }
+}
+
+#[tokio::test]
+async fn a_follower_takes_of_the_last_quarter_if_it_then_catches_up() {
+    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    fill(&mut cluster.nodes[0].client().await, &topic, 88).await;
+    cluster.nodes[1].start_fetching();
+    cluster.converge([0, 1], 88).await;
+}
+
+#[tokio::test]
+async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
+    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+    let topic = cluster.create(BOTH, &[]);
+    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let mut client = cluster.nodes[0].client().await;
+    fill(&mut client, &topic, 110).await;
+    cluster.nodes[1].start_fetching();
+    let follower = cluster.nodes[1].replica();
+    until("the pause", || follower.log().end() > 70).await;
+    assert_eq!(delete_records(&mut client, &topic, 60).await, (0, 60));
+    cluster.converge([0, 1], 110).await;
 }
 
 #[tokio::test]
