@@ -123,10 +123,9 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     let silent = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
         RequestKind::Produce(request) => {
-            let produced = produce::append(broker, peer, version, request, bytes).await;
+            let produced = produce::append(broker, peer, version, request, bytes, decoder).await;
             if produced.has_to_wait() {
                 // The followers' fetches must not wait for what this request no longer needs.
-                drop(decoder);
                 peer.release_records();
             }
             Some(produced.into_response(broker, version).await.into())

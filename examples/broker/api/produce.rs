@@ -15,13 +15,14 @@ use crate::topics::{Topic, Topics};
 use bytes::Bytes;
 use kafka_coordination::broker::{Admission, Admitted, LogError, ValidBatch};
 use kafka_coordination::producer::{RecordBatch, TimestampType};
-use kafka_coordination::{ErrorCode, TopicId};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     TopicProduceResponse,
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use std::collections::BTreeSet;
+use tokio::sync::SemaphorePermit;
 
 /// The first versions that name the current leader (KIP-951), and that name topics by id.
 const FIRST_WITH_LEADER: i16 = 10;
@@ -53,7 +54,8 @@ struct Entry<'a> {
 struct Unadmitted<'a> {
     entry: &'a Entry<'a>,
     partition: &'a Partition,
-    batch: ValidBatch<'a>,
+    /// `None` if it was encoded again: only the holder of a decoder has memory for that.
+    batch: Option<ValidBatch<'a>>,
     admission: Admission,
 }
 
@@ -68,13 +70,15 @@ struct Appender<'a> {
     produced: Produced,
 }
 
-/// Appends the batches of a request. `cost` is its work, in bytes.
+/// Appends the batches of a request. `cost` is its work, in bytes. The decoder is free while the
+/// request waits for its transaction coordinator.
 pub(super) async fn append(
     broker: &Broker,
     peer: &Peer,
     version: i16,
     request: ProduceRequest,
     cost: usize,
+    decoder: Option<SemaphorePermit<'_>>,
 ) -> Produced {
     let (topics, checked) = (broker.topics(), check(&request));
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
@@ -104,14 +108,14 @@ pub(super) async fn append(
         produced: Produced { response, commits: Vec::new() },
     };
     let transactional_id = request.transactional_id.as_ref().map_or("", |id| id.as_str());
-    let mut entries = entries.iter();
-    loop {
-        let unadmitted = block_if_large(cost, || appender.begin_all(&mut entries));
-        if unadmitted.is_empty() {
-            break;
-        }
+    let unadmitted: Vec<_> =
+        block_if_large(cost, || entries.iter().filter_map(|it| appender.begin(it)).collect());
+    drop(decoder);
+    if !unadmitted.is_empty() {
         let admissions: Vec<_> = unadmitted.iter().map(|it| &it.admission).collect();
         let codes = crate::coordinator::admit(broker, transactional_id, &admissions).await;
+        let decodes = unadmitted.iter().any(|it| it.batch.is_none());
+        let _decoder = if decodes { broker.network.decoders.acquire().await.ok() } else { None };
         block_if_large(cost, || {
             unadmitted.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
         });
@@ -120,27 +124,31 @@ pub(super) async fn append(
 }
 
 impl<'a> Appender<'a> {
-    /// Begins the next batches, and returns those that have to be admitted. It stops after one
-    /// that takes memory beside the request's.
-    fn begin_all(&mut self, entries: impl Iterator<Item = &'a Entry<'a>>) -> Vec<Unadmitted<'a>> {
-        let mut all = Vec::new();
-        for unadmitted in entries.filter_map(|entry| self.begin(entry)) {
-            let is_reencoded = unadmitted.batch.is_reencoded();
-            all.push(unadmitted);
-            if is_reencoded {
-                break;
-            }
+    /// Appends or refuses a batch, by the code of its transaction coordinator.
+    fn finish(&mut self, unadmitted: Unadmitted<'a>, code: ErrorCode) {
+        let Unadmitted { entry, partition, batch, admission } = unadmitted;
+        let admitted = match partition.with_log(|log| log.admit(admission, code)) {
+            Ok(admitted) => admitted,
+            Err(error) => return self.refuse(entry, &error, -1),
+        };
+        if let Some(batch) =
+            batch.or_else(|| self.validate(entry, partition, self.broker.timestamp()))
+        {
+            self.append(entry, partition, &batch, Some(admitted));
         }
-        all
     }
 
-    /// Appends or refuses a batch, by the code of its transaction coordinator.
-    fn finish(&mut self, unadmitted: Unadmitted<'_>, code: ErrorCode) {
-        let Unadmitted { entry, partition, batch, admission } = unadmitted;
-        match partition.with_log(|log| log.admit(admission, code)) {
-            Ok(admitted) => self.append(entry, partition, &batch, Some(admitted)),
-            Err(error) => self.refuse(entry, &error, -1),
-        }
+    /// The batch as it will be stored, unless it is refused.
+    fn validate(
+        &mut self,
+        entry: &'a Entry<'a>,
+        partition: &Partition,
+        now: Timestamp,
+    ) -> Option<ValidBatch<'a>> {
+        let (validator, codec) =
+            (&entry.topic.config.validator, &mut Codec(self.broker.limits.codec));
+        let batch = validator.validate_with(&entry.records, self.version, now, codec);
+        batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()
     }
 
     /// Appends or refuses a batch, unless it has to be admitted first.
@@ -154,14 +162,13 @@ impl<'a> Appender<'a> {
             partition => partition.map_err(ApiError::from),
         };
         let partition = partition.map_err(|it| self.respond(entry, error_response(it))).ok()?;
-        let (validator, now) = (&entry.topic.config.validator, self.broker.timestamp());
-        let codec = &mut Codec(self.broker.limits.codec);
-        let batch = validator.validate_with(&entry.records, self.version, now, codec);
-        let batch = batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()?;
+        let now = self.broker.timestamp();
+        let batch = self.validate(entry, partition, now)?;
         if batch.header().is_transactional {
             let admission = partition.with_log(|log| log.admission(&batch, now));
             let admission = admission.map_err(|error| self.refuse(entry, &error, -1)).ok()?;
             if let Some(admission) = admission {
+                let batch = Some(batch).filter(|it| !it.is_reencoded());
                 return Some(Unadmitted { entry, partition, batch, admission });
             }
         }

@@ -1,7 +1,7 @@
 //! Coordinators on replicated partitions, and transactions that span brokers.
 
 use super::cluster::{Cluster, change, topic_records, until};
-use super::{BOTH, MINUTE_MS, TWO};
+use super::{BOTH, MINUTE_MS, SECOND_IS_SMALL, TWO, record, send};
 use crate::internal::{GROUPS, TRANSACTIONS};
 use crate::self_test::client::{Client, TestTopic};
 use crate::self_test::transactional::Transactional;
@@ -119,4 +119,30 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let offset = fetch_offset(&mut cluster.nodes[1].client().await).await;
         assert_eq!(offset, (0, commits.then_some(5)));
     }
+}
+
+#[tokio::test]
+async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
+    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+    let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
+    cluster.commit(&topic_records(&STATE, &[1], &[]));
+    let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
+    assert_eq!(broker.limits.decoders(), 1);
+    let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
+    broker.producer_ids.allocated(block, broker.now());
+    let producer = Transactional::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
+    let mut producer = producer.with_transaction_v2();
+
+    // The coordinator gets a follower that does not fetch yet.
+    cluster.commit(&change(&STATE, None, &[1, 0], &[1, 0]));
+    let other = async {
+        let topics = broker.topics();
+        let state = topics.partition(TRANSACTIONS, 0).unwrap();
+        until("the wait", || state.with_log(|log| log.end_offset() > log.high_watermark())).await;
+        assert_eq!(broker.network.decoders.available_permits(), 1);
+        let mut client = cluster.nodes[1].client().await;
+        assert_eq!(send(&mut client, &topic, record(), None).await, (0, 0));
+        cluster.nodes[0].start_fetching();
+    };
+    assert_eq!(tokio::join!(producer.write(&topic, 0), other).0.unwrap(), (0, 1));
 }
