@@ -9,10 +9,11 @@
 //! 5. In a controlled shutdown it keeps serving until its partitions have other leaders. Then it
 //!    flushes its logs, and only after that records a clean shutdown.
 
-use super::membership_error::{MembershipError, check_acls, check_cluster};
+use super::membership_error::{MembershipError, check_acls, check_cluster, check_disk};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
 use crate::broker::{Broker, lock};
+use crate::storage::disk;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,
@@ -95,6 +96,12 @@ pub(crate) async fn run(
                 let Err(fatal) = observer.await;
                 member.fail(fatal, Stop::Controlled);
             },
+            async {
+                until(&disk::FAILURE, Option::is_some).await;
+                if let Err(fatal) = check_disk() {
+                    member.fail(fatal, Stop::Controlled);
+                }
+            },
             member.send_heartbeats(interval),
             member.serve(serve),
             member.stop_on_request(),
@@ -128,19 +135,22 @@ fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> 
     config
 }
 
-/// Waits until the image has reached the leader's high watermark, and checks it.
+/// Waits until the image has reached the leader's high watermark, and checks it. It gives up when
+/// nothing has arrived for the registration timeout.
 async fn catch_up(
     broker: &Broker,
     quorum: &Quorum,
     config: &LifecycleConfig,
 ) -> Result<(), MembershipError> {
     let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
-    let reached = until(state, |state| state.high_watermark.is_some());
-    if timeout(Duration::from_millis(timeout_ms.into()), reached).await.is_err() {
+    let patience = Duration::from_millis(timeout_ms.into());
+    let unreachable = |_| {
         let failure = state.borrow().failure.clone();
         let failure = failure.unwrap_or_else(|| "no controller is the leader".to_owned());
-        return Err(MembershipError::Unreachable { timeout_ms, failure });
-    }
+        MembershipError::Unreachable { timeout_ms, failure }
+    };
+    let reached = until(state, |state| state.high_watermark.is_some());
+    timeout(patience, reached).await.map_err(unreachable)?;
     let high_watermark = state.borrow().high_watermark;
     loop {
         // A copy costs nothing, and leaves the first update to the member.
@@ -157,7 +167,7 @@ async fn catch_up(
                 leader,
             );
         }
-        quorum.loaded.notified().await;
+        timeout(patience, quorum.loaded.notified()).await.map_err(unreachable)?;
     }
 }
 
@@ -326,7 +336,10 @@ impl Member<'_> {
     async fn close(&self) -> Result<(), MembershipError> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
         let (broker, identity) = (Arc::clone(self.broker), self.quorum.identity.clone());
-        blocking(move || broker.close().and_then(|()| identity.finish(epoch))).await
+        blocking(move || broker.close()).await?;
+        // After a failed write, a flush that succeeds shows nothing.
+        check_disk()?;
+        blocking(move || identity.finish(epoch)).await
     }
 }
 
@@ -335,4 +348,28 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, MembershipError> {
     Ok(spawn_blocking(work).await.map_err(io::Error::other)??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Args;
+    use crate::metadata::MetadataSource;
+    use crate::tests::crash::Directory;
+    use clap::Parser;
+
+    #[tokio::test]
+    async fn catching_up_ends_when_the_log_stops_arriving() {
+        let directory = Directory::new("catching-up").unwrap();
+        let line = "broker --controllers 127.0.0.1:1 --cluster-id c --id 7 \
+                    --config initial.broker.registration.timeout.ms=10 --data-dir";
+        let args = Args::parse_from(line.split_whitespace().chain(directory.path().to_str()));
+        let broker = Broker::new(args).unwrap();
+        let MetadataSource::Quorum(quorum) = &broker.source else { panic!("no member") };
+        // No observer runs, so no connection is made.
+        quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
+        let config = lifecycle_config(&broker, quorum, &broker.args.cluster.controllers[0]);
+        let ended = timeout(Duration::from_secs(60), catch_up(&broker, quorum, &config)).await;
+        assert!(matches!(ended, Ok(Err(MembershipError::Unreachable { .. }))), "{ended:?}");
+    }
 }

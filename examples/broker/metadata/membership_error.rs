@@ -1,12 +1,14 @@
 //! Why the broker does not join a cluster, or leaves it. Each message names the remedy.
 
 use super::ClusterArgs;
+use crate::storage::disk;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::Registration;
 use kafka_coordination::metadata::{ClusterImage, SecurityProtocol};
 use std::fmt::Display;
 use std::io;
 use thiserror::Error;
+use tracing::warn;
 
 /// The features that the broker lacks, and claims only with `--ignore-feature`.
 pub(crate) const MISSING_FEATURES: &[&str] = &["share.version"];
@@ -58,11 +60,17 @@ pub(crate) enum MembershipError {
     FeatureLevel { name: String, level: i16, address: String },
     #[error(
         "broker {id} has no plaintext listener named {name}, only {others}. Brokers reach each other \
-         by one name: pass it with --listener, or add such a listener to that broker"
+         by one name: pass it with --listener, or add such a listener to that broker. If it is gone \
+         for good, `kafka-cluster.sh unregister` removes it"
     )]
     Listener { id: i32, name: String, others: String },
     #[error("the metadata log cannot be followed: {0}")]
     Log(String),
+    #[error(
+        "the disk has failed: {0}. Repair it, or start with an empty --data-dir on another one; the \
+         broker then fetches its replicas again"
+    )]
+    Disk(String),
     #[error("{0}")]
     Storage(#[from] io::Error),
 }
@@ -92,12 +100,30 @@ pub(super) fn check_cluster(
             MembershipError::FeatureLevel { name, level, address }
         });
     }
+    let (listed, registered) = (args.controllers.len(), image.controllers().count());
+    if listed < registered {
+        warn!(
+            "--controllers lists {listed} of {registered} controllers. List all of them: the broker \
+             asks only those for the next active one"
+        );
+    }
     check_acls(args, image)?;
+    check_listener(args, own, image)
+}
+
+/// Checks the listeners of the unfenced brokers, or of the fenced ones if all others are down.
+fn check_listener(
+    args: &ClusterArgs,
+    own: i32,
+    image: &ClusterImage,
+) -> Result<(), MembershipError> {
     let plaintext = SecurityProtocol::Plaintext.id();
-    let mut others = image.broker_registrations().filter(|(id, it)| *id != own && !it.is_fenced());
-    let lacking = others.find(|(_, broker)| {
-        broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
-    });
+    let others = || image.broker_registrations().filter(|(id, _)| *id != own);
+    let are_all_fenced = others().all(|(_, it)| it.is_fenced());
+    let lacking =
+        others().filter(|(_, it)| are_all_fenced || !it.is_fenced()).find(|(_, broker)| {
+            broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
+        });
     lacking.map_or(Ok(()), |(id, broker)| {
         let others = broker.listeners().iter().map(|it| {
             let kind = if it.security_protocol == plaintext { "" } else { " (TLS or SASL)" };
@@ -110,4 +136,39 @@ pub(super) fn check_cluster(
 
 pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(), MembershipError> {
     if image.has_acls() && !args.ignore_acls { Err(MembershipError::Acls) } else { Ok(()) }
+}
+
+pub(super) fn check_disk() -> Result<(), MembershipError> {
+    disk::FAILURE.borrow().clone().map_or(Ok(()), |error| Err(MembershipError::Disk(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Args;
+    use kafka_coordination::metadata::MetadataLoader;
+    use kafka_coordination::metadata::record::{EndpointEntry, RegisterBrokerRecord};
+
+    #[test]
+    fn fenced_brokers_show_the_listener_if_no_other_is_unfenced() {
+        for (others, is_accepted) in [
+            (&[][..], true),
+            (&[("PLAINTEXT", true)], true),
+            (&[("INNER", true)], false),
+            (&[("INNER", true), ("PLAINTEXT", false)], true),
+            (&[("PLAINTEXT", true), ("INNER", false)], false),
+        ] {
+            let mut loader = MetadataLoader::new();
+            for (broker_id, &(name, fenced)) in (0..).zip([("OLD", false)].iter().chain(others)) {
+                let listeners = [EndpointEntry { name: name.into(), ..EndpointEntry::default() }];
+                let end_points = (&listeners).into();
+                let record =
+                    RegisterBrokerRecord { broker_id, end_points, fenced, ..Default::default() };
+                assert!(loader.load_records(0, [record.into()]).is_empty());
+            }
+            let checked =
+                check_listener(&Args::default().cluster, 0, loader.publish().unwrap().image());
+            assert_eq!(checked.is_ok(), is_accepted, "{others:?}");
+        }
+    }
 }

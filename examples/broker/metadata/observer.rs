@@ -127,7 +127,10 @@ impl Observer<'_> {
                 self.quorum.loaded.notify_one();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.incoming.clear(),
-            ReplicaEffect::WriteSnapshot(bytes) => self.incoming.extend_from_slice(&bytes),
+            ReplicaEffect::WriteSnapshot(bytes) => {
+                self.incoming.extend_from_slice(&bytes);
+                self.quorum.loaded.notify_one();
+            }
             ReplicaEffect::InstallSnapshot(id) => {
                 self.snapshot = mem::take(&mut self.incoming);
                 let reader = SnapshotReader::open(&self.snapshot).map_err(MembershipError::log)?;

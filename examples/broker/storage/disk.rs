@@ -8,6 +8,8 @@ use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use tokio::sync::watch;
 
 /// The unit in which common file systems allocate space.
 pub(crate) const BLOCK: usize = 4 << 10;
@@ -15,9 +17,26 @@ pub(crate) const BLOCK: usize = 4 << 10;
 /// The extension of a file that is being written to replace another one.
 pub(crate) const NEW: &str = "new";
 
-/// Adds the path to an error.
+/// The code of an I/O error on Unix, for which there is no `ErrorKind`.
+const EIO: i32 = 5;
+
+/// The first error which has shown that the disk has failed. A process has one data directory.
+pub(crate) static FAILURE: LazyLock<watch::Sender<Option<String>>> =
+    LazyLock::new(watch::Sender::default);
+
+/// Adds the path to an error. One that shows a failed disk also sets [`FAILURE`], whatever the
+/// caller does with it.
 pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+    move |error| {
+        let message = format!("{}: {error}", path.display());
+        // A full disk, or a lack of file descriptors, can pass.
+        if error.kind() == io::ErrorKind::ReadOnlyFilesystem
+            || cfg!(unix) && error.raw_os_error() == Some(EIO)
+        {
+            FAILURE.send_modify(|first| _ = first.get_or_insert_with(|| message.clone()));
+        }
+        io::Error::new(error.kind(), message)
+    }
 }
 
 /// The error for a file whose content no crash explains.

@@ -1,8 +1,11 @@
 //! The journal, after a crash and after damage.
 
 use super::Journal;
+use super::disk;
 use serde_json::{Value, json};
 use std::fs;
+use std::io;
+use std::path::Path;
 use std::path::PathBuf;
 
 /// The path of a journal that is deleted on drop.
@@ -14,7 +17,7 @@ impl TempJournal {
         Self(std::env::temp_dir().join(own))
     }
 
-    fn open(&self) -> std::io::Result<(Journal, Vec<Value>)> {
+    fn open(&self) -> io::Result<(Journal, Vec<Value>)> {
         Journal::open(self.0.clone())
     }
 }
@@ -114,4 +117,15 @@ fn a_rewritten_journal_has_its_new_records_and_takes_more() {
     journal.append(&record(30_000)).unwrap();
     let (_, records) = file.open().unwrap();
     assert_eq!(records, [record(29_999), record(30_000)]);
+}
+
+#[cfg(unix)]
+#[test]
+fn only_an_io_error_or_a_read_only_file_system_is_a_failed_disk() {
+    // EIO, EROFS, ENOSPC and EMFILE.
+    for (code, is_failure) in [(5, true), (30, true), (28, false), (24, false)] {
+        disk::with_path(Path::new("segment"))(io::Error::from_raw_os_error(code));
+        let failure = disk::FAILURE.send_replace(None);
+        assert_eq!(failure.is_some_and(|it| it.starts_with("segment: ")), is_failure, "{code}");
+    }
 }
