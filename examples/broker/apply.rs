@@ -30,11 +30,11 @@ impl Broker {
     /// valid.
     pub(crate) fn open(&self, update: &ImageUpdate) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
-        let high_watermarks = self.logs.high_watermarks()?;
+        let (high_watermarks, is_unclean) = (self.logs.high_watermarks()?, self.is_unclean());
         let mut verified = Vec::new();
-        for (change, config) in self.opened(update.image(), &steps) {
-            let log = self.logs.verify(change.id, &change.topic, &config.log, &high_watermarks)?;
-            verified.push((change.id, log));
+        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
+            let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
+            verified.push((*id, log));
         }
         let mut replicas = ReplicaChanges::new();
         for (id, log) in verified {
@@ -56,7 +56,7 @@ impl Broker {
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
             }
-            let log = self.logs.verify(*id, topic, &config.log, &BTreeMap::new());
+            let log = self.logs.verify(*id, topic, &config.log, &BTreeMap::new(), false);
             if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replicas)) {
                 error!(%topic, partition = id.partition, "the replica stays offline: {error}");
                 replicas.entry(id.topic_id).or_default().push((id.partition, None));
@@ -210,7 +210,11 @@ impl Broker {
                     *entry = replica;
                 }
             }
-            topics.put(Topic { id, name: view.name().into(), config, replicas: entries });
+            let topic = Topic { id, name: view.name().into(), config, replicas: entries };
+            if self.args.is_member() {
+                warn_of_ignored_configs(&topic, before.by_id(id).map(AsRef::as_ref));
+            }
+            topics.put(topic);
         }
         topics
     }
@@ -226,5 +230,17 @@ impl Broker {
             // If the replica returns to this broker, its leader's epochs decide what stays.
             warn!("logs of other brokers' replicas stay: {error}");
         }
+    }
+}
+
+/// Names the configs without effect when a topic gets its first replica here, or they change.
+fn warn_of_ignored_configs(topic: &Topic, before: Option<&Topic>) {
+    let ignored = |topic: &Topic| {
+        let is_here = topic.replicas.iter().any(Option::is_some);
+        topic.config.ignored().filter(|_| is_here).collect::<Vec<_>>().join(", ")
+    };
+    let names = ignored(topic);
+    if !names.is_empty() && before.is_none_or(|before| ignored(before) != names) {
+        warn!(topic = %topic.name, "configs are ignored, for they have no effect here: {names}");
     }
 }

@@ -13,7 +13,7 @@ use kafka_coordination::partition::checkpoint::encode_offsets;
 use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
 use kafka_coordination::{Timestamp, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
 /// The most producers that a partition keeps, and the most memory that each takes. Beyond that, the
@@ -96,21 +96,37 @@ impl LogManager {
         topic: &TopicName,
         config: &LogConfig,
         high_watermarks: &BTreeMap<TopicPartition, i64>,
+        is_unclean: bool,
     ) -> io::Result<Unopened> {
         let space = Arc::clone(match topic.as_str() {
             GROUPS => &self.groups,
             TRANSACTIONS => &self.transactions,
             _ => &self.clients,
         });
-        let context =
-            LogContext { config: config.clone(), space, producers: self.producers.clone() };
+        let context = LogContext {
+            config: config.clone(),
+            space,
+            producers: self.producers.clone(),
+            is_unclean,
+        };
         let partition = TopicPartition::new(topic.clone(), id.partition);
         let Some(store) = &self.store else { return Ok(Unopened::InMemory(partition, context)) };
         // All that a single node has stored is committed.
         let unknown = if self.clients.is_replicated { 0 } else { i64::MAX };
         let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
-        let verified = Log::verify(partition, &context, store.log_directory(id), high_watermark)?;
-        Ok(Unopened::InFiles(Box::new(verified)))
+        let directory = store.log_directory(id);
+        match Log::verify(partition, &context, directory.clone(), high_watermark) {
+            Ok(verified) => Ok(Unopened::InFiles(Box::new(verified))),
+            Err(error) if self.clients.is_replicated && error.kind() == ErrorKind::InvalidData => {
+                let message = format!(
+                    "{error}. If another broker has the partition, delete {} while this one is \
+                     stopped: it then fetches the records again",
+                    directory.display()
+                );
+                Err(io::Error::new(ErrorKind::InvalidData, message))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The store, if it has a checkpoint of the high watermarks.

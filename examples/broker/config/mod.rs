@@ -18,7 +18,7 @@ use definitions::{Definition, find};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
-use static_config::StaticConfig;
+use static_config::{StaticConfig, TOPIC_CONFIGS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use value::list_items;
@@ -192,6 +192,17 @@ impl TopicConfig {
     /// The configs that were set on the topic.
     pub(crate) fn overrides(&self) -> &ConfigOverrides {
         &self.overrides
+    }
+
+    /// The overrides that differ from Kafka's default, and have no effect on this broker.
+    pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
+        let ignored = self.overrides.iter().filter(|(name, value)| {
+            let is_default = find(name).is_some_and(|it| it.kind.canonical(value) == it.default);
+            // The controller applies this one.
+            let is_applied = *name == "unclean.leader.election.enable";
+            !(is_default || is_applied || TOPIC_CONFIGS.contains(&name.as_str()))
+        });
+        ignored.map(|(name, _)| name.as_str())
     }
 
     /// The effective value, and its source.

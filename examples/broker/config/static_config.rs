@@ -79,7 +79,7 @@ const CONFIGS: &[(&str, Kind)] = &[
 ];
 
 /// The configs of topics that have an effect, and so the broker's defaults of them.
-const TOPIC_CONFIGS: &[&str] = &[
+pub(super) const TOPIC_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",

@@ -313,3 +313,17 @@ fn static_configs_are_the_defaults_of_topics() {
     let ignored = value(&["log.preallocate=true"], "preallocate");
     assert_eq!(ignored, ("false".to_owned(), Source::Default));
 }
+
+#[test]
+fn overrides_without_an_effect_are_named() {
+    let overrides = overrides(&[
+        ("flush.messages", "1"),
+        ("of.a.later.version", "1"),
+        ("preallocate", "false"),
+        ("remote.storage.enable", "true"),
+        ("retention.ms", "5"),
+        ("unclean.leader.election.enable", "true"),
+    ]);
+    let config = TopicConfig::restore(&defaults(), overrides);
+    assert!(config.ignored().eq(["flush.messages", "of.a.later.version", "remote.storage.enable"]));
+}

@@ -40,6 +40,9 @@ pub(crate) struct LogContext {
     pub(crate) config: LogConfig,
     pub(crate) space: Arc<Space>,
     pub(crate) producers: ProducerConfig,
+    /// Whether the files may not have been flushed, and the controller knows it: the broker has
+    /// registered as unclean.
+    pub(crate) is_unclean: bool,
 }
 
 impl Default for LogConfig {

@@ -65,6 +65,24 @@ impl Files {
         Ok(Found { segments, snapshots, start: self.read_start(&names)? })
     }
 
+    /// Repairs the files `start` and `cleaned`, if a power failure has kept their names and lost
+    /// their content.
+    pub(super) fn repair_unflushed(&self) -> io::Result<()> {
+        let is_lost = |name| -> io::Result<_> {
+            Ok(disk::read(&self.named(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
+        };
+        if is_lost(START)? {
+            // With two markers, the deletion was not complete.
+            let start = offsets(&self.names()?, START).min().unwrap_or(0);
+            disk::replace(&self.named(START), start.to_string().as_bytes())?;
+        }
+        if is_lost(CLEANED)? {
+            // If it has deleted a segment already, the log ends there.
+            disk::remove(&self.named(CLEANED))?;
+        }
+        Ok(())
+    }
+
     /// Finishes or removes what a crash has interrupted, in a log with these segments.
     pub(super) fn clean_up(&self, segments: &[i64]) -> io::Result<()> {
         replacement::finish(self)?;

@@ -6,7 +6,9 @@
 //!    the transaction indexes, the leader epochs and the producers.
 //!
 //! A replica of a cluster may also have lost the end of its log, as after a power failure. What
-//! follows the first missing record is quarantined, and fetched again from the leader.
+//! follows the first missing record is quarantined, and fetched again from the leader. Such a
+//! failure can also leave zeros anywhere in a file. So a broker that has registered as unclean cuts
+//! the log at the first invalid batch, and repairs files without content before it reads them.
 
 use super::epochs::EpochCheckpoint;
 use super::files::{Files, Found, INDEX, LOG};
@@ -16,7 +18,7 @@ use crate::storage::Priority;
 use crate::storage::disk::{self, damaged, with_path, with_suffix};
 use crate::{batch_fields, torn_write};
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
-use kafka_coordination::producer::{RecordBatch, Snapshot};
+use kafka_coordination::producer::{RecordBatch, RecordBatchError, Snapshot};
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::fmt::Display;
 use std::fs::File;
@@ -24,6 +26,7 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
+use thiserror::Error;
 use tracing::warn;
 
 /// The leader epoch of every batch of a single node.
@@ -35,7 +38,7 @@ pub(crate) struct Recovered {
     /// Batches that were replayed because no snapshot covers them.
     pub(crate) batches_replayed: usize,
     pub(crate) snapshots_loaded: usize,
-    /// The bytes of torn writes.
+    /// The bytes that were cut from the ends of segments.
     pub(crate) bytes_cut: usize,
 }
 
@@ -50,12 +53,23 @@ pub(crate) struct Verified {
     snapshots: Vec<i64>,
     /// The transaction index of all segments.
     aborted: Vec<AbortedTransaction>,
-    /// Torn writes: the segment, its valid bytes, and the bytes after them.
-    torn: Vec<(i64, u64, usize)>,
+    /// What is cut from the ends of segments.
+    cuts: Vec<Cut>,
     /// The segments after the first missing record.
     lost: Vec<i64>,
     /// Whether every record since offset 0 is there, so that the indexes follow exactly from them.
     is_complete: bool,
+    is_unclean: bool,
+}
+
+/// The end of a segment, from its first invalid batch on.
+#[derive(Debug)]
+struct Cut {
+    segment: i64,
+    position: u64,
+    bytes: usize,
+    /// `None` for a torn write.
+    damage: Option<io::Error>,
 }
 
 impl Log {
@@ -67,7 +81,10 @@ impl Log {
         high_watermark: i64,
     ) -> io::Result<Verified> {
         let files = Files::new(directory, Arc::clone(&context.space.reserve));
-        let is_replicated = context.space.is_replicated;
+        let (is_replicated, is_unclean) = (context.space.is_replicated, context.is_unclean);
+        if is_unclean {
+            files.repair_unflushed()?;
+        }
         let Found { segments, snapshots, start } = files.find(is_replicated)?;
         let first = segments.keys().next().copied().unwrap_or(0);
         let mut log = Self::new(partition.clone(), context);
@@ -84,9 +101,10 @@ impl Log {
             high_watermark,
             snapshots,
             aborted: Vec::new(),
-            torn: Vec::new(),
+            cuts: Vec::new(),
             lost: Vec::new(),
             is_complete: first == 0,
+            is_unclean,
         };
         let next = segments.keys().skip(1).copied().map(Some).chain([None]);
         for ((&base, path), next) in segments.iter().zip(next) {
@@ -129,24 +147,20 @@ impl Verified {
             if bytes.is_empty() {
                 break;
             }
-            let batch = RecordBatch::read(&bytes).and_then(|it| it.check_checksum().map(|()| it));
-            let batch = match batch {
+            let batch = match check_batch(&bytes, end, next) {
                 Ok(batch) => batch,
-                Err(error) => {
+                Err(invalid) => {
                     file.read_to_end(&mut bytes)?;
-                    if !torn_write::is_torn(&bytes, end) {
-                        return Err(damaged_at(position, end, error));
-                    }
-                    self.torn.push((base, position, bytes.len()));
+                    let damage = match invalid {
+                        Invalid::Corrupt(_) if torn_write::is_torn(&bytes, end) => None,
+                        _ if self.is_unclean => Some(damaged_at(position, end, invalid)),
+                        _ => return Err(damaged_at(position, end, invalid)),
+                    };
+                    self.cuts.push(Cut { segment: base, position, bytes: bytes.len(), damage });
                     break;
                 }
             };
-            // The checksum covers neither the base offset nor the leader epoch.
             let mut header = *batch.header();
-            if header.base_offset < end || next.is_some_and(|next| header.last_offset() >= next) {
-                let reason = format!("a batch at offset {} is out of order", header.base_offset);
-                return Err(damaged_at(position, end, reason));
-            }
             if header.base_offset > end {
                 first_gap.get_or_insert((position, end));
             }
@@ -236,8 +250,7 @@ impl Verified {
         Ok((log, recovered))
     }
 
-    /// Removes torn writes, and quarantines the segments after a lost record. Returns the bytes of
-    /// the former.
+    /// Cuts segments, and quarantines those after a lost record. Returns the bytes that are cut.
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
         if local.segments.last().is_some() || local.space.is_replicated {
@@ -247,12 +260,17 @@ impl Verified {
             let (path, end) = (files.path(*segment, LOG), local.end());
             quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
         }
-        for &(segment, len, bytes) in &self.torn {
-            let path = files.path(segment, LOG);
-            disk::truncate(&path, len)?;
-            warn!("{}: {bytes} bytes of a torn write are removed", path.display());
+        for Cut { segment, position, bytes, damage } in &self.cuts {
+            let path = files.path(*segment, LOG);
+            disk::truncate(&path, *position)?;
+            let path = path.display();
+            if let Some(damage) = damage {
+                warn!("{path}: {damage}. After an unclean shutdown, {bytes} bytes are cut there");
+            } else {
+                warn!("{path}: {bytes} bytes of a torn write are removed");
+            }
         }
-        Ok(self.torn.iter().map(|(.., bytes)| bytes).sum())
+        Ok(self.cuts.iter().map(|cut| cut.bytes).sum())
     }
 
     /// Makes each transaction index match its segment.
@@ -297,6 +315,27 @@ fn read_batch(file: &mut impl Read) -> io::Result<Vec<u8>> {
     let length = u64::try_from(i32::from_be_bytes(batch_fields::LENGTH.get(&bytes))).unwrap_or(0);
     file.take(length).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Why bytes are not the next batch of a segment.
+#[derive(Debug, Error)]
+enum Invalid {
+    #[error(transparent)]
+    Corrupt(#[from] RecordBatchError),
+    #[error("a batch at offset {0} is out of order")]
+    OutOfOrder(i64),
+}
+
+/// The batch that follows offset `end`, in the segment before the one at `next`.
+fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<'_>, Invalid> {
+    let batch = RecordBatch::read(bytes)?;
+    batch.check_checksum()?;
+    // The checksum covers neither the base offset nor the leader epoch.
+    let header = batch.header();
+    if header.base_offset < end || next.is_some_and(|next| header.last_offset() >= next) {
+        return Err(Invalid::OutOfOrder(header.base_offset));
+    }
+    Ok(batch)
 }
 
 /// The snapshots that are intact and within the log. Quarantines the others.

@@ -50,7 +50,7 @@ pub(crate) struct Quorum {
     controller: Controller,
     identity: Identity,
     loader: Mutex<MetadataLoader>,
-    /// Notified when the loader has something to publish.
+    /// Notified when the loader has something to publish, or a part of a snapshot has arrived.
     loaded: Notify,
     /// What waits to be sent to the controller, or for its response.
     assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
@@ -94,6 +94,11 @@ impl Broker {
             MetadataSource::Local(_) => None,
             MetadataSource::Quorum(quorum) => Some(&quorum.controller),
         }
+    }
+
+    /// Whether the broker registers as unclean, which takes it out of all ISRs.
+    pub(crate) fn is_unclean(&self) -> bool {
+        matches!(&self.source, MetadataSource::Quorum(it) if it.identity.previous_epoch.is_none())
     }
 
     /// The controller of a single node.

@@ -145,6 +145,55 @@ fn what_is_beyond_a_lost_tail_is_dropped() {
     }
 }
 
+/// Checks that only a broker which has registered as unclean opens the log.
+fn open_unclean(directory: &Directory) -> Log {
+    let before = directory.contents();
+    Log::open(&replicated(), directory.path(), NOW).unwrap_err();
+    assert!(directory.contents() == before);
+    let context = LogContext { is_unclean: true, ..replicated() };
+    Log::open(&context, directory.path(), NOW).unwrap().0
+}
+
+/// A power failure can keep the length of a file, and lose any of its pages.
+#[test]
+fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
+    let directory = Directory::new("zeroed").unwrap();
+    written(&directory, 1, 40);
+    for kept in 1..40 {
+        let [short, longer] =
+            ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
+        let expected = written(&short, 1, kept);
+        let size = bytes(&written(&longer, 1, kept + 1)).len() - bytes(&expected).len();
+        if size == 0 {
+            continue;
+        }
+        let (image, segments) = (directory.crash("zeroed-image").unwrap(), files(&longer, "log"));
+        let path = image.files("log").unwrap().swap_remove(segments.len() - 1);
+        let (mut content, start) =
+            (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
+        // The base offset, or the checksum.
+        content[start..][if kept % 2 == 0 { 0..8 } else { 17..21 }].fill(0);
+        fs::write(&path, content).unwrap();
+        assert_same(&open_unclean(&image), &expected, &format!("{kept} steps"));
+        assert_same(&open(&image), &expected, &format!("{kept} steps, again"));
+    }
+}
+
+#[test]
+fn an_unclean_replica_does_without_the_content_of_start_and_cleaned() {
+    let directory = Directory::new("unflushed").unwrap();
+    let mut log = written(&directory, 1, 40);
+    log.delete_records(3, NOW).unwrap();
+    for name in ["start", "cleaned"] {
+        for content in [&[][..], &[0, 0]] {
+            fs::write(directory.path().join(name), content).unwrap();
+            for opened in [open_unclean(&directory), open(&directory)] {
+                assert!(opened.start() == 3 && bytes(&opened) == bytes(&log), "{name}");
+            }
+        }
+    }
+}
+
 #[test]
 fn a_log_whose_lost_tail_has_its_start_is_empty_there() {
     let directory = Directory::new("lost-start").unwrap();
