@@ -154,7 +154,7 @@ pub(crate) struct Args {
 #[derive(Clone, Debug, clap::Args)]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct ClusterArgs {
-    /// Join the cluster of these Kafka controllers, in place of running alone; list all of them
+    /// Join the cluster of these Kafka controllers; list all of them
     #[arg(long, help_heading = CLUSTER, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[arg(value_parser = endpoint, requires_all = ["cluster_id", "id", "data_dir"])]
     #[arg(conflicts_with_all = ["topics", "self_test"])]
