@@ -86,16 +86,16 @@ impl Broker {
     }
 
     /// Responds to a request, and returns which partitions were read for it.
-    fn answer(&mut self, request: &FetchRequest<'_>) -> (Response, Vec<i32>) {
+    fn respond(&mut self, request: &FetchRequest<'_>) -> (Response, Vec<i32>) {
         let now = self.clock.monotonic();
         let context = self.cache.begin(request, &self.image, now);
         let (mut reads, mut found) = (Vec::new(), Vec::new());
-        for wanted in self.cache.visit(&context) {
-            let end = self.logs.get(&wanted.partition).copied().unwrap_or_default();
-            let records = u32::try_from(end - wanted.params.fetch_offset).unwrap_or_default();
-            let read = PartitionRead::new(wanted.slot, end, 0);
+        for requested in self.cache.visit(&context) {
+            let end = self.logs.get(&requested.partition).copied().unwrap_or_default();
+            let records = u32::try_from(end - requested.params.fetch_offset).unwrap_or_default();
+            let read = PartitionRead::new(requested.slot, end, 0);
             reads.push(read.with_records(records * RECORD_BYTES));
-            found.push((wanted.partition, end));
+            found.push((requested.partition, end));
         }
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         let head = ResponseHead {
@@ -121,13 +121,13 @@ impl Consumer {
         }
         let plan = builder.build();
         let topics = plan.topics(VERSION);
-        let wanted: Vec<_> = topics
+        let requested: Vec<_> = topics
             .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)))
             .collect();
-        let listed: Vec<i32> = wanted.iter().map(|(_, _, it)| it.partition).collect();
+        let listed: Vec<i32> = requested.iter().map(|(_, _, it)| it.partition).collect();
         // This consumer forgets no partition; `FetchPlan::forgotten` lists those.
         let request = FetchRequest::new(VERSION, plan.metadata());
-        let (response, read) = request.with_lists(wanted, [], |request| broker.answer(request));
+        let (response, read) = request.with_lists(requested, [], |request| broker.respond(request));
 
         let carried: Vec<i32> = response.partitions.keys().copied().collect();
         let partitions = carried.iter().copied();

@@ -26,7 +26,7 @@ mod wire {
     }
 
     #[derive(Debug)]
-    pub(crate) struct Wanted {
+    pub(crate) struct PartitionToRead {
         pub(crate) index: i32,
         pub(crate) offset: i64,
         pub(crate) max_bytes: i32,
@@ -36,7 +36,7 @@ mod wire {
         pub(crate) version: i16,
         pub(crate) replica_id: i32,
         pub(crate) session: (i32, i32),
-        pub(crate) topics: Vec<Topic<Wanted>>,
+        pub(crate) topics: Vec<Topic<PartitionToRead>>,
         pub(crate) forgotten: Vec<Topic<i32>>,
     }
 
@@ -68,12 +68,12 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
     let (session_id, epoch) = request.session;
     let mut head = FetchRequest::new(request.version, FetchMetadata { session_id, epoch });
     head.fetcher = FetcherKind::of_replica(request.replica_id);
-    let wanted = listed(&request.topics).map(|(id, name, it)| {
+    let to_read = listed(&request.topics).map(|(id, name, it)| {
         let params = FetchParams::new(it.offset, it.max_bytes);
         (id, name, PartitionRequest { partition: it.index, params })
     });
     let forgotten = listed(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
-    let (context, partitions) = head.with_lists(wanted, forgotten, |request| {
+    let (context, partitions) = head.with_lists(to_read, forgotten, |request| {
         let (cache, _) = &mut *broker.sessions();
         let context = cache.begin(request, &broker.names, broker.clock.monotonic());
         let visit = cache.visit(&context);
@@ -150,8 +150,9 @@ async fn main() {
     // partition 0.
     let mut session = (0, 0);
     for partitions in [vec![(0, 0), (1, 0), (2, 0)], vec![(0, 3)]] {
-        let wanted = |&(index, offset)| wire::Wanted { index, offset, max_bytes: 1 << 20 };
-        let partitions: Vec<_> = partitions.iter().map(wanted).collect();
+        let to_read =
+            |&(index, offset)| wire::PartitionToRead { index, offset, max_bytes: 1 << 20 };
+        let partitions: Vec<_> = partitions.iter().map(to_read).collect();
         println!("request {session:?}: {partitions:?}");
         let topic = wire::Topic { id: *orders.as_bytes(), name: String::new(), partitions };
         let (topics, forgotten) = (vec![topic], Vec::new());

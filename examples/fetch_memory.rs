@@ -30,7 +30,7 @@ fn main() {
 fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
     let name = TopicName::from("a-topic-of-eighteen");
     let partitions: Vec<_> = (0..PARTITIONS_A_TOPIC).map(partition).collect();
-    let wanted: Vec<_> = (1..=topics)
+    let requested: Vec<_> = (1..=topics)
         .map(|id| RequestTopic { id: TopicId::from_u128(id), name: "", partitions: &partitions })
         .collect();
     let mut cache = FetchCache::new(CacheConfig::default().with_change_tracking(tracking));
@@ -39,7 +39,7 @@ fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
         for _ in 0..SESSIONS {
             let mut next = FetchMetadata::INITIAL;
             let mut request = FetchRequest::new(18, next);
-            request.topics = &wanted;
+            request.topics = &requested;
             // Created, then used twice.
             for _ in 0..3 {
                 request.metadata = next;

@@ -163,7 +163,7 @@ struct Broker {
 
 impl Broker {
     /// Sends a request to the coordinator of a group. The lock is held only for the lookup.
-    async fn ask(
+    async fn send_request(
         &self,
         group_id: &str,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send + 'static,
@@ -180,7 +180,7 @@ impl Broker {
 
     async fn commit(&self, group_id: Arc<str>, offset: i64) -> ErrorCode {
         let group = Arc::clone(&group_id);
-        let response = self.ask(&group_id, move |groups, id, env| {
+        let response = self.send_request(&group_id, move |groups, id, env| {
             let orders = OffsetToCommit {
                 topic: "orders",
                 topic_id: ORDERS,
@@ -205,7 +205,7 @@ impl Broker {
 
     async fn committed(&self, group_id: Arc<str>) -> Result<Option<i64>, ErrorCode> {
         let group = Arc::clone(&group_id);
-        let response = self.ask(&group_id, move |groups, id, env| {
+        let response = self.send_request(&group_id, move |groups, id, env| {
             let orders = OffsetToFetch { topic: "orders", topic_id: ORDERS, partition: 0 };
             let fetch = FetchOffsets {
                 group_id: &group,
@@ -278,7 +278,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The end of a transaction is a write of its own.
     let producer = Producer { id: 1, epoch: 0 };
     let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
-    let ended = broker.ask("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
+    let ended =
+        broker.send_request("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
     assert_eq!(ended, Ok(GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
 
     // Dropping the broker closes the channels, and the tasks end.

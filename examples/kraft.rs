@@ -1,5 +1,5 @@
 //! Three voters of a metadata quorum in one process: they elect a leader and commit records, the
-//! leader is cut off and replaced, and when it comes back it truncates what was never committed.
+//! leader is cut off and replaced, and when it reconnects it truncates what was never committed.
 //!
 //! Time and network are the program's own. `examples/controller` is the same with sockets and
 //! files.
@@ -58,7 +58,7 @@ struct Quorum {
     nodes: BTreeMap<i32, Node>,
     messages: VecDeque<Message>,
     /// Requests that wait for a replica's response: their senders and correlation ids.
-    unanswered: BTreeMap<u64, (i32, Correlation)>,
+    awaiting: BTreeMap<u64, (i32, Correlation)>,
     requests: u64,
     now: Monotonic,
 }
@@ -145,8 +145,8 @@ impl Node {
     }
 
     /// Whole batches from the one on that holds an offset, as a leader sends them.
-    fn read(&self, wanted: ReadRecords) -> Vec<LogBatch> {
-        self.log.iter().filter(|batch| batch.last_offset >= wanted.from).cloned().collect()
+    fn read(&self, requested: ReadRecords) -> Vec<LogBatch> {
+        self.log.iter().filter(|batch| batch.last_offset >= requested.from).cloned().collect()
     }
 }
 
@@ -154,8 +154,8 @@ impl Quorum {
     fn new() -> Result<Self, Box<dyn Error>> {
         let now = Monotonic::from_millis(0);
         let nodes: Result<_, _> = (1..=3).map(|id| Ok((id, Node::start(id, now)?))).collect();
-        let (messages, unanswered) = (VecDeque::new(), BTreeMap::new());
-        nodes.map(|nodes| Self { nodes, messages, unanswered, requests: 0, now })
+        let (messages, awaiting) = (VecDeque::new(), BTreeMap::new());
+        nodes.map(|nodes| Self { nodes, messages, awaiting, requests: 0, now })
     }
 
     /// The leader that the others can reach.
@@ -184,7 +184,7 @@ impl Quorum {
         while self.now < end {
             self.now = self.now.saturating_add(5);
             for id in 1..=3 {
-                self.settle(id);
+                self.execute_effects(id);
             }
             while let Some(message) = self.messages.pop_front() {
                 self.deliver(message);
@@ -200,7 +200,7 @@ impl Quorum {
     }
 
     /// Executes a replica's effects until there are none before its next deadline.
-    fn settle(&mut self, id: i32) {
+    fn execute_effects(&mut self, id: i32) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         loop {
             while let Some(effect) = node.replica.poll_effect() {
@@ -211,7 +211,7 @@ impl Quorum {
                         self.messages.push_back(message);
                     }
                     ReplicaEffect::Reply { request, reply } => {
-                        if let Some((to, correlation)) = self.unanswered.remove(&request.0) {
+                        if let Some((to, correlation)) = self.awaiting.remove(&request.0) {
                             let content = Content::Response(response(node, reply));
                             self.messages.push_back(Message { from: id, to, correlation, content });
                         }
@@ -235,7 +235,7 @@ impl Quorum {
             // The node that sent the request sees its connection break.
             Content::Request(_) if is_lost => self.respond(from, correlation, broken),
             Content::Response(_) if is_lost => self.respond(to, correlation, broken),
-            Content::Request(request) => self.ask(from, to, correlation, &request),
+            Content::Request(request) => self.deliver_request(from, to, correlation, &request),
             Content::Response(response) => self.respond(to, correlation, response),
         }
     }
@@ -243,16 +243,16 @@ impl Quorum {
     fn respond(&mut self, to: i32, correlation: Correlation, response: Response) {
         if let Some(Node { replica, random, .. }) = self.nodes.get_mut(&to) {
             replica.handle_response(correlation, response, random, self.now);
-            self.settle(to);
+            self.execute_effects(to);
         }
     }
 
     /// Passes a request to a replica, which responds at once or later.
-    fn ask(&mut self, from: i32, to: i32, correlation: Correlation, request: &Request) {
+    fn deliver_request(&mut self, from: i32, to: i32, correlation: Correlation, request: &Request) {
         let Some(Node { replica, random, log, .. }) = self.nodes.get_mut(&to) else { return };
         let (id, now) = (RequestId(self.requests), self.now);
         self.requests += 1;
-        self.unanswered.insert(id.0, (from, correlation));
+        self.awaiting.insert(id.0, (from, correlation));
         // The latest versions, whose messages have all fields.
         let header = |version| RequestHeader {
             cluster_id: Some("cluster"),
@@ -277,12 +277,12 @@ impl Quorum {
             }
             // Snapshots and changes of voters: this network has no such requests.
             _ => {
-                self.unanswered.remove(&id.0);
+                self.awaiting.remove(&id.0);
                 let response = Response::Failed(ErrorCode::UnsupportedVersion);
                 return self.respond(from, correlation, response);
             }
         }
-        self.settle(to);
+        self.execute_effects(to);
     }
 }
 
@@ -299,7 +299,7 @@ fn response(node: &Node, reply: Reply) -> Response {
                     log_start_offset: body.log_start_offset,
                     diverging: body.diverging,
                     snapshot: body.snapshot,
-                    records: body.records.map(|wanted| node.read(wanted)).unwrap_or_default(),
+                    records: body.records.map(|requested| node.read(requested)).unwrap_or_default(),
                 };
                 PartitionAnswer { error, leader_id, epoch, body }
             });

@@ -110,12 +110,12 @@ impl Broker {
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let log = self.logs.get(&(name(&topic.name), wanted.partition_index));
+            let partitions = topic.partitions.iter().map(|requested| {
+                let log = self.logs.get(&(name(&topic.name), requested.partition_index));
                 let end = log.map_or(0, |log| log.end);
                 ListOffsetsPartitionResponse::default()
-                    .with_partition_index(wanted.partition_index)
-                    .with_offset(if wanted.timestamp == -2 { 0 } else { end })
+                    .with_partition_index(requested.partition_index)
+                    .with_offset(if requested.timestamp == -2 { 0 } else { end })
             });
             let partitions = partitions.collect();
             ListOffsetsTopicResponse::default()
@@ -127,9 +127,9 @@ impl Broker {
 
     /// Topics are created on first use.
     fn metadata(&mut self, request: &MetadataRequest) -> MetadataResponse {
-        let wanted = request.topics.iter().flatten().filter_map(|topic| topic.name.clone());
-        let topics = wanted.map(|wanted| {
-            let topic = name(&wanted);
+        let requested = request.topics.iter().flatten().filter_map(|topic| topic.name.clone());
+        let topics = requested.map(|requested| {
+            let topic = name(&requested);
             for partition in 0..PARTITIONS {
                 self.logs.entry((topic.clone(), partition)).or_default();
             }
@@ -146,7 +146,7 @@ impl Broker {
                     .with_isr_nodes(vec![1.into()])
             });
             MetadataResponseTopic::default()
-                .with_name(Some(wanted))
+                .with_name(Some(requested))
                 .with_topic_id(id.into())
                 .with_partitions(partitions.collect())
         });
@@ -179,22 +179,22 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
         // [
         let Broker { sessions, logs, .. } = &mut *broker;
         let (mut reads, mut found, mut size) = (Vec::new(), Vec::new(), 0);
-        for wanted in sessions.visit(&context) {
-            let data = PartitionData::default().with_partition_index(wanted.partition);
-            let topic = wanted.topic.cloned().unwrap_or_else(|| name(""));
-            let Some(log) = logs.get(&(topic.clone(), wanted.partition)) else {
+        for requested in sessions.visit(&context) {
+            let data = PartitionData::default().with_partition_index(requested.partition);
+            let topic = requested.topic.cloned().unwrap_or_else(|| name(""));
+            let Some(log) = logs.get(&(topic.clone(), requested.partition)) else {
                 let error = ErrorCode::UnknownTopicOrPartition;
-                reads.push(PartitionRead::failed(wanted.slot, error));
-                found.push((wanted.topic_id, topic, data.with_error_code(error.code())));
+                reads.push(PartitionRead::failed(requested.slot, error));
+                found.push((requested.topic_id, topic, data.with_error_code(error.code())));
                 continue;
             };
-            let records = log.batches.range(wanted.params.fetch_offset + 1..).next();
+            let records = log.batches.range(requested.params.fetch_offset + 1..).next();
             let records = records.map(|(_, batch)| batch.clone()).unwrap_or_default();
             size += records.len();
-            let read = PartitionRead::new(wanted.slot, log.end, 0);
+            let read = PartitionRead::new(requested.slot, log.end, 0);
             reads.push(read.with_records(records.len().try_into().unwrap_or(u32::MAX)));
             let data = data.with_high_watermark(log.end).with_last_stable_offset(log.end);
-            found.push((wanted.topic_id, topic, data.with_records(Some(records))));
+            found.push((requested.topic_id, topic, data.with_records(Some(records))));
         }
         // ]
         let left = deadline.saturating_duration_since(Instant::now());
@@ -217,7 +217,7 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
     }
 }
 
-fn answer(shared: &Shared, request: RequestKind, version: i16) -> Option<ResponseKind> {
+fn respond(shared: &Shared, request: RequestKind, version: i16) -> Option<ResponseKind> {
     let broker = || shared.0.lock().unwrap_or_else(PoisonError::into_inner);
     Some(match request {
         RequestKind::Produce(request) => {
@@ -260,7 +260,7 @@ fn serve(shared: &Shared, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
         let preamble = Preamble::read(&request)?;
         let (_, request) = decode_request(request)?;
         // ]
-        let response = answer(shared, request, preamble.api_version).ok_or("unknown request")?;
+        let response = respond(shared, request, preamble.api_version).ok_or("unknown request")?;
         let mut bytes = BytesMut::new();
         // [
         encode_response(preamble, &response, &mut bytes)?;

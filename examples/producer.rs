@@ -49,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut log = Log::open(log.disk)?;
     log.produce("a retry from before the snapshot", 1, 10);
     log.produce("a retry from behind it", 2, 0);
-    log.produce("producer 1 goes on", 1, 20);
+    log.produce("producer 1 continues", 1, 20);
     Ok(())
 }
 

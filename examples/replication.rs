@@ -188,16 +188,16 @@ impl Broker {
             self.cache.begin(request, &self.image, NOW)
         });
         let (mut reads, mut partitions) = (Vec::new(), Vec::new());
-        for wanted in self.cache.visit(&context) {
-            let id = TopicIdPartition::new(wanted.topic_id, wanted.partition);
+        for requested in self.cache.visit(&context) {
+            let id = TopicIdPartition::new(requested.topic_id, requested.partition);
             let result = match self.logs.get_mut(&id) {
                 Some((log, storage)) => {
-                    let read = self.replication.read(log, &origin, &wanted.params, NOW);
+                    let read = self.replication.read(log, &origin, &requested.params, NOW);
                     log.read(read, |offsets| storage.read(offsets))
                 }
                 None => FetchResult::failed(ErrorCode::NotLeaderOrFollower),
             };
-            reads.push(result.session_read(wanted.slot));
+            reads.push(result.session_read(requested.slot));
             let data = partition_data(id.partition, &result);
             partitions.push((id.topic_id, data.with_records(result.records.map(Into::into))));
         }

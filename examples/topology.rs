@@ -140,8 +140,12 @@ impl Broker {
             current: group.and_then(|it| it.current),
             belief: group.map(|it| it.belief).unwrap_or_default(),
         };
-        let is_asked = self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
-        self.row(happens, if is_asked { "requests the description" } else { "requests nothing" });
+        let is_requested =
+            self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
+        self.row(
+            happens,
+            if is_requested { "requests the description" } else { "requests nothing" },
+        );
     }
 
     fn push(&mut self, happens: &str) {
@@ -155,7 +159,7 @@ impl Broker {
         self.row(happens, "checks it, and writes the barrier first");
     }
 
-    /// Goes on to the call of the plugin, and stops there.
+    /// Runs up to the call of the plugin, and stops there.
     fn write_barrier(&mut self, happens: &str) -> (SetCall, Log) {
         let mut happens = happens;
         loop {

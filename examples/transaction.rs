@@ -72,7 +72,7 @@ impl Broker {
             producer_id: &mut Some(Ok(self.next_producer_id)),
         };
         call(&mut self.coordinator, env);
-        let mut answered = None;
+        let mut last_response = None;
         while let Some(effect) = self.coordinator.poll_effect() {
             if self.steps_left == 0 {
                 self.steps_left = usize::MAX;
@@ -95,10 +95,10 @@ impl Broker {
                     let marked = (partition.topic.as_str(), partition.partition, outcome);
                     self.coordinator.marked(mark, [marked], env);
                 }
-                TransactionEffect::Answer { answer, .. } => answered = Some(answer),
+                TransactionEffect::Answer { answer, .. } => last_response = Some(answer),
             }
         }
-        answered
+        last_response
     }
 
     /// The coordinator is gone. The next one, of a higher epoch, knows what is in the log.
@@ -115,7 +115,7 @@ impl Broker {
 
     /// Sends a request as a client does: again, as long as there is no response or a retriable
     /// error.
-    fn ask(
+    fn send_request(
         &mut self,
         call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) -> TransactionAnswer {
@@ -129,7 +129,7 @@ impl Broker {
             match error {
                 None => return answer,
                 Some(error) if error.code().is_retriable() => {}
-                Some(error) => panic!("the producer cannot go on: {error}"),
+                Some(error) => panic!("the producer cannot continue: {error}"),
             }
         }
     }
@@ -144,7 +144,7 @@ fn produce(broker: &mut Broker) {
         keep_prepared: false,
         expected: None,
     };
-    let started = broker.ask(|it, env| it.init_producer_id(RequestId(1), &init, env));
+    let started = broker.send_request(|it, env| it.init_producer_id(RequestId(1), &init, env));
     let TransactionAnswer::InitProducerId(Ok(producer)) = started else { return };
 
     let (orders, payments) = (TopicName::from("orders"), TopicName::from("payments"));
@@ -153,7 +153,7 @@ fn produce(broker: &mut Broker) {
         TopicPartitions { topic: &payments, partitions: &[0] },
     ];
     let add = AddPartitions { transactional_id: ID, producer, partitions, client_version: VERSION };
-    broker.ask(|it, env| it.add_partitions(RequestId(2), &add, env));
+    broker.send_request(|it, env| it.add_partitions(RequestId(2), &add, env));
     for (topic, partition, data) in
         [(&orders, 0, "order 1"), (&orders, 1, "order 2"), (&payments, 0, "payment 1")]
     {
@@ -163,7 +163,7 @@ fn produce(broker: &mut Broker) {
 
     let end =
         EndTransaction { transactional_id: ID, producer, commit: true, client_version: VERSION };
-    broker.ask(|it, env| it.end_transaction(RequestId(3), &end, env));
+    broker.send_request(|it, env| it.end_transaction(RequestId(3), &end, env));
 }
 
 /// What a reader of committed data finds in all partitions.

@@ -44,8 +44,8 @@ pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
 pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
     // 22 characters of 6 bits are 132: the last four bits of the last character are padding.
     let mut text = [0; LEN];
-    for (place, character) in text.iter_mut().rev().enumerate() {
-        let sextet = if place == 0 {
+    for (position, character) in text.iter_mut().rev().enumerate() {
+        let sextet = if position == 0 {
             let sextet = (bits & 0b11) << 4;
             bits >>= 2;
             sextet

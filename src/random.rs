@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draw_is_rejected_exactly_when_the_count_says_so() {
+    fn a_draw_is_rejected_exactly_as_the_count_predicts() {
         let bound = (1_u64 << 31) + 1;
         let rest = (1_u64 << 32) % bound;
         for draw in [0, 1, 2, 3, 1 << 30, 1 << 31, u32::MAX - 1, u32::MAX] {

@@ -58,8 +58,8 @@ impl<T> Slab<T> {
 
     /// Puts back what was removed, under the key that it had. Returns whether the key is free.
     fn put_back(&mut self, key: u32, entry: T) -> bool {
-        let Some(place) = self.free.iter().rposition(|&free| free == key) else { return false };
-        self.free.remove(place);
+        let Some(position) = self.free.iter().rposition(|&free| free == key) else { return false };
+        self.free.remove(position);
         if let Some(slot) = self.slots.get_mut(key as usize) {
             *slot = Some(entry);
         }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_stay_and_are_given_again() {
+    fn keys_are_stable_and_are_reused() {
         let mut registry = Registry::new(3);
         let insert = |registry: &mut Registry<String>, name: &str| {
             registry.find_or_insert(name, || name.into())

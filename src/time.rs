@@ -73,7 +73,7 @@ const fn millis_between(earlier: i64, later: i64) -> i64 {
     if later > earlier { later.saturating_sub(earlier) } else { 0 }
 }
 
-/// Where a host takes the time from, so that a test can put another clock in its place.
+/// Where a host takes the time from, so that a test can substitute another clock.
 pub trait Clock {
     /// Now, on the monotonic clock.
     fn monotonic(&self) -> Monotonic;

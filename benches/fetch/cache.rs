@@ -40,11 +40,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         for percent in [0, 1, 100] {
             // One percent of ten partitions rounds to zero.
             if percent == 0 || partitions * percent >= 100 {
-                visited(criterion, partitions, percent, ComesBack::BySlot);
+                visited(criterion, partitions, percent, ReadKey::BySlot);
             }
         }
         for percent in [0, 100] {
-            visited(criterion, partitions, percent, ComesBack::ByKey);
+            visited(criterion, partitions, percent, ReadKey::ByKey);
         }
         created(criterion, partitions);
         marked(criterion, partitions);
@@ -100,21 +100,21 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
 
 /// How the host identifies the partitions that it has read.
 #[derive(Clone, Copy)]
-enum ComesBack {
+enum ReadKey {
     BySlot,
     ByKey,
 }
 
 /// The host visits every partition, and a share of them returns records each time.
-fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_back: ComesBack) {
+fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_back: ReadKey) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
     let mut baseline_logs = host.logs.clone();
     let step = 100_usize.checked_div(percent).unwrap_or(usize::MAX);
     let (mut baseline_watermark, mut watermark) = (0, 0);
     let by_key = match comes_back {
-        ComesBack::BySlot => "",
-        ComesBack::ByKey => " by key",
+        ReadKey::BySlot => "",
+        ReadKey::ByKey => " by key",
     };
     let name = format!("cache/visited{by_key} {percent}%/{partitions}");
     paired(
@@ -124,16 +124,16 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_b
             baseline_watermark += 1;
             advance(&mut baseline_logs, step, baseline_watermark);
             match comes_back {
-                ComesBack::BySlot => baseline.run(&baseline_logs),
-                ComesBack::ByKey => baseline.run_by_key(&baseline_logs),
+                ReadKey::BySlot => baseline.run(&baseline_logs),
+                ReadKey::ByKey => baseline.run_by_key(&baseline_logs),
             }
         },
         || {
             watermark += 1;
             advance(&mut host.logs, step, watermark);
             match comes_back {
-                ComesBack::BySlot => host.fetch(),
-                ComesBack::ByKey => host.fetch_by_key(),
+                ReadKey::BySlot => host.fetch(),
+                ReadKey::ByKey => host.fetch_by_key(),
             }
         },
     );
@@ -173,17 +173,17 @@ fn marked(criterion: &mut Criterion, partitions: usize) {
 
 /// The cache is full, so the stalest session is evicted. Ten partitions each.
 fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
-    let mut crowd = Crowd::new(sessions);
+    let mut many = ManySessions::new(sessions);
     let mut baseline = Sessions::new(sessions);
     // The first eviction of a cache that has filled up orders all of its sessions, once.
-    crowd.replace_stalest();
+    many.replace_stalest();
     let name = format!("cache/created with eviction/{sessions}");
-    paired(criterion, &name, || baseline.replace_stalest(), || crowd.replace_stalest());
+    paired(criterion, &name, || baseline.replace_stalest(), || many.replace_stalest());
 }
 
 /// A request of one of many sessions is accepted.
 fn accepted(criterion: &mut Criterion, sessions: usize) {
-    let mut crowd = Crowd::new(sessions);
+    let mut many = ManySessions::new(sessions);
     let mut baseline = Lru::new(sessions);
     let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
     let name = format!("cache/accepted/{sessions}");
@@ -194,7 +194,7 @@ fn accepted(criterion: &mut Criterion, sessions: usize) {
             let id = baseline.id(baseline_random.next_u32() as usize % sessions);
             baseline.touch(id);
         },
-        || crowd.accept(random.next_u32() as usize % sessions),
+        || many.accept(random.next_u32() as usize % sessions),
     );
 }
 
@@ -217,7 +217,7 @@ struct Host {
     random: Pcg64Mcg,
     now: i64,
     next: FetchMetadata,
-    wanted: Vec<RequestTopic<'static>>,
+    requested: Vec<RequestTopic<'static>>,
     names: HashMap<TopicId, TopicName, FixedState>,
     logs: Vec<Log>,
     reads: Vec<PartitionRead>,
@@ -232,15 +232,15 @@ impl Host {
             random: Pcg64Mcg::new(7),
             now: 0,
             next: FetchMetadata::INITIAL,
-            wanted: Vec::new(),
+            requested: Vec::new(),
             names: ids.map(|id| (id, TopicName::from(id.to_string().as_str()))).collect(),
             logs: vec![Log::default(); partitions.max(PARTITIONS_A_TOPIC)],
             reads: Vec::new(),
             keys: Vec::new(),
         };
         // Others have sessions too, of another topic.
-        host.wanted = topics(PARTITIONS_A_TOPIC);
-        for topic in &mut host.wanted {
+        host.requested = topics(PARTITIONS_A_TOPIC);
+        for topic in &mut host.requested {
             topic.id = TopicId::from_u128(1);
         }
         for _ in 0..OTHERS {
@@ -248,7 +248,7 @@ impl Host {
             host.recreate();
         }
         host.next = FetchMetadata::INITIAL;
-        host.wanted = topics(partitions);
+        host.requested = topics(partitions);
         host.recreate();
         // The first fetch of a session visits everything.
         host.fetch();
@@ -257,9 +257,9 @@ impl Host {
 
     fn recreate(&mut self) {
         self.next = self.next.next_close_existing_attempt_new();
-        let wanted = core::mem::take(&mut self.wanted);
-        let context = self.begin(&wanted);
-        self.wanted = wanted;
+        let requested = core::mem::take(&mut self.requested);
+        let context = self.begin(&requested);
+        self.requested = requested;
         self.read_and_finish(context);
     }
 
@@ -326,8 +326,8 @@ impl Host {
 
 /// The partitions of a request, as the host decoded them. They live as long as the program.
 fn topics(partitions: usize) -> Vec<RequestTopic<'static>> {
-    let wanted: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
-    let topics = wanted.chunks(PARTITIONS_A_TOPIC).enumerate();
+    let requested: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
+    let topics = requested.chunks(PARTITIONS_A_TOPIC).enumerate();
     topics
         .map(|(topic, partitions)| RequestTopic {
             id: topic_id(topic * PARTITIONS_A_TOPIC),
@@ -342,46 +342,46 @@ fn request<'a>(metadata: FetchMetadata, topics: &'a [RequestTopic<'a>]) -> Fetch
 }
 
 /// A broker with many sessions of ten partitions each.
-struct Crowd {
+struct ManySessions {
     cache: FetchCache,
     random: Pcg64Mcg,
     now: i64,
     sessions: Vec<FetchMetadata>,
     /// The least recently used session.
     stalest: usize,
-    wanted: Vec<RequestTopic<'static>>,
+    requested: Vec<RequestTopic<'static>>,
     reads: Vec<PartitionRead>,
     name: TopicName,
 }
 
-impl Crowd {
+impl ManySessions {
     fn new(sessions: usize) -> Self {
         let config = CacheConfig::default()
             .with_shards(1)
             .and_then(|it| it.with_slots(sessions as u32))
             .and_then(|it| it.with_eviction_ms(sessions as i64 - 2))
             .expect("a legal configuration");
-        let mut crowd = Self {
+        let mut many = Self {
             cache: FetchCache::new(config),
             random: Pcg64Mcg::new(7),
             now: 0,
             sessions: Vec::new(),
             stalest: 0,
-            wanted: topics(PARTITIONS_A_TOPIC),
+            requested: topics(PARTITIONS_A_TOPIC),
             reads: Vec::new(),
             name: TopicName::from("a-topic-of-eighteen"),
         };
         for _ in 0..sessions {
-            let created = crowd.create();
-            crowd.sessions.push(created);
+            let created = many.create();
+            many.sessions.push(created);
         }
-        crowd
+        many
     }
 
     fn create(&mut self) -> FetchMetadata {
         self.now += 1;
         let now = Monotonic::from_millis(self.now);
-        let request = request(FetchMetadata::INITIAL, &self.wanted);
+        let request = request(FetchMetadata::INITIAL, &self.requested);
         let context = self.cache.begin(&request, &|_| Some(self.name.clone()), now);
         self.reads.clear();
         let visit = self.cache.visit(&context);

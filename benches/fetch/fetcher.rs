@@ -26,13 +26,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let name = format!("fetcher/repeated/{partitions}/{percent}%");
             let list = repeated(partitions, percent);
             let mut baseline = Baseline::of(&list);
-            let mut session = session(&wishes(partitions));
+            let mut session = session(&requested_partitions(partitions));
             build(&mut session, &list);
             paired(criterion, &name, || baseline.run(&list), || build(&mut session, &list));
         }
         for percent in [10, 100] {
             let name = format!("fetcher/changing/{partitions}/{percent}%");
-            let (mut baseline_list, mut list) = (wishes(partitions), wishes(partitions));
+            let (mut baseline_list, mut list) =
+                (requested_partitions(partitions), requested_partitions(partitions));
             let mut baseline = Baseline::of(&list);
             let mut session = session(&list);
             let baseline = || {
@@ -58,7 +59,7 @@ struct PartitionParams {
     request: PartitionRequest,
 }
 
-fn wishes(partitions: u32) -> Vec<PartitionParams> {
+fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
     let builder = |number: u32| {
         let topic = number / PARTITIONS_A_TOPIC;
         PartitionParams {
@@ -79,7 +80,7 @@ fn wishes(partitions: u32) -> Vec<PartitionParams> {
 
 /// The list that Kafka's benchmark repeats: updated partitions went to its end.
 fn repeated(partitions: u32, percent: usize) -> Vec<PartitionParams> {
-    let mut list = wishes(partitions);
+    let mut list = requested_partitions(partitions);
     change(&mut list, percent);
     list.sort_by_key(|builder| builder.request.params.fetch_offset);
     list

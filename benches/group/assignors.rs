@@ -66,13 +66,13 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     let owned: Vec<Vec<(u32, &[i32])>> = owned.collect();
     let now: Vec<_> =
         new.iter().zip(&owned).map(|(member, owned)| MemberSpec { owned, ..*member }).collect();
-    let baseline = || _ = black_box(share_out(&specs, black_box(&now), subscriptions));
+    let baseline = || _ = black_box(distribute(&specs, black_box(&now), subscriptions));
     let case = || _ = black_box(assign(black_box(&now)));
     paired(criterion, name, baseline, case);
 }
 
 /// The concatenated assignments of all members, and the end index of each.
-fn share_out(
+fn distribute(
     topics: &[TopicSpec],
     members: &[MemberSpec<'_>],
     subscriptions: Subscriptions,

@@ -126,7 +126,7 @@ impl Host {
     }
 
     /// Advances the clock and runs the timers that are due.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         self.now += ms;
         let (groups, env) = &mut self.parts();
         groups.handle_timeout(env);

@@ -33,8 +33,8 @@ struct Joined {
 
 pub(crate) struct Baseline {
     groups: Table<Group>,
-    answers: VecDeque<Joined>,
-    beats: VecDeque<(u64, i16)>,
+    responses: VecDeque<Joined>,
+    heartbeats: VecDeque<(u64, i16)>,
     syncs: VecDeque<(u64, [Arc<str>; 2], Bytes)>,
     now: i64,
 }
@@ -56,8 +56,8 @@ impl Baseline {
         });
         Self {
             groups: Table::new(groups),
-            answers: VecDeque::new(),
-            beats: VecDeque::new(),
+            responses: VecDeque::new(),
+            heartbeats: VecDeque::new(),
             syncs: VecDeque::new(),
             now: 0,
         }
@@ -67,8 +67,8 @@ impl Baseline {
         let group = self.groups.get(group);
         group.members.get(member).deadline = self.now + 45_000;
         let code = i16::from(group.generation != 1);
-        self.beats.push_back((1, code));
-        black_box(self.beats.pop_front());
+        self.heartbeats.push_back((1, code));
+        black_box(self.heartbeats.pop_front());
     }
 
     /// All members join with these protocols, and sync.
@@ -118,7 +118,7 @@ impl Baseline {
         let mut all: Vec<_> = all.collect();
         for (id, member) in members {
             member.deadline = self.now + 45_000;
-            self.answers.push_back(Joined {
+            self.responses.push_back(Joined {
                 request: member.awaiting,
                 generation: group.generation,
                 texts: [&group.protocol_type, &group.protocol, &leader, &*id].map(Arc::clone),
@@ -127,7 +127,7 @@ impl Baseline {
         }
         let mut led = Vec::new();
         while let Some(Joined { request, generation, texts: strings, members }) =
-            self.answers.pop_front()
+            self.responses.pop_front()
         {
             black_box((request, generation, strings));
             if !members.is_empty() {

@@ -33,7 +33,7 @@ struct Member {
 /// Members by group, and responses.
 pub(crate) struct Baseline {
     groups: Table<Table<Member>>,
-    answers: VecDeque<(u64, i32, i32)>,
+    responses: VecDeque<(u64, i32, i32)>,
     now: i64,
 }
 
@@ -50,7 +50,7 @@ impl Baseline {
             });
             (Arc::from(group_id), Table::new(members))
         });
-        Self { groups: Table::new(groups), answers: VecDeque::new(), now: 0 }
+        Self { groups: Table::new(groups), responses: VecDeque::new(), now: 0 }
     }
 
     pub(crate) fn heartbeat(
@@ -65,8 +65,8 @@ impl Baseline {
             member.epoch == epoch && (&*member.client_id, &*member.client_host) == client;
         assert!(is_unchanged, "all heartbeats are alike");
         member.deadline = self.now + 45_000;
-        self.answers.push_back((1, member.epoch, 5_000));
-        black_box(self.answers.pop_front());
+        self.responses.push_back((1, member.epoch, 5_000));
+        black_box(self.responses.pop_front());
     }
 }
 
@@ -92,7 +92,7 @@ impl CommitBaseline {
     }
 }
 
-fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
+fn send_heartbeat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
     let mut epoch = 0;
     host.call(
         |groups, env| groups.consumer_heartbeat(RequestId(1), heartbeat, env),
@@ -155,7 +155,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 owned: Some(&[]),
                 ..heartbeat(group, 0)
             };
-            beat(&mut host, &joins)
+            send_heartbeat(&mut host, &joins)
         });
         let epochs: Vec<i32> = epochs.collect();
         let groups = ids.iter().cloned().zip(&epochs);
@@ -171,7 +171,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             },
             || {
                 let group = step(&mut other, count);
-                _ = beat(&mut host, &heartbeat(group, epochs[group]));
+                _ = send_heartbeat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
         let mut baseline = CommitBaseline::new(&epochs);

@@ -41,7 +41,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!due.first().is_some_and(is_due), "nothing is due");
             next = black_box(next + INTERVAL_MS);
         };
-        paired(criterion, &name, baseline, || host.pass(INTERVAL_MS));
+        paired(criterion, &name, baseline, || host.advance(INTERVAL_MS));
         assert_eq!(host.time_left(), Some(INTERVAL_MS), "the expiration has run");
     }
 }

@@ -137,7 +137,7 @@ pub(crate) struct Commits {
     before: Vec<(i32, Value)>,
     /// Records, and the request that completes when they are committed.
     writes: VecDeque<(u64, Vec<u8>)>,
-    answers: VecDeque<(u64, i16)>,
+    responses: VecDeque<(u64, i16)>,
 }
 
 impl Commits {
@@ -184,8 +184,8 @@ impl Commits {
         let (request, records) = self.writes.pop_front().expect("it was written");
         black_box(records);
         self.before.clear();
-        self.answers.push_back((request, 0));
-        black_box(self.answers.pop_front());
+        self.responses.push_back((request, 0));
+        black_box(self.responses.pop_front());
     }
 }
 

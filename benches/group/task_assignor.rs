@@ -30,14 +30,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         one_left.members = &remaining;
 
         for (row, group) in [("first target", first), ("one left", one_left)] {
-            let baseline = || _ = black_box(deal_out(black_box(&group)));
+            let baseline = || _ = black_box(round_robin(black_box(&group)));
             let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
             paired(criterion, &format!("sticky/{row}/{size}"), baseline, case);
         }
     }
 }
 
-fn deal_out(group: &TaskGroupSpec<'_>) -> Vec<[Vec<TaskId>; 2]> {
+fn round_robin(group: &TaskGroupSpec<'_>) -> Vec<[Vec<TaskId>; 2]> {
     let mut targets = vec![[Vec::new(), Vec::new()]; group.members.len()];
     let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
         (0..spec.tasks as i32).map(move |partition| TaskId { subtopology, partition })

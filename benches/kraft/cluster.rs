@@ -73,7 +73,7 @@ struct Node {
     /// What was appended last.
     log: VecDeque<LogBatch>,
     disk: Disk,
-    owed: Vec<(RequestId, usize, Correlation)>,
+    awaiting: Vec<(RequestId, usize, Correlation)>,
 }
 
 pub(crate) struct Cluster {
@@ -99,7 +99,7 @@ fn voter(index: usize) -> VoterNode {
     }
 }
 
-fn place_of(address: &Address) -> usize {
+fn index_of(address: &Address) -> usize {
     address.host.as_str()[1..].parse().expect("addresses are made here")
 }
 
@@ -130,7 +130,7 @@ fn start(index: usize, now: Monotonic) -> Node {
     let mut random = Always(u32::try_from(index * 300).expect("a small number"));
     let storage = Storage { election: None, log, control };
     let replica = Replica::start(config, storage, &mut random, now).expect("it starts");
-    Node { replica, random, log: VecDeque::new(), disk: Disk::new(), owed: Vec::new() }
+    Node { replica, random, log: VecDeque::new(), disk: Disk::new(), awaiting: Vec::new() }
 }
 
 impl Node {
@@ -191,14 +191,14 @@ impl Cluster {
         cluster
     }
 
-    fn place(&self, kind: ReplicaRole) -> usize {
+    fn index_with_role(&self, kind: ReplicaRole) -> usize {
         let mut nodes = self.nodes.iter();
         let index = nodes.position(|node| node.replica.role() == kind);
         index.expect("there is one")
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
-        self.nodes[self.place(ReplicaRole::Leader)].replica.log().high_watermark()
+        self.nodes[self.index_with_role(ReplicaRole::Leader)].replica.log().high_watermark()
     }
 
     /// Polls an idle replica of this role.
@@ -211,11 +211,11 @@ impl Cluster {
     }
 
     pub(crate) fn leader(&self) -> usize {
-        self.place(ReplicaRole::Leader)
+        self.index_with_role(ReplicaRole::Leader)
     }
 
     pub(crate) fn follower(&self) -> usize {
-        self.place(ReplicaRole::Follower)
+        self.index_with_role(ReplicaRole::Follower)
     }
 
     /// Appends a batch of one record, which is committed when this returns. A millisecond goes by.
@@ -245,7 +245,7 @@ impl Cluster {
                     let node = &mut self.nodes[to];
                     let request_id = RequestId(self.requests);
                     self.requests += 1;
-                    node.owed.push((request_id, from, correlation));
+                    node.awaiting.push((request_id, from, correlation));
                     let Node { replica, random, .. } = node;
                     match &request {
                         Request::Fetch(fetch) => {
@@ -258,7 +258,7 @@ impl Cluster {
                         Request::BeginQuorumEpoch(begin) => replica
                             .handle_begin_quorum_epoch(request_id, header, begin, random, now),
                         _ => {
-                            node.owed.pop();
+                            node.awaiting.pop();
                         }
                     }
                     self.settle(to);
@@ -293,12 +293,13 @@ impl Cluster {
         let node = &mut self.nodes[index];
         match effect {
             ReplicaEffect::Send { correlation, to, request } => {
-                let to = place_of(&to);
+                let to = index_of(&to);
                 self.messages.push_back(Message::Request { from: index, to, correlation, request });
             }
             ReplicaEffect::Reply { request, reply } => {
-                let owed = node.owed.iter().position(|(owed, ..)| *owed == request);
-                let (_, to, correlation) = node.owed.swap_remove(owed.expect("it has a request"));
+                let awaiting = node.awaiting.iter().position(|(awaiting, ..)| *awaiting == request);
+                let (_, to, correlation) =
+                    node.awaiting.swap_remove(awaiting.expect("it has a request"));
                 let response = match reply {
                     Reply::Vote(result) => Response::Vote(result),
                     Reply::BeginQuorumEpoch(result) => Response::BeginQuorumEpoch(result),

@@ -21,7 +21,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for voters in [3, 5, 9, MOST] {
         let mut baseline = Baseline::new(voters);
         let (mut leader, set) = leader(voters);
-        let mut turns = Turns::new(voters);
+        let mut turns = FetchOrder::new(voters);
         let mut baseline_turns = turns.clone();
         let baseline = || {
             let (follower, end, is_new) = baseline_turns.next();
@@ -46,13 +46,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
 /// The next follower to fetch, and the log end offset, which grows when all have fetched.
 #[derive(Clone)]
-struct Turns {
+struct FetchOrder {
     voters: usize,
     follower: usize,
     end: i64,
 }
 
-impl Turns {
+impl FetchOrder {
     const fn new(voters: usize) -> Self {
         Self { voters, follower: 0, end: 1 }
     }

@@ -9,7 +9,7 @@ const ROUNDS: usize = 101;
 /// How long one turn takes: short enough to be seldom interrupted.
 const TURN: Duration = Duration::from_micros(300);
 
-/// Criterion as all benches set it up, with what the command line says.
+/// Criterion as all benches set it up, with the options of the command line.
 pub(crate) fn criterion() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_millis(300))

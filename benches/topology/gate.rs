@@ -99,9 +99,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(black_box(id.len()) == 21);
         };
         let case = || {
-            let answered = heartbeat(&ids[visits.next()], stored);
+            let is_requested = heartbeat(&ids[visits.next()], stored);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&answered, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&is_requested, &All, &mut random, now)));
         };
         paired(criterion, &format!("gate/has what it needs/{groups}"), baseline, case);
     }

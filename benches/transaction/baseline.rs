@@ -36,7 +36,7 @@ pub(crate) struct Baseline {
     /// The pending transition: the request, the index of the entry, and its new values.
     writes: Vec<(u64, usize, Values)>,
     /// Completed requests, with producer id and epoch.
-    answers: Vec<(u64, i64, i16)>,
+    responses: Vec<(u64, i64, i16)>,
     /// Markers in flight: the index of the entry, and the partition.
     markers: Vec<(usize, TopicName, i32)>,
 }
@@ -110,9 +110,9 @@ impl Baseline {
         let (request, index, values) = self.writes.pop().expect("it was written");
         self.entries[index].values = values;
         if request != 0 {
-            self.answers.push((request, values.producer_id, values.epoch));
+            self.responses.push((request, values.producer_id, values.epoch));
         }
-        black_box(self.answers.pop());
+        black_box(self.responses.pop());
     }
 
     fn write(&mut self, request: u64, index: usize, values: Values) {

@@ -31,7 +31,7 @@ pub(crate) enum Decoded {
     /// The node has to handle it.
     Request(Body),
     /// The response, which does not need the node.
-    Answer(Bytes),
+    Response(Bytes),
 }
 
 /// Everything that is served, which is everything that is advertised.
@@ -62,7 +62,7 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
             if api_key == ApiKey::ApiVersions as i16 =>
         {
             // The client retries with a supported version (KIP-35).
-            Ok(Decoded::Answer(unsupported_api_versions(preamble)?))
+            Ok(Decoded::Response(unsupported_api_versions(preamble)?))
         }
         Err(error) => Err(error),
     }

@@ -16,7 +16,7 @@ A KRaft node: a voter or an observer of a metadata quorum, by itself or beside K
   --listener NAME               the name of its listener (CONTROLLER)
   --cluster-id ID               the cluster's id: letters, digits, - _ and .; needed at the first start
   --bootstrap-servers HOST:PORT,...
-                                whom to ask for the leader (the voters that its log knows)
+                                the bootstrap servers (the voters that its log knows)
 
 and at the first start at most one of these, which later ones pass over; with none it is an observer, which needs
 --bootstrap-servers, until it is added to the voters:

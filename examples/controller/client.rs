@@ -51,7 +51,7 @@ impl Client {
         request.encode(&mut bytes, version)?;
         timeout(TIMEOUT, frame::write(&mut self.stream, &bytes)).await??;
         let response = timeout(TIMEOUT, frame::read(&mut self.stream, MAX_RESPONSE)).await??;
-        let mut response = response.ok_or("the node has hung up")?;
+        let mut response = response.ok_or("the node has closed the connection")?;
         let header = ResponseHeader::decode(&mut response, R::Response::header_version(version))?;
         if header.correlation_id != self.correlation_id {
             return Err("the response belongs to another request".into());

@@ -123,7 +123,7 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let node = Node::start(&args, address, inputs.clone())?;
     // Signal handlers are installed before the node announces itself.
     let mut signals = Signals::new()?;
-    say(&format!("listening on {address}"));
+    print_line(&format!("listening on {address}"));
     let mut running = tokio::task::spawn_blocking(move || node.run(received));
     tokio::spawn(server::run(listener, connections, inputs.clone()));
     loop {
@@ -141,6 +141,6 @@ async fn serve(args: Args) -> Result<bool, Failure> {
 }
 
 /// Prints a line. A closed standard output is no reason to exit.
-fn say(line: &str) {
+fn print_line(line: &str) {
     drop(writeln!(io::stdout(), "{line}"));
 }

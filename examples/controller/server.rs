@@ -19,16 +19,16 @@ const WRITE: Duration = Duration::from_secs(60);
 
 /// Accepts connections forever; at the limit it accepts the next one when one has ended.
 pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
-    let places = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
+    let slots = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
     loop {
-        let Ok(index) = Arc::clone(&places).acquire_owned().await else { return };
+        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let node = node.clone();
                 tokio::spawn(async move {
                     // A connection that breaks affects no other.
                     drop(serve(stream, &node).await);
-                    drop(index);
+                    drop(slot);
                 });
             }
             // Out of file descriptors, most likely: connections that end will free some.
@@ -41,16 +41,16 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
 async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(request) = timeout(IDLE, frame::read(&mut stream, frame::MAX_REQUEST)).await?? {
-        let response = answer(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
+        let response = forward(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
         timeout(WRITE, frame::write(&mut stream, &response)).await??;
     }
     Ok(())
 }
 
 /// The response to a request; none if there is none, or the node has ended.
-async fn answer(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
+async fn forward(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
     match api::decode(request).ok()? {
-        Decoded::Answer(response) => Some(response),
+        Decoded::Response(response) => Some(response),
         Decoded::Request(body) => {
             let (reply, response) = oneshot::channel();
             node.send(Input::Request(Request { body, reply })).await.ok()?;

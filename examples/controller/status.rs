@@ -1,7 +1,7 @@
 //! `--status`: describes a quorum.
 
 use crate::client::{Client, Failure};
-use crate::{load, say};
+use crate::{load, print_line};
 use kafka_coordination::kraft::format::{Address, BootstrapServers};
 use kafka_coordination::kraft::voters::DirectoryId;
 use kafka_coordination::{Clock, ErrorCode, SystemClock};
@@ -22,12 +22,14 @@ pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
     for address in &nodes {
         let Address { host, port } = address;
         match load::describe_cluster(address).await {
-            Ok(cluster) => say(&format!("{host}:{port}: leader {}", cluster.controller_id.0)),
-            Err(error) => say(&format!("{host}:{port}: {error}")),
+            Ok(cluster) => {
+                print_line(&format!("{host}:{port}: leader {}", cluster.controller_id.0))
+            }
+            Err(error) => print_line(&format!("{host}:{port}: {error}")),
         }
     }
     let Some((_, leader)) = load::leader(&nodes).await else {
-        say("these nodes know no leader");
+        print_line("these nodes know no leader");
         return Ok(false);
     };
     print(&describe(&leader).await?)
@@ -55,17 +57,17 @@ fn print(response: &DescribeQuorumResponse) -> Result<bool, Failure> {
         return Err(error.unwrap_or(ErrorCode::UnknownServerError).name().into());
     }
     let Described { leader_id, leader_epoch, high_watermark, .. } = partition;
-    say(&format!(
+    print_line(&format!(
         "leader {} in epoch {leader_epoch}, committed up to {high_watermark}",
         leader_id.0
     ));
-    say("    id  role      directory                log end       lag  caught up     at");
+    print_line("    id  role      directory                log end       lag  caught up     at");
     let voters = partition.current_voters.iter().map(|replica| ("voter", replica));
     let observers = partition.observers.iter().map(|replica| ("observer", replica));
     let replicas: Vec<_> = voters.chain(observers).collect();
     let end = replicas.iter().map(|(_, replica)| replica.log_end_offset).max().unwrap_or(0);
     for (role, replica) in replicas {
-        say(&row(response, role, replica, end));
+        print_line(&row(response, role, replica, end));
     }
     Ok(true)
 }

@@ -84,7 +84,7 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn answered(&mut self, response: GroupAnswer, host: &mut Host) {
+    pub(crate) fn handle_response(&mut self, response: GroupAnswer, host: &mut Host) {
         match response {
             GroupAnswer::Join(response) => {
                 self.is_waiting = false;
@@ -155,7 +155,7 @@ impl Consumer {
             };
             host.call(|it, env| it.fetch_offsets(RequestId(self.number), &fetch, env));
             let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
-                host.answers.pop()
+                host.responses.pop()
             else {
                 panic!("the offsets can be fetched");
             };
@@ -178,7 +178,7 @@ impl Consumer {
             let commit =
                 CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets: &[commit] };
             host.call(|it, env| it.commit_offsets(RequestId(self.number), &commit, env));
-            let response = host.answers.pop();
+            let response = host.responses.pop();
             if matches!(response, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
                 assert_eq!(read.insert((partition, offset), self.number), None, "read twice");
             }

@@ -38,7 +38,7 @@ struct Host {
     random: SeededRandom,
     /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
     now: i64,
-    answers: Vec<(u64, GroupAnswer)>,
+    responses: Vec<(u64, GroupAnswer)>,
 }
 
 impl Host {
@@ -64,7 +64,7 @@ impl Host {
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
                 GroupEffect::Answer { request, answer: response } => {
-                    self.answers.push((request.0, response));
+                    self.responses.push((request.0, response));
                 }
                 // A host that does not look topics up refuses regular expressions:
                 // `TopicExpression::compiles`.
@@ -98,7 +98,7 @@ fn main() {
         image: ClusterImage::new(),
         random: SeededRandom::new(1),
         now: 1_000_000,
-        answers: Vec::new(),
+        responses: Vec::new(),
     };
     let changes = host.image.apply(&delta).unwrap();
     host.call(GroupCoordinator::loaded);
@@ -133,10 +133,10 @@ fn main() {
             for consumer in consumers.iter_mut().filter(|it| !it.is_waiting) {
                 consumer.heartbeat(&mut host);
             }
-            while !host.answers.is_empty() {
-                let (request, response) = host.answers.remove(0);
+            while !host.responses.is_empty() {
+                let (request, response) = host.responses.remove(0);
                 if let Some(consumer) = consumers.iter_mut().find(|it| it.number == request) {
-                    consumer.answered(response, &mut host);
+                    consumer.handle_response(response, &mut host);
                 }
             }
             for consumer in &consumers {
@@ -146,7 +146,7 @@ fn main() {
         let [one, other] = consumers.each_ref().map(|it| &it.partitions);
         println!("{what:<24} {one:?} {other:?}, {} records read", read.len());
         assert_eq!((one.len(), other.len()), (2, 2));
-        assert!(read.len() > read_before, "the consumers go on");
+        assert!(read.len() > read_before, "the consumers continue");
         let all = GroupFilter::default();
         let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));
         assert_eq!(groups.collect::<Vec<_>>(), [(group_type, "Stable")]);

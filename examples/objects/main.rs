@@ -66,7 +66,7 @@ impl Broker {
     }
 
     async fn produce(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
-        request.text()?;
+        request.string()?;
         request.bytes(6)?;
         let batches = request.topics(|it| {
             Some((it.i32()?, it.i32()?, it.0)).and_then(|(index, size, _)| {
@@ -97,14 +97,14 @@ impl Broker {
         request.bytes(5)?;
         // [
         let session = FetchMetadata { session_id: request.i32()?, epoch: request.i32()? };
-        let wanted = request.topics(|it| {
+        let requested = request.topics(|it| {
             let (partition, offset, _) = (it.i32()?, it.i64()?, it.i64()?);
             Some(PartitionRequest { partition, params: FetchParams::new(offset, it.i32()?) })
         })?;
         let forgotten = request.topics(Reader::i32)?;
         let head = FetchRequest::new(7, session);
         let (context, partitions) =
-            head.with_lists(by_name(&wanted), by_name(&forgotten), |request| {
+            head.with_lists(by_name(&requested), by_name(&forgotten), |request| {
                 let (cache, _) = &mut *self.sessions();
                 let context = cache.begin(request, &(), self.clock.monotonic());
                 let visit = cache.visit(&context);
@@ -155,9 +155,9 @@ impl Broker {
 
     async fn list_offsets(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
         request.i32()?;
-        let wanted = request.topics(|it| Some((it.i32()?, it.i64()?)))?;
+        let requested = request.topics(|it| Some((it.i32()?, it.i64()?)))?;
         let mut found = Vec::new();
-        for (topic, partitions) in wanted {
+        for (topic, partitions) in requested {
             let mut offsets = Vec::new();
             for (index, timestamp) in partitions {
                 let log = self.log(&topic, index).ok()?;
@@ -172,12 +172,15 @@ impl Broker {
     }
 
     fn metadata(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
-        response.i32(1).i32(1).text("127.0.0.1").i32(self.port).i16(-1).i32(1);
-        let topics =
-            if request.0.starts_with(&[0xff]) { Vec::new() } else { request.list(Reader::text)? };
+        response.i32(1).i32(1).string("127.0.0.1").i32(self.port).i16(-1).i32(1);
+        let topics = if request.0.starts_with(&[0xff]) {
+            Vec::new()
+        } else {
+            request.list(Reader::string)?
+        };
         response.count(topics.len());
         for topic in topics {
-            response.i16(0).text(&topic).put([0]).i32(PARTITIONS);
+            response.i16(0).string(&topic).put([0]).i32(PARTITIONS);
             for partition in 0..PARTITIONS {
                 response.i16(0).i32(partition).i32(1).i32(1).i32(1).i32(1).i32(1);
             }
@@ -195,7 +198,7 @@ impl Broker {
             let (api, version) = (request.i16()?, request.i16()?);
             let mut response = Writer::default();
             response.i32(request.i32()?);
-            request.text()?;
+            request.string()?;
             match api {
                 0 => self.produce(&mut request, &mut response).await?,
                 1 => self.fetch(&mut request, &mut response).await?,

@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
         self.bytes(8)?.try_into().map(i64::from_be_bytes).ok()
     }
 
-    pub(crate) fn text(&mut self) -> Option<String> {
+    pub(crate) fn string(&mut self) -> Option<String> {
         let length = self.i16()?.max(0).unsigned_abs().into();
         String::from_utf8(self.bytes(length)?.to_vec()).ok()
     }
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         &mut self,
         mut item: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<Topics<T>> {
-        self.list(|it| Some((it.text()?, it.list(&mut item)?)))
+        self.list(|it| Some((it.string()?, it.list(&mut item)?)))
     }
 }
 
@@ -67,7 +67,7 @@ impl Writer {
         self.put(value.to_be_bytes())
     }
 
-    pub(crate) fn text(&mut self, string: &str) -> &mut Self {
+    pub(crate) fn string(&mut self, string: &str) -> &mut Self {
         self.i16(string.len().try_into().unwrap_or(i16::MAX)).0.extend(string.bytes());
         self
     }
@@ -88,7 +88,7 @@ impl Writer {
     ) -> &mut Self {
         self.count(topics.len());
         for (name, partitions) in topics {
-            self.text(name).count(partitions.len());
+            self.string(name).count(partitions.len());
             for partition in partitions {
                 item(self, partition);
             }

@@ -81,15 +81,15 @@ impl World {
         }
     }
 
-    fn ask(
+    fn send(
         &mut self,
         time: i64,
-        ask: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
+        send: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
     ) {
         self.requests += 1;
         let request = RequestId(self.requests);
         self.waiting.insert(self.requests);
-        self.call(time, |groups, env| ask(groups, request, env));
+        self.call(time, |groups, env| send(groups, request, env));
     }
 
     /// Completes the write in flight.
@@ -142,7 +142,7 @@ fn streams_heartbeat(
         (list(), list(), has_report.then_some(lists[0]));
     let offsets =
         [TaskOffset { subtopology: "0", partition: input.of(&[0, any]), offset: input.number() }];
-    let beat = StreamsHeartbeat {
+    let heartbeat = StreamsHeartbeat {
         member_epoch,
         endpoint_epoch: input.number() as i32,
         rebalance_timeout_ms: input.number() as i32,
@@ -156,7 +156,7 @@ fn streams_heartbeat(
         shutdown_application: input.byte() == 1,
         ..sender
     };
-    world.ask(time, |groups, request, env| groups.streams_heartbeat(request, &beat, env));
+    world.send(time, |groups, request, env| groups.streams_heartbeat(request, &heartbeat, env));
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
@@ -223,7 +223,7 @@ fn run(mut input: Input<'_>) {
                     protocol_type: input.of(&["consumer", "consumer", "connect", ""]),
                     protocols: &protocols[..usize::from(input.byte() % 3)],
                 };
-                world.ask(time, |groups, request, env| groups.join(request, &join, env));
+                world.send(time, |groups, request, env| groups.join(request, &join, env));
             }
             3 | 4 => {
                 let assignment = Bytes::from_static(input.of(&METADATA));
@@ -237,24 +237,24 @@ fn run(mut input: Input<'_>) {
                     protocol: input.of(&[None, Some("p")]),
                     assignments: &[of_member],
                 };
-                world.ask(time, |groups, request, env| groups.sync(request, &sync, env));
+                world.send(time, |groups, request, env| groups.sync(request, &sync, env));
             }
             5 => {
                 let generation = input.number() as i32;
-                let beat = Heartbeat { group_id, member_id: &member, instance_id, generation };
-                world.ask(time, |groups, request, env| groups.heartbeat(request, &beat, env));
+                let heartbeat = Heartbeat { group_id, member_id: &member, instance_id, generation };
+                world.send(time, |groups, request, env| groups.heartbeat(request, &heartbeat, env));
             }
             6 => {
                 let members = [LeavingMember { member_id: &member, instance_id }];
                 let leave = LeaveGroup { group_id, members: &members };
-                world.ask(time, |groups, request, env| groups.leave(request, &leave, env));
+                world.send(time, |groups, request, env| groups.leave(request, &leave, env));
             }
             7..=10 => {
                 let numbers = [input.number() as i32, input.number() as i32];
                 let owned = [(TopicId::from_u128(u128::from(input.byte() % 4)), &numbers[..])];
                 let text = input.of(&["x.*", ""]);
                 let expression = TopicExpression { text, compiles: input.byte() % 4 != 0 };
-                let beat = ConsumerHeartbeat {
+                let heartbeat = ConsumerHeartbeat {
                     group_id,
                     member_id: &member,
                     member_epoch: input.number() as i32,
@@ -269,11 +269,11 @@ fn run(mut input: Input<'_>) {
                     client_host: "/",
                     version: i16::from(input.byte() % 2),
                 };
-                world.ask(time, |groups, request, env| {
-                    groups.consumer_heartbeat(request, &beat, env);
+                world.send(time, |groups, request, env| {
+                    groups.consumer_heartbeat(request, &heartbeat, env);
                 });
             }
-            11 => world.ask(time, |groups, request, env| {
+            11 => world.send(time, |groups, request, env| {
                 groups.delete_groups(request, &[group_id, "a"], env);
             }),
             12 => {

@@ -161,12 +161,12 @@ fn run(mut input: Input<'_>) {
         carry_out(&mut offsets, &mut out, &mut waiting);
     }
     assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
-    let shown = |offsets: &Offsets| {
+    let visible = |offsets: &Offsets| {
         let offsets = offsets.inspect().committed;
-        let shown = offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
-        shown.collect::<Vec<_>>()
+        let visible = offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
+        visible.collect::<Vec<_>>()
     };
-    assert_eq!(shown(&offsets), shown(&copy));
+    assert_eq!(visible(&offsets), visible(&copy));
 }
 
 fn carry_out(offsets: &mut Offsets, out: &mut Option<GroupWrite>, waiting: &mut BTreeSet<u64>) {

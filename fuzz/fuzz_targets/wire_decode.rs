@@ -19,7 +19,7 @@ use std::ops::RangeInclusive;
 
 /// What is done with the bytes.
 #[derive(Clone)]
-enum Way {
+enum Decoder {
     Request,
     Response,
     /// A request of the quorum.
@@ -44,28 +44,28 @@ fuzz_target!(|input: &[u8]| {
     let start = [key.to_be_bytes(), version.to_be_bytes()].concat();
     let listener = ListenerName::new("CONTROLLER");
     match way {
-        Way::Request => bounded([&start, rest].concat(), |bytes| {
+        Decoder::Request => bounded([&start, rest].concat(), |bytes| {
             if let Ok((_, RequestKind::Fetch(message))) = decode_request(bytes) {
                 with_request(&message, version, Sender::default(), |request| {
                     assert_eq!(request.topics.len(), message.topics.len());
                 });
             }
         }),
-        Way::Response => {
+        Decoder::Response => {
             bounded(rest.to_vec(), |bytes| drop(decode_response(bytes, key, version)));
         }
-        Way::Asked => bounded([&start, rest].concat(), |bytes| {
+        Decoder::Asked => bounded([&start, rest].concat(), |bytes| {
             if let Ok(received) = Received::decode(bytes) {
                 drop(received.asked(&listener));
                 received.reply_to().encode_error(ErrorCode::InvalidRequest).unwrap();
             }
         }),
-        Way::Answer => {
+        Decoder::Answer => {
             let sent = [&start[..], &rest.first_chunk().copied().unwrap_or([0; 4])].concat();
             let sent = Preamble::read(&sent).unwrap();
             bounded(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
         }
-        Way::Streams => {
+        Decoder::Streams => {
             let mut decoded = None;
             bounded([&start, rest].concat(), |bytes| decoded = streams::decode_request(bytes).ok());
             if let Some((header, request)) = decoded {
@@ -78,19 +78,19 @@ fuzz_target!(|input: &[u8]| {
                 streams::encode_request(&header, &request, &mut bytes).unwrap();
             }
         }
-        Way::Batches => bounded(rest.to_vec(), |bytes| drop(log_batches(&bytes))),
+        Decoder::Batches => bounded(rest.to_vec(), |bytes| drop(log_batches(&bytes))),
     }
 });
 
-fn table() -> Vec<(Way, i16, RangeInclusive<i16>)> {
+fn table() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
     let keys = || 0..=i16::from(u8::MAX);
-    let requests = keys().filter_map(|key| Some((Way::Request, key, request_versions(key)?)));
+    let requests = keys().filter_map(|key| Some((Decoder::Request, key, request_versions(key)?)));
     let responses =
-        keys().filter_map(|key| Some((Way::Response, key, supported_response_versions(key)?)));
-    let requested = served_versions().map(|(key, versions)| (Way::Asked, key, versions));
-    let results = served_versions().map(|(key, versions)| (Way::Answer, key, versions));
-    let batches = [(Way::Batches, 0, 0..=0)];
-    let streams = StreamsApi::ALL.iter().map(|&api| (Way::Streams, api as i16, api.versions()));
+        keys().filter_map(|key| Some((Decoder::Response, key, supported_response_versions(key)?)));
+    let requested = served_versions().map(|(key, versions)| (Decoder::Asked, key, versions));
+    let results = served_versions().map(|(key, versions)| (Decoder::Answer, key, versions));
+    let batches = [(Decoder::Batches, 0, 0..=0)];
+    let streams = StreamsApi::ALL.iter().map(|&api| (Decoder::Streams, api as i16, api.versions()));
     requests
         .chain(responses)
         .chain(requested)

@@ -129,7 +129,7 @@ impl SealedHeader {
     }
 
     /// Sets the two fields that the checksum does not cover.
-    pub(super) fn place(&mut self, base_offset: i64, leader_epoch: i32) {
+    pub(super) fn set_offset_and_epoch(&mut self, base_offset: i64, leader_epoch: i32) {
         (self.fields.base_offset, self.fields.partition_leader_epoch) = (base_offset, leader_epoch);
         self.bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
         self.bytes[12..16].copy_from_slice(&leader_epoch.to_be_bytes());

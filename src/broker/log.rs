@@ -116,10 +116,10 @@ pub enum CheckpointError {
 
 /// Everything of a partition's log but its bytes, on a leader or a follower: Kafka's `UnifiedLog`.
 ///
-/// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it is
-/// in the leader's log, or in a queue that keeps its order. `Err` means that it never will be. If a
-/// queued batch is lost, [recover](Self::replay) the log. The batch is *committed* when the host
-/// [advances the high watermark](Self::advance_high_watermark) past it.
+/// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it
+/// is in the leader's log, or in a queue that keeps its order. `Err` means that it never will be.
+/// If a queued batch is lost, [recover](Self::replay) the log. The batch is *committed* when the
+/// host [advances the high watermark](Self::advance_high_watermark) past it.
 #[derive(Debug)]
 pub struct PartitionLog {
     partition: TopicPartition,
@@ -428,7 +428,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        sealed.place(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        sealed.set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
         let header = &sealed.fields;
         let pushed = ProducerBatch {
             producer_id: header.producer_id,

@@ -185,8 +185,8 @@ impl GroupShard {
         }
     }
 
-    /// The next call of the plugin. Check for one whenever [`poll`](Self::poll) has returned `None`.
-    /// There are none unless the shard was made [with a plugin](Self::with_topology). O(1).
+    /// The next call of the plugin. Check for one whenever [`poll`](Self::poll) has returned
+    /// `None`. There are none unless the shard was made [with a plugin](Self::with_topology). O(1).
     pub fn poll_plugin_call(&mut self) -> Option<PluginCall> {
         self.descriptions.calls.pop_front()
     }
@@ -206,8 +206,8 @@ impl GroupShard {
     }
 
     /// Reports the end of a [`PluginCall::Get`]: the description, `None` if the plugin has none of
-    /// that epoch, or the plugin's error, which is logged. After `None` a member is asked for the
-    /// description again. This call has no timeout in the shard.
+    /// that epoch, or the plugin's error, which is logged. After `None` a member's heartbeat
+    /// response requests the description again. This call has no timeout in the shard.
     pub fn get_ended(
         &mut self,
         call: GetCall,
@@ -361,7 +361,7 @@ impl Descriptions {
         }
     }
 
-    /// Takes a response of the coordinator. Returns it, unless its request goes on.
+    /// Takes a response of the coordinator. Returns it, unless its request continues.
     ///
     /// Deviation: `DeleteGroups` deletes the groups without a description first. In Kafka they fail
     /// too if the barrier of another group cannot be written.

@@ -250,7 +250,7 @@ pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
 }
 
 fn put(batch: &mut [u8], at: usize, field: [u8; 4]) {
-    if let Some(place) = batch.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
-        *place = field;
+    if let Some(target) = batch.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
+        *target = field;
     }
 }

@@ -93,8 +93,8 @@ pub fn encode_records<'a>(
         count,
         ..header
     };
-    if let Some(place) = batch.first_chunk_mut() {
-        *place = header.to_bytes();
+    if let Some(target) = batch.first_chunk_mut() {
+        *target = header.to_bytes();
     }
     seal(&mut batch);
     Ok(batch)

@@ -22,7 +22,7 @@ const LEAST_LENGTHS: (i32, i32) = (14, 49);
 ///
 /// A `field` has its name in Kafka's documentation of the record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum RecordBatchError {
     /// Only the start of a batch is there.

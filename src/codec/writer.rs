@@ -178,9 +178,9 @@ impl<const N: usize> Fixed<N> {
     #[inline]
     #[must_use]
     pub(crate) fn put<const M: usize>(mut self, field: [u8; M]) -> Self {
-        let place = self.bytes.get_mut(self.at..).and_then(<[u8]>::first_chunk_mut);
-        if let Some(place) = place {
-            *place = field;
+        let target = self.bytes.get_mut(self.at..).and_then(<[u8]>::first_chunk_mut);
+        if let Some(target) = target {
+            *target = field;
         }
         self.at += M;
         self

@@ -24,7 +24,7 @@ use crate::topic::{TopicId, TopicName};
 /// What happened to a partition.
 ///
 /// An unnecessary mark costs a visit and changes no response. A change without a mark may go
-/// unreported. Where several things happened, mark each of them, or mark [`Change::Unspecified`].
+/// unreported. After several changes, mark each of them, or mark [`Change::Unspecified`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Change {

@@ -64,12 +64,12 @@
 //!     .collect();
 //!
 //! // 3. Finish: the cache decides which reads the response includes.
-//! let answer = cache.finish(context, &mut reads, &mut random, now);
+//! let response = cache.finish(context, &mut reads, &mut random, now);
 //! assert!(reads[0].is_included());
 //!
 //! // The next request of the session lists nothing. The log is unchanged, so the response is
 //! // empty.
-//! request.metadata = FetchMetadata::new_incremental(answer.session_id);
+//! request.metadata = FetchMetadata::new_incremental(response.session_id);
 //! request.topics = &[];
 //! let context = cache.begin(&request, &names, now);
 //! let visited = cache.visit(&context);

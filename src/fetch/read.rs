@@ -217,7 +217,7 @@ pub struct FetchAnswer {
     pub error: ErrorCode,
     /// The session's id, or 0.
     pub session_id: i32,
-    /// How long the fetcher is asked to wait, in milliseconds.
+    /// How long the fetcher is throttled, in milliseconds.
     pub throttle_time_ms: i32,
     /// The session that was evicted to make room for the new one.
     pub evicted: Option<Evicted>,

@@ -63,7 +63,7 @@ pub struct ReplicaConfig {
     /// The first of `controller.listener.names`: the listener by which replicas reach each other.
     pub listener: ListenerName,
     /// `controller.quorum.bootstrap.servers`: the nodes to ask for the leader, with ids from -2
-    /// downwards. If this is empty, the static voters are asked.
+    /// downwards. If this is empty, the static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
     /// flushes what it fetches before it acknowledges it.
@@ -156,7 +156,8 @@ impl ReplicaConfig {
 const SMALLEST_BATCH: i64 = 68;
 
 /// Why [`ReplicaConfig::validate`] or
-/// [`ChangeConfig::validate`](crate::kraft::voter_changes::ChangeConfig::validate) rejects a config.
+/// [`ChangeConfig::validate`](crate::kraft::voter_changes::ChangeConfig::validate) rejects a
+/// config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaConfigError {

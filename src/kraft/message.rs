@@ -412,12 +412,12 @@ impl Response {
     /// use kafka_coordination::kraft::message::Response;
     /// use kafka_coordination::kraft::voters::SupportedVersions;
     ///
-    /// let answer = |api_keys: &[i16]| {
+    /// let response = |api_keys: &[i16]| {
     ///     let levels = Some(SupportedVersions::ALL);
     ///     Response::api_versions(ErrorCode::None, levels, api_keys.iter().copied())
     /// };
-    /// assert!(matches!(answer(&[1, 18, 52, 53, 54, 59]), Response::ApiVersions { .. }));
-    /// assert_eq!(answer(&[0, 1, 3, 18]), Response::Broker);
+    /// assert!(matches!(response(&[1, 18, 52, 53, 54, 59]), Response::ApiVersions { .. }));
+    /// assert_eq!(response(&[0, 1, 3, 18]), Response::Broker);
     /// ```
     pub fn api_versions(
         error: ErrorCode,

@@ -91,7 +91,7 @@ impl Registration {
     /// The features whose level in the cluster this broker does not support, with that level.
     ///
     /// The controller refuses such a registration with `UNSUPPORTED_VERSION` and names no feature.
-    /// A broker can follow the log without being registered, so it can tell the operator.
+    /// A broker can follow the log without being registered, so it can report this to the operator.
     pub fn unsupported_features<'a>(&'a self, image: &'a ClusterImage) -> Vec<(&'a str, i16)> {
         let is_listed = |name: &str| self.features.iter().any(|feature| &*feature.name == name);
         let listed = self.features.iter().filter_map(|feature| {

@@ -81,7 +81,7 @@ pub enum LifecycleEffect {
     },
     /// The broker has entered this state.
     Entered(BrokerState),
-    /// A request has failed, and will be retried. No error is final, so tell the operator.
+    /// A request has failed, and will be retried. No error is final, so log it for the operator.
     Failed(ErrorCode),
     /// The controller has not learnt of a failed directory in time, and will not move its
     /// partitions. Shut the broker down.

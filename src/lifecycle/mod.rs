@@ -10,7 +10,7 @@
 //! | `Starting` | follows the metadata log, and passes each update to [`handle_update`](BrokerLifecycle::handle_update) without acting on it |
 //! | `Recovery` | opens its logs, applies [`from_empty`](crate::metadata::ImageUpdate::from_empty), sends its [`directory_assignments`], and calls [`ready`](BrokerLifecycle::ready) |
 //! | `Running` | serves requests |
-//! | `PendingControlledShutdown` | goes on serving and applying updates while its partitions move |
+//! | `PendingControlledShutdown` | keeps serving and applying updates while its partitions move |
 //! | `ShuttingDown` | stops, flushes its logs, and writes the [`CleanShutdown`] file |
 //!
 //! Requests go to the active controller, `Replica::leader_node`, on a connection of their own.

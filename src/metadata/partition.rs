@@ -20,7 +20,7 @@ pub struct PartitionRegistration {
     lists: StoredLists,
 }
 
-/// Invariant: `Inline` whenever the lists fit, with zeros in unused places, so that equal lists
+/// Invariant: `Inline` whenever the lists fit, with zeros in unused slots, so that equal lists
 /// have equal representations. There is one directory for each replica.
 #[derive(Clone, PartialEq, Eq)]
 enum StoredLists {
@@ -107,8 +107,8 @@ impl<'a> Lists<'a> {
 #[inline]
 fn padded<T: Copy + Default>(values: impl Iterator<Item = T>) -> [T; INLINE] {
     let mut array = [T::default(); INLINE];
-    for (place, value) in array.iter_mut().zip(values) {
-        *place = value;
+    for (target, value) in array.iter_mut().zip(values) {
+        *target = value;
     }
     array
 }
@@ -205,7 +205,8 @@ impl PartitionRegistration {
         list.unwrap_or_default()
     }
 
-    /// The partition of an [`ImageDelta`](super::ImageDelta): in sync, and led by its first replica.
+    /// The partition of an [`ImageDelta`](super::ImageDelta): in sync, and led by its first
+    /// replica.
     pub(super) fn with_replicas(replicas: &Arc<[i32]>) -> Self {
         let list = List::from(&**replicas);
         Self {

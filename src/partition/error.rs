@@ -60,7 +60,7 @@ impl PartitionError {
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
             Self::LeaderNotAvailable => ErrorCode::LeaderNotAvailable,
             Self::InvalidRequiredAcks => ErrorCode::InvalidRequiredAcks,
-            // Both are retriable, and tell a producer that nothing was appended.
+            // Both are retriable, and mean to a producer that nothing was appended.
             Self::NotEnoughReplicas | Self::TooManyDelayedOperations => {
                 ErrorCode::NotEnoughReplicas
             }

@@ -295,7 +295,7 @@ impl Partition {
 
 impl ReplicaManager {
     /// Begins the next fetch request to a leader. Returns `None` if a request to it is in flight or
-    /// no partition is ready; an [`Effect::Fetch`](super::Effect::Fetch) tells when that changes.
+    /// no partition is ready; an [`Effect::Fetch`](super::Effect::Fetch) signals when that changes.
     ///
     /// Send this broker's id and epoch with the request. O(partitions that have changed since the
     /// last request), without allocation.

@@ -73,7 +73,7 @@ struct Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Timer {
     deadline: Monotonic,
-    /// Orders equal deadlines, and tells whether the slot still has the same operation.
+    /// Orders equal deadlines, and shows whether the slot still has the same operation.
     sequence: u64,
     slot: u32,
 }

@@ -207,8 +207,8 @@ impl Partition {
         if is_leaving || registration.leader_id.is_none() {
             self.set_fetch_state(FetchState::Stopped, cx);
         } else if is_new_epoch {
-            // With epochs, a follower truncates only where its leader says that it diverges. Its
-            // own high watermark may be behind what is committed (KIP-101).
+            // With epochs, a follower truncates only where its leader reports a diverging epoch.
+            // Its own high watermark may be behind what is committed (KIP-101).
             let log = &self.log;
             if log.epochs().latest().is_none() && log.high_watermark() < log.end_offset() {
                 let Self { key, leader_epoch, .. } = *self;

@@ -92,8 +92,8 @@ impl Partition {
 
     /// The high watermark, if this broker leads in `leader_epoch`.
     ///
-    /// Use this one to tell a coordinator what is committed. A follower's high watermark may cover
-    /// records that have replaced the coordinator's own (KAFKA-20634).
+    /// Use this one to report to a coordinator what is committed. A follower's high watermark may
+    /// cover records that have replaced the coordinator's own (KAFKA-20634).
     pub fn high_watermark_as_leader(&self, leader_epoch: i32) -> Option<i64> {
         (self.is_leader() && self.leader_epoch == leader_epoch).then(|| self.log.high_watermark())
     }

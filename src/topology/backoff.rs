@@ -101,8 +101,8 @@ impl Backoff {
         self.arm_if(|| true, group_id, epoch, random, now)
     }
 
-    /// As [`arm_if_not_active`](Self::arm_if_not_active), if it is allowed; that is asked only when
-    /// no window is in effect.
+    /// As [`arm_if_not_active`](Self::arm_if_not_active), if it is allowed; that is checked only
+    /// when no window is in effect.
     pub(super) fn arm_if(
         &mut self,
         is_allowed: impl FnOnce() -> bool,

@@ -34,7 +34,7 @@ pub enum Fencing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "there is one or none")]
 pub enum Plugin {
-    /// There is none. No member is asked for a description, and no group's removal is delayed.
+    /// There is none. No description is requested from a member, and no group's removal is delayed.
     #[default]
     Absent,
     /// There is one.
@@ -114,8 +114,8 @@ impl TopologyConfig {
     /// Checks that no value would be raised or capped to fit another. Call it at startup.
     ///
     /// # Errors
-    /// [`TopologyConfigError::OutOfRange`] for a lifetime or call timeout of 0, a call timeout below
-    /// the lifetime, and a longest backoff window below the first.
+    /// [`TopologyConfigError::OutOfRange`] for a lifetime or call timeout of 0, a call timeout
+    /// below the lifetime, and a longest backoff window below the first.
     pub fn validate(&self) -> Result<(), TopologyConfigError> {
         let at_least = |name, value: u32, min: u32| {
             (value >= min).then_some(()).ok_or(TopologyConfigError::OutOfRange { name, value, min })

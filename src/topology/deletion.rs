@@ -34,7 +34,7 @@ pub enum Cleanup {
 
 /// How a classic join continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "it goes on, is sent away, or waits")]
+#[allow(clippy::exhaustive_enums, reason = "it continues, is refused, or waits")]
 pub enum ClassicJoin {
     /// At once. If the group is an empty streams group, it may be converted.
     Admitted,

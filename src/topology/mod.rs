@@ -3,8 +3,8 @@
 //!
 //! The group's metadata record tracks what the plugin holds, and no write can change both at once.
 //! So before each call that may change the plugin, the record is set to [`StoredEpoch::Uncertain`].
-//! This is the *barrier*. If a crash or an error interrupts what follows, a member is asked for the
-//! description again, or the plugin deletes it before the group is removed.
+//! This is the *barrier*. If a crash or an error interrupts what follows, a member's heartbeat
+//! response requests the description again, or the plugin deletes it before the group is removed.
 //!
 #![doc = include_str!("../../docs/pictures/stored_epoch.svg")]
 //!

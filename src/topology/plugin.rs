@@ -134,7 +134,7 @@ impl DeleteCall {
 /// Without fencing tokens, a call must not take effect after its end was reported. With tokens, a
 /// call that was reported as failed still may, until the next call of the group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "Kafka tells these apart")]
+#[allow(clippy::exhaustive_enums, reason = "Kafka distinguishes these")]
 pub enum Ending {
     /// It took effect.
     Done,

@@ -241,7 +241,7 @@ impl TopologyManager {
                 self.write(operation, Atomicity::Atomic, beliefs);
             }
             Err(error) => {
-                // Until the plugin may be called, no member is asked anyway.
+                // Until the plugin may be called, no description is requested anyway.
                 if error == PushError::Busy && self.may_call(now) {
                     let epoch = request.topology_epoch;
                     self.pushes.arm_if_not_active(request.group_id, epoch, random, now);

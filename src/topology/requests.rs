@@ -99,7 +99,7 @@ pub struct Described {
 
 /// The next step for a described group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "the plugin is asked or not")]
+#[allow(clippy::exhaustive_enums, reason = "the plugin is called or not")]
 pub enum Describe {
     /// Respond with this status, without a description.
     Answer(DescriptionStatus),
@@ -196,8 +196,8 @@ impl TopologyManager {
     /// O(1).
     ///
     /// Deviation: if the plugin has lost a description that it should hold, the group becomes
-    /// uncertain, and a member is asked for the description again. Kafka responds "not stored"
-    /// forever.
+    /// uncertain, and a member's heartbeat response requests the description again. Kafka responds
+    /// "not stored" forever.
     pub fn described(
         &mut self,
         group_id: &str,

@@ -57,7 +57,7 @@ impl TopologyEpoch {
 /// # Ok::<(), Box<dyn core::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "every reader must say what it makes of each case")]
+#[allow(clippy::exhaustive_enums, reason = "every reader must handle each case")]
 pub enum StoredEpoch {
     /// The plugin holds nothing: -1 in the record.
     #[default]
@@ -97,8 +97,8 @@ impl StoredEpoch {
         !matches!(self, Self::None)
     }
 
-    /// The epoch that the plugin is asked for when the group is described. `None` if the plugin has
-    /// no description of the current topology.
+    /// The epoch that is requested from the plugin when the group is described. `None` if the
+    /// plugin has no description of the current topology.
     pub fn served(self, current: Option<TopologyEpoch>) -> Option<TopologyEpoch> {
         match self {
             Self::Held(epoch) if current == Some(epoch) => Some(epoch),

@@ -46,7 +46,7 @@ const fn change(
 
 /// Decides on `InitProducerId`, for a known id or a [new](TransactionEntry::new) one. O(1).
 ///
-/// `is_pending` tells whether a change of the entry is being written, or markers are missing. The
+/// `is_pending` is whether a change of the entry is being written, or markers are missing. The
 /// request must have passed [`check`](super::TransactionConfig::check).
 ///
 /// # Errors
@@ -362,7 +362,7 @@ fn ended(
 /// starts again. O(1).
 ///
 /// Below level 2 of `transaction.version` the producer is fenced before the write: set both epochs
-/// of the entry to those of the change, and keep them if the write fails. `has_failed` tells that
+/// of the entry to those of the change, and keep them if the write fails. `has_failed` means that
 /// this has happened, so that the epoch is not bumped twice.
 ///
 /// # Errors

@@ -176,7 +176,7 @@ impl TransactionMarker {
 
 /// What happened to a marker in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "answered or not")]
+#[allow(clippy::exhaustive_enums, reason = "there is a response or not")]
 pub enum MarkOutcome {
     /// The leader has responded with this code.
     Answered(ErrorCode),

@@ -16,8 +16,8 @@ impl TransactionCoordinator {
     /// to its end, before [`loaded_at`](Self::loaded_at); afterwards it does nothing. O(bytes).
     ///
     /// # Errors
-    /// [`TransactionRecordError`], and nothing has changed. Go on with the next record. Deviation:
-    /// Kafka stops at a damaged record and does not know the ids behind it.
+    /// [`TransactionRecordError`], and nothing has changed. Continue with the next record.
+    /// Deviation: Kafka stops at a damaged record and does not know the ids behind it.
     pub fn replay(
         &mut self,
         key: &[u8],

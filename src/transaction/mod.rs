@@ -22,7 +22,7 @@
 //! | --- | --- |
 //! | id | a transactional id, which a client chooses |
 //! | producer | a producer id with an epoch. The last epoch that a client gets is 32766; then a new producer id follows |
-//! | decision | the record that says how a transaction ends. Once it is committed, the outcome does not change |
+//! | decision | the record that fixes how a transaction ends. Once it is committed, the outcome does not change |
 //! | appended, committed | a write is appended when it is in the leader's log, and committed when the high watermark has passed it |
 //! | marker | the control record that ends a transaction in the log of one partition |
 //! | completion | the last record of a transaction, written when every partition has the marker |

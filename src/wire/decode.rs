@@ -1,7 +1,7 @@
 //! Decoding of requests and responses from an untrusted peer.
 
 use super::encode::malformed;
-use super::fields::settle;
+use super::fields::move_from_tags;
 use super::streams::StreamsApi;
 use super::{WireError, guard};
 use bytes::Bytes;
@@ -113,7 +113,7 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), Wi
         |bytes, version| RequestHeader::decode(bytes, key.request_header_version(version)),
         |bytes, version| RequestKind::decode(key, bytes, version),
     )?;
-    settle(&mut body);
+    move_from_tags(&mut body);
     if let RequestKind::DescribeAcls(filter) = &body
         && has_unknown_element(filter)
     {

@@ -1,6 +1,6 @@
 //! Encoding of requests and responses at every version that Kafka 4.4.0 serves.
 
-use super::fields::unsettle;
+use super::fields::move_to_tags;
 use super::{Preamble, WireError, guard};
 use alloc::format;
 use bytes::BytesMut;
@@ -31,7 +31,7 @@ pub fn encode_request(
             return body.encode(out, version);
         }
         let mut body = body.clone();
-        unsettle(&mut body);
+        move_to_tags(&mut body);
         body.encode(out, version_of_type)
     })
 }

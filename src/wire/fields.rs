@@ -240,37 +240,38 @@ impl IsCordonedField for DescribeLogDirsResult {
     }
 }
 
-/// Puts fields for which the types of a request have a place where they belong, after it was
-/// decoded.
-pub(super) fn settle(request: &mut RequestKind) {
-    let settle = |id: &mut Uuid, tagged: &mut Tagged| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
+/// Moves fields from their private tags into the fields that the types of a request have for them,
+/// after it was decoded.
+pub(super) fn move_from_tags(request: &mut RequestKind) {
+    let take_id =
+        |id: &mut Uuid, tagged: &mut Tagged| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
     match request {
         RequestKind::OffsetCommit(request) => {
             for topic in &mut request.topics {
-                settle(&mut topic.topic_id, &mut topic.unknown_tagged_fields);
+                take_id(&mut topic.topic_id, &mut topic.unknown_tagged_fields);
             }
         }
         RequestKind::OffsetFetch(request) => {
             for topic in request.groups.iter_mut().flat_map(|group| &mut group.topics).flatten() {
-                settle(&mut topic.topic_id, &mut topic.unknown_tagged_fields);
+                take_id(&mut topic.topic_id, &mut topic.unknown_tagged_fields);
             }
         }
         _ => {}
     }
 }
 
-/// The reverse of [`settle`], before a request is encoded.
-pub(super) fn unsettle(request: &mut RequestKind) {
-    let unsettle = |id: Uuid, tagged: &mut Tagged| TOPIC_ID.set(tagged, id.as_bytes());
+/// The reverse of [`move_from_tags`], before a request is encoded.
+pub(super) fn move_to_tags(request: &mut RequestKind) {
+    let put_id = |id: Uuid, tagged: &mut Tagged| TOPIC_ID.set(tagged, id.as_bytes());
     match request {
         RequestKind::OffsetCommit(request) => {
             for topic in &mut request.topics {
-                unsettle(topic.topic_id, &mut topic.unknown_tagged_fields);
+                put_id(topic.topic_id, &mut topic.unknown_tagged_fields);
             }
         }
         RequestKind::OffsetFetch(request) => {
             for topic in request.groups.iter_mut().flat_map(|group| &mut group.topics).flatten() {
-                unsettle(topic.topic_id, &mut topic.unknown_tagged_fields);
+                put_id(topic.topic_id, &mut topic.unknown_tagged_fields);
             }
         }
         _ => {}

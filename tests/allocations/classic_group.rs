@@ -68,16 +68,16 @@ fn a_heartbeat_allocates_nothing() {
         assignments: &[],
     };
     call(&mut groups, 0, |it, env| it.sync(RequestId(2), &sync, env));
-    let mut beat = |now, instance_id| {
+    let mut send_heartbeat = |now, instance_id| {
         let heartbeat = Heartbeat { group_id: "g", member_id, instance_id, generation: 1 };
         let response =
             call(&mut groups, now, |it, env| it.heartbeat(RequestId(3), &heartbeat, env));
         assert!(matches!(response, Some(GroupAnswer::Heartbeat(Ok(())))));
     };
-    beat(1, None);
+    send_heartbeat(1, None);
     let count = allocations(|| {
         for now in 2..1_000 {
-            beat(now, if now % 2 == 0 { Some("i") } else { None });
+            send_heartbeat(now, if now % 2 == 0 { Some("i") } else { None });
         }
     });
     assert_eq!(count, 0);

@@ -71,12 +71,12 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         ..full
     };
     for heartbeat in [minimal, full] {
-        let mut beat = |now| {
+        let mut send_heartbeat = |now| {
             let response =
                 call(now, &|it, env| it.consumer_heartbeat(RequestId(2), &heartbeat, env));
             assert_eq!(response, epoch);
         };
-        beat(1);
-        assert_eq!(allocations(|| (2..1_000).for_each(&mut beat)), 0);
+        send_heartbeat(1);
+        assert_eq!(allocations(|| (2..1_000).for_each(&mut send_heartbeat)), 0);
     }
 }

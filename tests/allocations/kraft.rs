@@ -14,18 +14,18 @@ fn key(id: i32) -> ReplicaKey {
     ReplicaKey::from_wire(id, 7)
 }
 
-fn voters(number: i32) -> VoterSet {
+fn voters(count: i32) -> VoterSet {
     let voter = |id| VoterNode {
         key: key(id),
         endpoints: Endpoints::new([Endpoint::new("CONTROLLER", "localhost", 9_093)]),
         supported_versions: SupportedVersions::ALL,
     };
-    (0..number).map(voter).collect()
+    (0..count).map(voter).collect()
 }
 
 /// A leader that has written and committed records, and its voters.
-fn leader(number: i32) -> (Leader, VoterSet) {
-    let voters = voters(number);
+fn leader(count: i32) -> (Leader, VoterSet) {
+    let voters = voters(count);
     let election = Election {
         local: voters.get(0).unwrap().clone(),
         epoch: 1,
@@ -45,16 +45,16 @@ fn leader(number: i32) -> (Leader, VoterSet) {
 fn round(leader: &mut Leader, voters: &VoterSet, end: i64) {
     leader.appended(end, voters).unwrap();
     leader.flushed(end).unwrap();
-    let number = i32::try_from(voters.len()).unwrap();
-    for id in (1..number).chain(1_000..1_010) {
+    let count = i32::try_from(voters.len()).unwrap();
+    for id in (1..count).chain(1_000..1_010) {
         leader.fetched(key(id), end, NOW).unwrap();
     }
 }
 
 #[test]
 fn a_commit_allocates_nothing() {
-    for number in [1, 3, 5, 9, 21] {
-        let (mut leader, voters) = leader(number);
+    for count in [1, 3, 5, 9, 21] {
+        let (mut leader, voters) = leader(count);
         let made = allocations(|| {
             for end in 2..200 {
                 round(&mut leader, &voters, end);
@@ -63,7 +63,7 @@ fn a_commit_allocates_nothing() {
                 assert!(remaining >= 3_000 && leader.begin_quorum_remaining_ms(NOW) == 0);
             }
         });
-        assert_eq!(made, 0, "{number} voters");
+        assert_eq!(made, 0, "{count} voters");
     }
 }
 

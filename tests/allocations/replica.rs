@@ -46,7 +46,7 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
 #[test]
 fn adding_an_unreachable_voter_leaks_no_memory() {
     let mut host = Host::only_leader();
-    let mut ask = |ids: core::ops::Range<i32>| {
+    let mut request_votes = |ids: core::ops::Range<i32>| {
         for id in ids {
             host.request_add_voter(id);
             let (correlation, ..) = host.only_sent();
@@ -59,7 +59,7 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
             );
         }
     };
-    ask(10..100);
-    let memory = measure(|| ask(100..1_100));
+    request_votes(10..100);
+    let memory = measure(|| request_votes(100..1_100));
     assert!(memory.bytes_current < 1_000, "{memory:?}");
 }

@@ -88,7 +88,7 @@ fn streams_groups_take_no_more_than_the_estimate() {
             Thread::join(&mut host, &request)
         });
         let mut threads: Vec<_> = threads.collect();
-        host.settle(&mut threads);
+        host.stabilize(&mut threads);
         assert_estimate(what, host);
     }
 

@@ -70,7 +70,7 @@ fn ids(groups: usize) -> Vec<String> {
 #[test]
 fn heartbeats_allocate_nothing_but_the_first_window_of_a_group() {
     let (mut manager, ids, all) = (manager(), ids(1_000), All(Belief::NEW));
-    let mut beat = |stored_epochs, ms| {
+    let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
                 manager.heartbeat(&heartbeat(id, stored_epochs), &all, &mut Least, at(ms));
@@ -78,10 +78,10 @@ fn heartbeats_allocate_nothing_but_the_first_window_of_a_group() {
         })
     };
     let stored = Belief::from_record(EPOCH, -1).unwrap();
-    assert_eq!(beat(stored, 0), 0, "of groups that have what they need");
-    assert!(beat(Belief::NEW, 0) > 0);
-    assert_eq!(beat(Belief::NEW, 1), 0, "in their windows");
-    assert_eq!(beat(Belief::NEW, 100_000), 0, "requested again");
+    assert_eq!(send_heartbeat(stored, 0), 0, "of groups that have what they need");
+    assert!(send_heartbeat(Belief::NEW, 0) > 0);
+    assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "in their windows");
+    assert_eq!(send_heartbeat(Belief::NEW, 100_000), 0, "requested again");
 }
 
 #[test]

@@ -373,7 +373,7 @@ impl Cluster {
     }
 
     /// Replicates and delivers everything. Returns the last response to a client.
-    pub(crate) fn settle(&mut self) -> Option<Response> {
+    pub(crate) fn run_until_idle(&mut self) -> Option<Response> {
         let mut last = None;
         loop {
             // A decision without partitions is followed by its completion.
@@ -393,7 +393,7 @@ impl Cluster {
     /// Serves one request without any failure.
     pub(crate) fn call(&mut self, request: Request) -> Response {
         self.network.push(Message::Request(request));
-        self.settle().unwrap()
+        self.run_until_idle().unwrap()
     }
 }
 

@@ -5,7 +5,7 @@
 //! | a duplicate is written | decides whether `store` is called: `log::a_retry_is_stored_once` |
 //! | a refused verification counts as consent | [`a_late_write_is_not_admitted`] |
 //! | the guard is used without a coordinator | the `compile_fail` example of `Admission` |
-//! | offsets or records are written unverified | [`a_write_without_consent_is_refused`] |
+//! | offsets or records are written unverified | [`a_write_without_admission_is_refused`] |
 //! | pending offsets are replayed as plain ones, or written so | has one `replay`, and encodes the batches: [`aborted_offsets_stay_aborted_after_a_load`] |
 //! | `TxnOffsetCommit` is served as a plain commit | the host never sees the request: `offsets_of_a_transaction_count_only_if_it_commits` in `tests/wire/dispatch` |
 //! | a fetch lacks aborted transactions, or reads open ones | has one `fetch`: [`consumers_see_committed_transactions_only`] |
@@ -51,41 +51,41 @@ fn a_late_write_is_not_admitted() {
 }
 
 #[test]
-fn consent_is_void_once_its_transaction_has_ended() {
+fn an_admission_is_void_once_its_transaction_has_ended() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
         cluster.call(Request::AddPartitions(producer)).unwrap();
         cluster.deliver(Message::Request(write));
         let admit = cluster.network.pop().unwrap();
         cluster.deliver(admit);
-        let consent = cluster.network.pop().unwrap();
-        assert!(matches!(consent, Message::Admitted(.., ErrorCode::None)));
+        let admitted = cluster.network.pop().unwrap();
+        assert!(matches!(admitted, Message::Admitted(.., ErrorCode::None)));
         cluster.call(Request::End(producer, false)).unwrap();
-        cluster.deliver(consent);
-        assert_eq!(cluster.settle(), Some(Err(ErrorCode::InvalidTxnState)));
+        cluster.deliver(admitted);
+        assert_eq!(cluster.run_until_idle(), Some(Err(ErrorCode::InvalidTxnState)));
     }
 }
 
 #[test]
-fn consent_is_for_one_partition_and_leader_epoch() {
+fn an_admission_is_for_one_partition_and_leader_epoch() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = valid(&bytes, 12);
     for (topic, leader_epoch, is_taken) in [("a", 0, true), ("b", 0, false), ("a", 1, false)] {
-        let (mut asked, mut other) = (Replica::new("a"), Replica::new(topic));
+        let (mut requested, mut other) = (Replica::new("a"), Replica::new(topic));
         other.log.set_leader_epoch(Some(leader_epoch));
-        let admission = asked.log.admission(&batch, NOW).unwrap().unwrap();
+        let admission = requested.log.admission(&batch, NOW).unwrap().unwrap();
         let _pending = other.log.admission(&batch, NOW).unwrap();
-        let admitted = asked.log.admit(admission, ErrorCode::None).unwrap();
+        let admitted = requested.log.admit(admission, ErrorCode::None).unwrap();
         assert_eq!(other.append(&batch, Some(admitted)).is_ok(), is_taken);
     }
 }
 
 #[test]
-fn a_write_without_consent_is_refused() {
+fn a_write_without_admission_is_refused() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
         cluster.write(&write, None);
-        assert_eq!(cluster.settle(), Some(Err(ErrorCode::InvalidTxnState)));
+        assert_eq!(cluster.run_until_idle(), Some(Err(ErrorCode::InvalidTxnState)));
     }
     assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(0)));
 }
@@ -152,7 +152,7 @@ fn only_the_group_shard_writes_its_markers() {
     let Some(Message::Marker(sent)) = cluster.network.last() else { panic!() };
     let refused = cluster.offsets.log.append_marker(&sent.marker, NOW, |_| panic!("stored"));
     assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidTopicException);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(1)));
 }
 
@@ -162,7 +162,7 @@ fn a_follower_s_high_watermark_acknowledges_nothing() {
     cluster.deliver(Message::Request(Request::AddPartitions(producer)));
     cluster.state.log.set_leader_epoch(None);
     cluster.state.replicate();
-    assert_eq!(cluster.settle(), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(cluster.run_until_idle(), Some(Err(ErrorCode::NotCoordinator)));
 }
 
 #[test]
@@ -171,12 +171,12 @@ fn a_transaction_completes_after_a_full_disk_has_refused_its_last_record() {
     transform(&mut cluster, producer, 0);
     cluster.deliver(Message::Request(Request::End(producer, true)));
     cluster.state.disk.is_refusing = true;
-    assert_eq!(cluster.settle(), Some(Ok(Reply::Done)));
+    assert_eq!(cluster.run_until_idle(), Some(Ok(Reply::Done)));
     let next = Request::AddPartitions(producer);
     assert_eq!(cluster.call(next.clone()), Err(ErrorCode::ConcurrentTransactions));
 
     cluster.state.disk.is_refusing = false;
     cluster.clock.advance(1_000);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.call(next), Ok(Reply::Done));
 }

@@ -45,7 +45,7 @@ type Identity = (TopicId, Option<String>, i32);
 
 /// The expected session: epoch, last use, and partitions with their last reported values.
 #[derive(Clone, Debug, PartialEq)]
-struct Details {
+struct ExpectedSession {
     epoch: i32,
     last_used_ms: i64,
     partitions: Vec<(Identity, i64, i64)>,
@@ -61,7 +61,7 @@ struct Replay<'a> {
     contexts: BTreeMap<String, FetchContext>,
     /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.
     totals: (u64, u64, u64),
-    live: BTreeMap<String, Details>,
+    live: BTreeMap<String, ExpectedSession>,
     outcome: Outcome,
 }
 
@@ -287,7 +287,7 @@ impl<'a> Replay<'a> {
         let counted = (counted.sessions, counted.partitions, counted.evictions());
         same("totals", &self.totals, &counted)?;
         let label_of = |id| self.labels.iter().find(|&(_, it)| *it == id).map(|(label, _)| label);
-        let details: BTreeMap<String, Details> = actual
+        let details: BTreeMap<String, ExpectedSession> = actual
             .sessions
             .iter()
             .map(|session| {
@@ -341,19 +341,19 @@ impl<'a> Replay<'a> {
             };
             same("size", &integer::<i64>(size)?, &i64::try_from(partitions.len()).unwrap_or(-1))?;
             let (epoch, last_used_ms) = (integer(epoch)?, integer(last_used_ms)?);
-            self.live.insert(label.to_owned(), Details { epoch, last_used_ms, partitions });
+            self.live.insert(label.to_owned(), ExpectedSession { epoch, last_used_ms, partitions });
         }
         Ok(())
     }
 }
 
-fn details(session: &SessionState) -> Details {
+fn details(session: &SessionState) -> ExpectedSession {
     let partitions = session.partitions.iter().map(|it| {
         let topic = it.topic.as_ref().map(|name| name.as_str().to_owned());
         let identity = (it.topic_id, topic, it.partition);
         (identity, it.reported.high_watermark, it.reported.log_start_offset)
     });
-    Details {
+    ExpectedSession {
         epoch: session.epoch,
         last_used_ms: session.last_used.as_millis(),
         partitions: partitions.collect(),

@@ -104,7 +104,7 @@ impl Replay {
         assert!(driver.resolutions.is_empty(), "a classic group has no regexes");
         let refused = expect.find("refused_records").cloned().unwrap_or_else(|| json!([]));
         let mut outputs = vec![
-            ("answers", sorted(responses), sorted(take(&mut driver.answers))),
+            ("answers", sorted(responses), sorted(take(&mut driver.responses))),
             ("records", expect.value("records")?.clone(), take(&mut driver.records).into()),
             ("refused", refused, take(&mut driver.refused).into()),
         ];

@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 pub(crate) use config::StubAssignor;
-use config::{Asked, config_of};
+use config::{AssignorCalls, config_of};
 use one_member::step_of_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
 
@@ -43,7 +43,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 /// A coordinator's log, and the state that the scenario expects.
 struct Replay {
     config: GroupConfig,
-    asked: Asked,
+    assignor_calls: AssignorCalls,
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
@@ -55,7 +55,7 @@ struct Replay {
     /// The groups and timeouts that the scenario has described so far.
     groups: BTreeMap<String, Value>,
     deadlines: BTreeMap<String, i64>,
-    settings: BTreeMap<String, GroupSettings>,
+    overrides: BTreeMap<String, GroupSettings>,
     /// The response of the current step, unless it is a heartbeat.
     expected_codes: Option<Vec<i16>>,
     /// The member ids that the coordinator has generated, each with its counterpart in the
@@ -69,14 +69,14 @@ const DRAWN: u128 = 0x76b6_b09f_e99e << 80;
 
 /// The outputs of a step.
 #[derive(Default)]
-struct Seen {
-    answers: BTreeMap<u64, GroupAnswer>,
+struct StepOutputs {
+    responses: BTreeMap<u64, GroupAnswer>,
     resolve: Vec<Value>,
 }
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let requested = Asked::default();
+        let requested = AssignorCalls::default();
         let config = config_of(&scenario.object("config")?, &requested)?;
         for field in ["note", "known_windows", "deviation_from_step"] {
             scenario.find(field);
@@ -84,7 +84,7 @@ impl Replay {
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
-            asked: requested,
+            assignor_calls: requested,
             image: ClusterImage::new(),
             log: Vec::new(),
             held: None,
@@ -93,7 +93,7 @@ impl Replay {
             requests: 0,
             groups: BTreeMap::new(),
             deadlines: BTreeMap::new(),
-            settings: BTreeMap::new(),
+            overrides: BTreeMap::new(),
             expected_codes: None,
             drawn: BTreeMap::new(),
         };
@@ -143,10 +143,10 @@ impl Replay {
         self.requests += 1;
         expect.find("internal_error");
         self.operate(op, step, expect)?;
-        let (records, seen) = self.look();
+        let (records, seen) = self.new_outputs();
 
         let mut outputs = Vec::new();
-        let response = seen.answers.get(&self.requests);
+        let response = seen.responses.get(&self.requests);
         if let Some(expected) = self.expected_codes.take() {
             same("errors", &expected, &codes_of(response.ok_or("no response")?))?;
         }
@@ -168,7 +168,8 @@ impl Replay {
         let expected: Vec<Value> =
             expected.map(|record| json!([record["key"], record["value"]])).collect();
         outputs.push(("records", expected.into(), self.renamed(&records.into())));
-        let requested = std::mem::take(&mut *self.asked.lock().expect("the lock is not poisoned"));
+        let requested =
+            std::mem::take(&mut *self.assignor_calls.lock().expect("the lock is not poisoned"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
         outputs.push(("assignor", assignor, requested.into()));
         let resolve = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
@@ -179,13 +180,13 @@ impl Replay {
     }
 
     /// The records and effects that are new.
-    fn look(&mut self) -> (Vec<Value>, Seen) {
+    fn new_outputs(&mut self) -> (Vec<Value>, StepOutputs) {
         let gathered = self.coordinator.inspect().gathered_records();
         let records = gathered.iter().skip(self.compared);
         let records = records.map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]));
         let records = records.collect();
         self.compared = gathered.len();
-        let mut seen = Seen::default();
+        let mut seen = StepOutputs::default();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
@@ -193,7 +194,7 @@ impl Replay {
                     self.compared = 0;
                 }
                 GroupEffect::Answer { request, answer: response } => {
-                    seen.answers.insert(request.0, response);
+                    seen.responses.insert(request.0, response);
                 }
                 GroupEffect::Resolve { request, group, expressions: regexes } => {
                     assert_eq!(request.0, self.requests);
@@ -202,7 +203,7 @@ impl Replay {
             }
         }
         let waiting = self.coordinator.inspect().waiting_answers();
-        seen.answers.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
+        seen.responses.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
         (records, seen)
     }
 
@@ -234,7 +235,7 @@ impl Replay {
                     config_value("consumer.assignment.interval.ms")?;
                 config.all_read()?;
                 let group = step.string("group_id")?;
-                self.settings.insert(group.to_owned(), configs);
+                self.overrides.insert(group.to_owned(), configs);
                 self.coordinator.configure(group, configs);
                 Ok(())
             }
@@ -327,7 +328,7 @@ impl Replay {
             let read = self.coordinator.replay(key, value.as_deref());
             read.map_err(|error| error.to_string())?;
         }
-        for (group, configs) in &self.settings {
+        for (group, configs) in &self.overrides {
             self.coordinator.configure(group, *configs);
         }
         self.with(GroupCoordinator::loaded);

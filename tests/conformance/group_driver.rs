@@ -64,7 +64,7 @@ pub(crate) struct Driver {
     nulls: Nulls,
     /// A response as the vectors have it.
     answer: fn(RequestId, GroupAnswer) -> Value,
-    pub(crate) answers: Vec<Value>,
+    pub(crate) responses: Vec<Value>,
     pub(crate) records: Vec<Value>,
     pub(crate) refused: Vec<Value>,
     pub(crate) resolutions: Vec<Resolution>,
@@ -88,7 +88,7 @@ impl Driver {
             mode: Log::Commits,
             nulls,
             answer: response,
-            answers: Vec::new(),
+            responses: Vec::new(),
             records: Vec::new(),
             refused: Vec::new(),
             resolutions: Vec::new(),
@@ -157,7 +157,7 @@ impl Driver {
         while let Some(effect) = self.coordinator.poll_effect() {
             let write = match effect {
                 GroupEffect::Answer { request, answer: response } => {
-                    self.answers.push((self.answer)(request, response));
+                    self.responses.push((self.answer)(request, response));
                     continue;
                 }
                 GroupEffect::Resolve { group, expressions: regexes, .. } => {
@@ -220,7 +220,7 @@ impl Driver {
             "describe" => self.describe(request, step)?,
             "list" => self.list(request, step)?,
             "delete" => {
-                let ids = texts(step, "group_ids")?;
+                let ids = strings(step, "group_ids")?;
                 self.with(|it, env| it.delete_groups(request, &ids, env));
             }
             "sweep" => self.with(|it, env| it.inspect().sweep(env)),
@@ -304,7 +304,7 @@ impl Driver {
 
     fn describe(&mut self, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
         let version: i16 = step.integer("version")?;
-        let mut ids = texts(step, "group_ids")?;
+        let mut ids = strings(step, "group_ids")?;
         ids.sort_unstable();
         let groups = ids.into_iter().map(|id| {
             let error = match self.coordinator.describe(id) {
@@ -341,12 +341,12 @@ impl Driver {
             })
         });
         let groups: Vec<_> = groups.collect();
-        self.answers.push(json!({"request": format!("r{}", request.0), "groups": groups}));
+        self.responses.push(json!({"request": format!("r{}", request.0), "groups": groups}));
         Ok(())
     }
 
     fn list(&mut self, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
-        let (states, types) = (texts(step, "states_filter")?, texts(step, "types_filter")?);
+        let (states, types) = (strings(step, "states_filter")?, strings(step, "types_filter")?);
         let filter = GroupFilter { states: &states, types: &types };
         let (error, mut groups) = match self.coordinator.list(&filter) {
             Ok(groups) => (ErrorCode::None, groups.collect()),
@@ -363,12 +363,12 @@ impl Driver {
         });
         let groups: Vec<_> = groups.collect();
         let request = format!("r{}", request.0);
-        self.answers.push(json!({"request": request, "error": error.name(), "groups": groups}));
+        self.responses.push(json!({"request": request, "error": error.name(), "groups": groups}));
         Ok(())
     }
 }
 
-pub(crate) fn texts<'a>(step: &Fields<'a>, key: &str) -> Result<Vec<&'a str>, String> {
+pub(crate) fn strings<'a>(step: &Fields<'a>, key: &str) -> Result<Vec<&'a str>, String> {
     let strings = step.list(key)?.iter().map(|string| string.as_str().ok_or("not a string"));
     Ok(strings.collect::<Result<_, _>>()?)
 }

@@ -29,9 +29,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         shard: Shard::new(),
         windows: windows.filter_map(Value::as_str).collect(),
         has_equal_hash: false,
-        shown: BTreeMap::new(),
-        shown_hashes: json!({}),
-        shown_index: json!({}),
+        rendered: BTreeMap::new(),
+        hashes_value: json!({}),
+        index_value: json!({}),
     };
     each_step(scenario, |op, step, expect| {
         replay.step(op, step, expect)?;
@@ -47,14 +47,14 @@ struct Replay<'a> {
     /// streams groups differ.
     has_equal_hash: bool,
     /// The last expected state of each group, of the hashes and of the index.
-    shown: BTreeMap<String, Value>,
-    shown_hashes: Value,
-    shown_index: Value,
+    rendered: BTreeMap<String, Value>,
+    hashes_value: Value,
+    index_value: Value,
 }
 
 impl Replay<'_> {
     /// Fails unless the scenario is labelled with this defect of Kafka's.
-    fn meet(&self, window: &str) -> Result<(), String> {
+    fn require_defect(&self, window: &str) -> Result<(), String> {
         let is_known = self.windows.contains(window);
         if is_known { Ok(()) } else { Err(format!("{window} in a scenario without it")) }
     }
@@ -117,7 +117,7 @@ impl Replay<'_> {
         let names: BTreeSet<String> = names.cloned().collect();
         let racks = changed_racks(&self.shard.image, &image);
         if self.shard.has_topic_on(&image, &racks, &names) {
-            self.meet(RACK_CHANGE)?;
+            self.require_defect(RACK_CHANGE)?;
             pins::diverge(RACK_CHANGE);
         }
         let groups = self.shard.update(image, created.len(), &names, &racks);
@@ -164,7 +164,7 @@ impl Replay<'_> {
                 records.push(json!({"type": "CONSUMER_GROUP_PARTITION_METADATA", "group_id": id, "value": null}));
             }
         }
-        self.answer(id, update, records, expect)
+        self.step_result(id, update, records, expect)
     }
 
     /// What a heartbeat found, and whether it passed the checks of members, which are the host's.
@@ -185,7 +185,7 @@ impl Replay<'_> {
         Ok(is_taken)
     }
 
-    fn answer(
+    fn step_result(
         &self,
         id: &str,
         update: Option<GroupUpdate>,
@@ -228,7 +228,7 @@ impl Replay<'_> {
             && had_expired == Some(true)
             && update.is_some_and(|update| !update.is_bump())
         {
-            self.meet(EQUAL_HASH)?;
+            self.require_defect(EQUAL_HASH)?;
             pins::deviate(EQUAL_HASH);
             self.has_equal_hash = true;
         }
@@ -237,13 +237,13 @@ impl Replay<'_> {
         group.configs = configs.unwrap_or_else(|| group.configs.clone());
         let bump = update.filter(GroupUpdate::is_bump);
         let records = bump.map(|update| self.record(id, &update)).into_iter().collect();
-        self.answer(id, update, records, expect)
+        self.step_result(id, update, records, expect)
     }
 
     /// Records that a leave triggers a defect of Kafka's.
     fn note_leave(&mut self, id: &str, member: &str) -> Result<(), String> {
         if !pins::has_diverged() && self.shard.hides_a_lost_refresh(id, member) {
-            self.meet(LEAVE_AFTER_FAILED_BUMP)?;
+            self.require_defect(LEAVE_AFTER_FAILED_BUMP)?;
             pins::diverge(LEAVE_AFTER_FAILED_BUMP);
         }
         Ok(())
@@ -355,26 +355,26 @@ impl Replay<'_> {
         let expected = expect.list("changed_groups")?;
         for group in expected {
             let id = group["group_id"].as_str().ok_or("no group id")?;
-            self.shown.insert(id.to_owned(), group.clone());
+            self.rendered.insert(id.to_owned(), group.clone());
         }
-        let ids = self.shown.keys().chain(self.shard.groups.keys());
+        let ids = self.rendered.keys().chain(self.shard.groups.keys());
         for id in ids.collect::<BTreeSet<_>>() {
-            let mut expected = self.shown.get(id).cloned().unwrap_or_default();
-            let mut actual = self.shard.shown(id);
+            let mut expected = self.rendered.get(id).cloned().unwrap_or_default();
+            let mut actual = self.shard.rendered(id);
             if self.has_equal_hash && actual.get("required_topics").is_some() {
                 pins::output("refresh deadline", &actual["refresh_deadline"]);
-                for shown in [&mut expected, &mut actual] {
-                    shown["refresh_deadline"] = Value::Null;
-                    shown["has_expired"] = Value::Null;
+                for rendered in [&mut expected, &mut actual] {
+                    rendered["refresh_deadline"] = Value::Null;
+                    rendered["has_expired"] = Value::Null;
                 }
             }
             pins::same("group", &expected, &actual)?;
         }
-        let (hashes, index) = (self.shard.shown_hashes(), self.shard.shown_index());
-        replace(&mut self.shown_hashes, expect.value("topic_hash_cache")?);
-        replace(&mut self.shown_index, expect.value("groups_by_topics")?);
-        pins::same("topic hashes", &self.shown_hashes, &hashes)?;
-        pins::same("groups by topics", &self.shown_index, &index)
+        let (hashes, index) = (self.shard.hashes_value(), self.shard.index_value());
+        replace(&mut self.hashes_value, expect.value("topic_hash_cache")?);
+        replace(&mut self.index_value, expect.value("groups_by_topics")?);
+        pins::same("topic hashes", &self.hashes_value, &hashes)?;
+        pins::same("groups by topics", &self.index_value, &index)
     }
 }
 
@@ -383,9 +383,9 @@ fn list(value: &Value) -> Result<Vec<Value>, String> {
 }
 
 /// Applies the step's patch to the expected state.
-fn replace(shown: &mut Value, value: &Value) {
+fn replace(rendered: &mut Value, value: &Value) {
     if !value.is_null() {
-        shown.clone_from(value);
+        rendered.clone_from(value);
     }
 }
 

@@ -7,7 +7,7 @@ mod values;
 
 use crate::fields::{Fields, integer, same};
 use crate::group_consumer::{StubAssignor, group_value, partitions_of};
-use crate::group_driver::{Driver, Nulls, texts};
+use crate::group_driver::{Driver, Nulls, strings};
 use crate::group_protocol;
 use crate::group_records;
 use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
@@ -177,7 +177,7 @@ impl Replay {
                 self.driver.with(|it, env| it.fetch_offsets(request, &fetch, env));
                 if !self.is_ready {
                     // The vectors do not have the response of a shard that is not ready.
-                    self.driver.answers.pop();
+                    self.driver.responses.pop();
                 }
             }
             "resolve" => self.resolve(),
@@ -200,7 +200,7 @@ impl Replay {
                 });
             }
         }
-        // A host logs what cannot be read, and goes on.
+        // A host logs what cannot be read, and continues.
         self.driver.load();
         self.is_ready = true;
         Ok(())
@@ -291,7 +291,7 @@ impl Replay {
     }
 
     fn consumer_describe(&mut self, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
-        let groups = texts(step, "group_ids")?.into_iter().map(|id| {
+        let groups = strings(step, "group_ids")?.into_iter().map(|id| {
             match self.driver.coordinator.describe_consumer_group(id, &self.driver.image) {
                 Ok(group) => {
                     let mut value = group_value(id, &group, &self.driver.image);
@@ -319,7 +319,7 @@ impl Replay {
             }
         });
         let groups: Vec<_> = groups.collect();
-        self.driver.answers.push(json!({"request": format!("r{}", request.0), "groups": groups}));
+        self.driver.responses.push(json!({"request": format!("r{}", request.0), "groups": groups}));
         Ok(())
     }
 
@@ -351,7 +351,7 @@ impl Replay {
         let records = |records| Value::from(in_order(records));
         let driver = &mut self.driver;
         [
-            ("answers", sorted(&responses), sorted(&take(&mut driver.answers))),
+            ("answers", sorted(&responses), sorted(&take(&mut driver.responses))),
             ("records", records(list("records")), records(take(&mut driver.records))),
             ("refused", records(list("refused_records")), records(take(&mut driver.refused))),
             (

@@ -39,10 +39,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
     let actual = match &record {
         Ok(GroupRecord::OffsetCommit { key, value }) => {
-            shown("OFFSET_COMMIT", key, value.as_ref(), expected)
+            rendered("OFFSET_COMMIT", key, value.as_ref(), expected)
         }
         Ok(GroupRecord::LegacyOffsetCommit { key, value }) => {
-            shown("LEGACY_OFFSET_COMMIT", key, value.as_ref(), expected)
+            rendered("LEGACY_OFFSET_COMMIT", key, value.as_ref(), expected)
         }
         Ok(other) => return Err(format!("read as {other:?}")),
         Err(GroupRecordError::KeyType { .. }) => json!({"error": "UNKNOWN_TYPE"}),
@@ -116,7 +116,7 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
 }
 
 /// A record as the vectors write it; the version is in its bytes.
-fn shown(
+fn rendered(
     key_type: &str,
     key: &OffsetCommitKey<'_>,
     value: Option<&OffsetCommitValue<'_>>,
@@ -124,18 +124,18 @@ fn shown(
 ) -> Value {
     let string = |string: Text<'_>| string.to_string();
     let value = value.map(|value| {
-        let mut shown = json!({
+        let mut rendered = json!({
             "version": expected["value"]["version"],
             "offset": value.offset,
             "metadata": string(value.metadata),
             "commit_ms": value.commit_time.as_millis(),
         });
         if key_type == "OFFSET_COMMIT" {
-            shown["leader_epoch"] = json!(value.leader_epoch.unwrap_or(-1));
-            shown["expire_ms"] = json!(value.expire_time.map_or(-1, Timestamp::as_millis));
-            shown["topic_id"] = json!(format!("{:032x}", value.topic_id.as_u128()));
+            rendered["leader_epoch"] = json!(value.leader_epoch.unwrap_or(-1));
+            rendered["expire_ms"] = json!(value.expire_time.map_or(-1, Timestamp::as_millis));
+            rendered["topic_id"] = json!(format!("{:032x}", value.topic_id.as_u128()));
         }
-        shown
+        rendered
     });
     json!({
         "key": {

@@ -34,7 +34,7 @@ enum Entry {
 }
 
 /// A request that waits for its response.
-struct Asked<'a> {
+struct PendingRequest<'a> {
     op: &'a str,
     topics: &'a Value,
     expected: Value,
@@ -71,7 +71,7 @@ struct Replay<'a> {
     to_write: VecDeque<BTreeMap<i64, Entry>>,
     /// The log end offset that is reported to the state machine.
     end: i64,
-    asked: BTreeMap<u64, Asked<'a>>,
+    pending_requests: BTreeMap<u64, PendingRequest<'a>>,
     requests: u64,
     /// The members that have committed, by request.
     members: BTreeMap<u64, &'a str>,
@@ -104,7 +104,7 @@ impl<'a> Replay<'a> {
             out: None,
             to_write: VecDeque::new(),
             end: 0,
-            asked: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             requests: 0,
             members: BTreeMap::new(),
             renewed: None,
@@ -142,7 +142,7 @@ impl<'a> Replay<'a> {
                 let is_committed = fields.boolean("commit")?;
                 let producer = producer(&fields)?;
                 let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
-                let request = self.ask(op, &Value::Null, json!(null));
+                let request = self.new_request(op, &Value::Null, json!(null));
                 self.machine.end_transaction(request, &end, now, time);
             }
             "fetch" => self.fetch(&fields, expected, now, time)?,
@@ -152,7 +152,7 @@ impl<'a> Replay<'a> {
                 let partitions: Vec<(&str, i32)> = each_partition(topics)
                     .map(|(topic, partition)| (name(topic), number(partition)))
                     .collect();
-                let request = self.ask(op, topics, expected.clone());
+                let request = self.new_request(op, topics, expected.clone());
                 let Self { machine, groups, .. } = self;
                 with_view(view_of(groups, group_id), "", None, |view| {
                     machine.delete(request, group_id, &partitions, view, now, time);
@@ -162,7 +162,7 @@ impl<'a> Replay<'a> {
                 for (index, group) in fields.list("groups")?.iter().enumerate() {
                     let group_id = group.as_str().unwrap_or_default();
                     let result = json!({"result": expected["results"][index]});
-                    let request = self.ask(op, group, result);
+                    let request = self.new_request(op, group, result);
                     let keys = own_keys(self.groups.get(group_id));
                     let keys: Option<Vec<&[u8]>> =
                         keys.as_ref().map(|keys| keys.iter().map(Vec::as_slice).collect());
@@ -210,7 +210,7 @@ impl<'a> Replay<'a> {
         same("session", &renewed, &self.renewed.take())?;
         if !is_pending {
             same("records that are missing", &0, &self.to_write.iter().map(BTreeMap::len).sum())?;
-            same("requests without a response", &0, &self.asked.len())?;
+            same("requests without a response", &0, &self.pending_requests.len())?;
             self.to_write.clear();
             self.replicated = self.groups.iter().map(|(id, group)| (*id, group.view)).collect();
         }
@@ -231,7 +231,7 @@ impl<'a> Replay<'a> {
                 let group = group.as_str().unwrap_or_default();
                 self.groups.insert(group, Group { id: group, view: simple(), is_ours: false });
             }
-            let expected: BTreeSet<String> = texts(&expected["groups_deleted"]);
+            let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
         // The state machine knows groups of the host, too, once they had offsets.
@@ -266,9 +266,9 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn ask(&mut self, op: &'a str, topics: &'a Value, expected: Value) -> RequestId {
+    fn new_request(&mut self, op: &'a str, topics: &'a Value, expected: Value) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, Asked { op, topics, expected });
+        self.pending_requests.insert(self.requests, PendingRequest { op, topics, expected });
         RequestId(self.requests)
     }
 
@@ -303,7 +303,7 @@ impl<'a> Replay<'a> {
         };
         let is_transactional = fields.string("op")? == "txn_commit";
         let producer = if is_transactional { Some(producer(fields)?) } else { None };
-        let request = self.ask("commit", topics, expected.clone());
+        let request = self.new_request("commit", topics, expected.clone());
         self.members.insert(request.0, member_id);
         let Self { machine, groups, .. } = self;
         with_view(view_of(groups, group_id), member_id, instance_id, |view| match producer {
@@ -336,7 +336,7 @@ impl<'a> Replay<'a> {
             require_stable: fields.boolean("require_stable")?,
             partitions: topics.is_array().then_some(&partitions),
         };
-        let request = self.ask("fetch", topics, expected.clone());
+        let request = self.new_request("fetch", topics, expected.clone());
         let Self { machine, groups, replicated, .. } = self;
         let view = if fetch.require_stable {
             view_of(groups, group_id)
@@ -372,7 +372,7 @@ impl<'a> Replay<'a> {
         let (write, _) = self.out.take().ok_or("no write is out")?;
         self.machine.appended(write, Err(REFUSED));
         self.to_write.clear();
-        for requested in self.asked.values_mut() {
+        for requested in self.pending_requests.values_mut() {
             requested.expected = json!("an error");
         }
         self.take_groups(groups);
@@ -466,7 +466,7 @@ impl<'a> Replay<'a> {
                         self.out = Some((write.id(), entries));
                     }
                     OffsetsEffect::Answer { request, answer: response } => {
-                        self.answered(request, response)?;
+                        self.check_response(request, response)?;
                     }
                     OffsetsEffect::RenewSession { request } => {
                         self.renewed = self.members.get(&request.0).map(ToString::to_string);
@@ -487,7 +487,7 @@ impl<'a> Replay<'a> {
             let OffsetsEffect::Answer { request, answer: response } = effect else {
                 return Err(format!("unexpected {effect:?}"));
             };
-            self.answered(request, response)?;
+            self.check_response(request, response)?;
         }
         Ok(())
     }
@@ -521,7 +521,7 @@ fn own_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
     Some(types.iter().map(|&kind| [&[0, kind, 0, length], id].concat()).collect())
 }
 
-fn texts(list: &Value) -> BTreeSet<String> {
+fn strings(list: &Value) -> BTreeSet<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 

@@ -19,24 +19,24 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             Ok(subscription) => {
                 let topics = subscribed_topics(&bytes).map_err(|error| error.to_string())?;
                 same("topics alone", &subscription.topics, &topics)?;
-                let shown = json!({
-                    "topics": texts(subscription.topics),
+                let rendered = json!({
+                    "topics": strings(subscription.topics),
                     "user_data": subscription.user_data.map(hex),
                     "owned_partitions": partitions(&subscription.owned),
                     "generation_id": subscription.generation,
                     "rack_id": subscription.rack_id.map(|rack| rack.to_string()),
                 });
-                (shown, subscription.encode(&mut written), subscription.version)
+                (rendered, subscription.encode(&mut written), subscription.version)
             }
         },
         "assignment" => match Assignment::decode(&bytes) {
             Err(_) => (Value::Null, Ok(()), 0),
             Ok(assignment) => {
-                let shown = json!({
+                let rendered = json!({
                     "assigned_partitions": partitions(&assignment.partitions),
                     "user_data": assignment.user_data.map(hex),
                 });
-                (shown, assignment.encode(&mut written), assignment.version)
+                (rendered, assignment.encode(&mut written), assignment.version)
             }
         },
         kind => return Err(format!("unknown kind {kind}")),
@@ -54,14 +54,14 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-fn texts(strings: List<'_, Text<'_>>) -> Vec<String> {
+fn strings(strings: List<'_, Text<'_>>) -> Vec<String> {
     strings.iter().map(|string| string.to_string()).collect()
 }
 
 fn partitions(topics: &List<'_, TopicPartitions<'_>>) -> Vec<Value> {
-    let shown = |topic: TopicPartitions<'_>| {
+    let rendered = |topic: TopicPartitions<'_>| {
         let partitions: Vec<i32> = topic.partitions.iter().collect();
         json!({"topic": topic.topic.to_string(), "partitions": partitions})
     };
-    topics.iter().map(shown).collect()
+    topics.iter().map(rendered).collect()
 }

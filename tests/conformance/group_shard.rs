@@ -403,12 +403,12 @@ impl Shard {
     }
 
     /// A group as the vectors show it.
-    pub(crate) fn shown(&self, id: &str) -> Value {
+    pub(crate) fn rendered(&self, id: &str) -> Value {
         let (Some(group), Some(metadata)) = (self.groups.get(id), self.metadata.get(id)) else {
             return json!({"group_id": id, "exists": false});
         };
         let deadline = metadata.deadline();
-        let mut shown = json!({
+        let mut rendered = json!({
             "group_id": id,
             "exists": true,
             "group_epoch": metadata.epoch(),
@@ -421,8 +421,8 @@ impl Shard {
         });
         match group.kind {
             Kind::Streams => {
-                shown["required_topics"] = json!(group.required);
-                shown["validated_topology_epoch"] = json!(group.validated_topology_epoch);
+                rendered["required_topics"] = json!(group.required);
+                rendered["validated_topology_epoch"] = json!(group.validated_topology_epoch);
             }
             Kind::Consumer | Kind::Share => {
                 let counts = group.counts().into_iter();
@@ -430,25 +430,25 @@ impl Shard {
                     let counts = json!({"by_name_count": by_name, "by_regex_count": by_regex});
                     (topic.to_owned(), counts)
                 });
-                shown["subscribed_topic_names"] = Value::Object(counts.collect());
+                rendered["subscribed_topic_names"] = Value::Object(counts.collect());
             }
         }
         if group.kind == Kind::Consumer {
-            shown["has_legacy_subscription_record"] = json!(group.has_legacy_record);
-            shown["regex"] = self.shown_regexes(id, group);
+            rendered["has_legacy_subscription_record"] = json!(group.has_legacy_record);
+            rendered["regex"] = self.regexes_value(id, group);
         }
-        shown
+        rendered
     }
 
-    fn shown_regexes(&self, id: &str, group: &Group) -> Value {
+    fn regexes_value(&self, id: &str, group: &Group) -> Value {
         let is_running = self.resolving.contains_key(id);
         if group.regexes().is_empty() && group.resolved.is_empty() && !is_running {
             return Value::Null;
         }
         let resolved = group.resolved.iter().map(|(regex, it)| {
-            let shown =
+            let rendered =
                 json!({"topics": it.topics, "version": it.offset, "timestamp_ms": it.began});
-            (regex.clone(), shown)
+            (regex.clone(), rendered)
         });
         json!({
             "subscribed": group.regexes(),
@@ -458,7 +458,7 @@ impl Shard {
     }
 
     /// The groups of each topic, as the vectors show them.
-    pub(crate) fn shown_index(&self) -> Value {
+    pub(crate) fn index_value(&self) -> Value {
         let mut index: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for id in self.groups.keys() {
             for topic in self.subscriptions.topics(id) {
@@ -472,7 +472,7 @@ impl Shard {
     }
 
     /// The topic hashes that are known, as the vectors show them.
-    pub(crate) fn shown_hashes(&self) -> Value {
+    pub(crate) fn hashes_value(&self) -> Value {
         let hashes = self.subscriptions.topic_hashes();
         let hashes =
             hashes.map(|(topic, hash)| (topic.to_string(), json!(hash.as_i64().to_string())));

@@ -12,7 +12,7 @@ use crate::group_repairs::{Output, compare_or_pin, items};
 use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
-use config::{Called, config_of, settings_of};
+use config::{Called, config_of, overrides_of};
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, GroupWrite,
@@ -40,7 +40,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 #[derive(Clone)]
 struct Replay {
     config: GroupConfig,
-    settings: BTreeMap<String, StreamsSettings>,
+    overrides: BTreeMap<String, StreamsSettings>,
     topologies: Value,
     called: Called,
     coordinator: GroupCoordinator,
@@ -63,7 +63,7 @@ impl Replay {
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
-            settings: BTreeMap::new(),
+            overrides: BTreeMap::new(),
             topologies: scenario.value("topologies")?.clone(),
             called,
             image: ClusterImage::new(),
@@ -112,7 +112,7 @@ impl Replay {
     }
 
     /// Pins what a copy makes of such a join. The refusal has changed nothing in Kafka, so the
-    /// comparison goes on with the coordinator that never got the request.
+    /// comparison continues with the coordinator that never got the request.
     fn pin_own_rejoin(mut self, step: &Value) -> Result<(), String> {
         pins::deviate("static_member_refused_for_itself");
         for (what, expected, actual) in self.step(step)? {
@@ -154,13 +154,13 @@ impl Replay {
         let expected = expect.find("records").into_iter().flat_map(items).map(record_of);
         let expected = expected.collect::<Result<Vec<_>, _>>()?;
         expected.iter().try_for_each(check_round_trip)?;
-        let shown = |records: &[Record]| {
+        let rendered = |records: &[Record]| {
             records
                 .iter()
                 .map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]))
                 .collect()
         };
-        outputs.push(("records", shown(&expected), shown(&records)));
+        outputs.push(("records", rendered(&expected), rendered(&records)));
         let called = std::mem::take(&mut *self.called.lock().expect("no assignor panics"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
         outputs.push(("assignor", assignor, called.into()));
@@ -209,10 +209,10 @@ impl Replay {
             }
             "timer" => self.fire(step.string("timer")?)?,
             "group_config" => {
-                let (group, settings) =
-                    (step.string("group_id")?, settings_of(&step.object("config")?)?);
-                self.settings.insert(group.to_owned(), settings.clone());
-                self.coordinator.configure_streams(group, settings);
+                let (group, overrides) =
+                    (step.string("group_id")?, overrides_of(&step.object("config")?)?);
+                self.overrides.insert(group.to_owned(), overrides.clone());
+                self.coordinator.configure_streams(group, overrides);
             }
             "belief" => {
                 let (stored, failed) = (step.integer("stored")?, step.integer("failed")?);
@@ -301,8 +301,8 @@ impl Replay {
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).map_err(|error| error.to_string())?;
         }
-        for (group, settings) in &self.settings {
-            self.coordinator.configure_streams(group, settings.clone());
+        for (group, overrides) in &self.overrides {
+            self.coordinator.configure_streams(group, overrides.clone());
         }
         self.with(GroupCoordinator::loaded);
         Ok(())

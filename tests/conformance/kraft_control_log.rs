@@ -163,7 +163,7 @@ impl Replay {
             self.log.moved(log)?;
             return Ok(true);
         }
-        let response = self.ask(op, step)?;
+        let response = self.query(op, step)?;
         let expected = error.as_str().map_or_else(|| result.to_string(), str::to_owned);
         let actual = match &response {
             Ok(value) => value.to_string(),
@@ -217,7 +217,7 @@ impl Replay {
         Ok(())
     }
 
-    fn ask(&mut self, op: &str, step: &Fields<'_>) -> Result<Result<Value, String>, String> {
+    fn query(&mut self, op: &str, step: &Fields<'_>) -> Result<Result<Value, String>, String> {
         let refused = |_| String::from("ILLEGAL_ARGUMENT");
         Ok(match op {
             "update_state" => self.update_state().map(|()| Value::Null),

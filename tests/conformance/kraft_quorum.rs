@@ -59,7 +59,7 @@ impl Random for Script {
 
 /// A replica with the file and the log that its host keeps for it.
 struct Replica {
-    /// The configuration that is in force; a replica may come back on another disk.
+    /// The configuration that is in force; a replica may restart on another disk.
     config: QuorumConfig,
     /// The directory that the scenario's configuration names.
     configured_directory: DirectoryId,
@@ -210,7 +210,7 @@ impl Replica {
                 })
             }
             Some(Err(error)) => Err(error_name(op, error)),
-            None => self.tell(&mut quorum, op, step)?,
+            None => self.update_or_query(&mut quorum, op, step)?,
         };
         self.quorum = Some(quorum);
         Ok(outcome)
@@ -294,7 +294,7 @@ impl Replica {
     }
 
     /// Updates and queries of a state that cause no transition.
-    fn tell(
+    fn update_or_query(
         &self,
         quorum: &mut QuorumState,
         op: &str,

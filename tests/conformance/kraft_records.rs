@@ -29,7 +29,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "key_parse" => {
             let bytes = bytes_of(scenario.string("bytes")?)?;
-            answer(
+            same_result(
                 scenario,
                 ControlRecordType::id_of_key(&bytes).map(|id| {
                     let known = ControlRecordType::from_id(id);
@@ -40,7 +40,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         "control_record" => {
             let (key, value) =
                 (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
-            answer(scenario, ControlMessage::decode(&key, &value).map(|it| message_value(&it)))?;
+            same_result(
+                scenario,
+                ControlMessage::decode(&key, &value).map(|it| message_value(&it)),
+            )?;
         }
         "typed_record" => {
             let (key, value) =
@@ -50,7 +53,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             let read = read.map_err(|error| error.to_string()).and_then(|it| {
                 if Some(it.control_type()) == expected { Ok(it) } else { Err("type".into()) }
             });
-            answer(scenario, read.map(|it| message_value(&it)["fields"].take()))?;
+            same_result(scenario, read.map(|it| message_value(&it)["fields"].take()))?;
         }
         "batch_encode" => {
             let mut bytes = Vec::new();
@@ -117,7 +120,7 @@ fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
 }
 
 /// Compares a result; of an error, that there is one.
-fn answer<E: ToString>(scenario: &Fields<'_>, actual: Result<Value, E>) -> Result<(), String> {
+fn same_result<E: ToString>(scenario: &Fields<'_>, actual: Result<Value, E>) -> Result<(), String> {
     let (result, error) = (scenario.value("result")?, scenario.value("error")?);
     match actual {
         Ok(value) if error.is_null() => same("result", result, &value),

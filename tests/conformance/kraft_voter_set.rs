@@ -32,7 +32,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 voters_value(&current)
             }));
         }
-        if let Some(response) = ask(op, step, &current)? {
+        if let Some(response) = query(op, step, &current)? {
             return Ok(response);
         }
         plain(op, step)
@@ -80,7 +80,7 @@ fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, St
     }))
 }
 
-fn ask(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answer>, String> {
+fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answer>, String> {
     let listener = || step.string("listener").map(ListenerName::new);
     Ok(Some(Ok(match op {
         "is_voter" => json!(current.is_voter(&key(step.value("key")?)?)),

@@ -38,7 +38,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 loader.load_snapshot(step.integer("end_offset")?, step.integer("epoch")?, &bytes)
             }
             "write_snapshot" => return write_snapshot(loader.image(), step),
-            "ask" => return ask(loader.image(), step),
+            "ask" => return query(loader.image(), step),
             _ => return Err(format!("unknown op {op}")),
         };
         is_deviated |= step.find("kafka").is_some();
@@ -183,7 +183,7 @@ fn write_snapshot(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String>
     same("records", &expected, &actual)
 }
 
-fn ask(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
+fn query(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
     let view = ClusterView::new(image, step.string("listener")?, "q1Sh-9_ISia_zwGINzRvyQ");
     let version = step.integer("version")?;
     let creates = match step.string("api")? {

@@ -26,14 +26,14 @@ pub(crate) struct Replay<'a> {
     pub(crate) now: Monotonic,
     pub(crate) in_flight: InFlight,
     logs: Fields<'a>,
-    /// The partitions whose stored log has been opened. One that comes back is empty.
+    /// The partitions whose stored log has been opened. One that is reassigned here again is empty.
     opened: Vec<i32>,
     min_isr: u32,
     alter_request: Option<RequestId>,
     /// The state of each partition after the previous step.
     states: BTreeMap<i32, Value>,
     /// What the current step has produced.
-    answers: Vec<Value>,
+    responses: Vec<Value>,
     alter: Option<Value>,
     changes: BTreeMap<PartitionKey, Vec<Changes>>,
 }
@@ -81,7 +81,7 @@ impl<'a> Replay<'a> {
             min_isr,
             alter_request: None,
             states: BTreeMap::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             alter: None,
             changes: BTreeMap::new(),
         })
@@ -98,8 +98,8 @@ impl<'a> Replay<'a> {
             _ => self.event(op, step).map(|()| None)?,
         };
         self.take_effects(None)?;
-        self.answers.sort_by_key(|response| response["request"].as_u64());
-        let responses = std::mem::take(&mut self.answers);
+        self.responses.sort_by_key(|response| response["request"].as_u64());
+        let responses = std::mem::take(&mut self.responses);
         let patch = self.state_patch()?;
         let outputs = [
             ("result", result),
@@ -151,7 +151,7 @@ impl<'a> Replay<'a> {
                 if let Err(error) =
                     self.manager.delete_records(request, key, offset, timeout_ms, now)
                 {
-                    self.answer(request, error.code(), Some(("low_watermark", -1)), None);
+                    self.record_response(request, error.code(), Some(("low_watermark", -1)), None);
                 }
             }
             "retention" => {
@@ -205,7 +205,7 @@ impl<'a> Replay<'a> {
         };
         match acks.and_then(|acks| self.manager.begin_append(key, acks, None)) {
             Err(error) => {
-                self.answer(request, error.code(), None, None);
+                self.record_response(request, error.code(), None, None);
                 return Ok(());
             }
             Ok(append) if op == "append" => {
@@ -216,7 +216,12 @@ impl<'a> Replay<'a> {
         }
         .map_err(string)?;
         if acks == Ok(Acks::Leader) {
-            self.answer(request, ErrorCode::None, Some(("base_offset", base_offset)), None);
+            self.record_response(
+                request,
+                ErrorCode::None,
+                Some(("base_offset", base_offset)),
+                None,
+            );
         }
         Ok(())
     }
@@ -316,10 +321,15 @@ impl<'a> Replay<'a> {
                     self.changes.entry(key).or_default().push(changes);
                 }
                 Effect::ProduceResponse { request, error, base_offset, .. } => {
-                    self.answer(request, error, Some(("base_offset", base_offset)), at);
+                    self.record_response(request, error, Some(("base_offset", base_offset)), at);
                 }
                 Effect::DeleteRecordsResponse { request, error, low_watermark, .. } => {
-                    self.answer(request, error, Some(("low_watermark", low_watermark)), at);
+                    self.record_response(
+                        request,
+                        error,
+                        Some(("low_watermark", low_watermark)),
+                        at,
+                    );
                 }
                 Effect::AlterPartition(request) => {
                     same("request in flight", &None, &self.alter_request.replace(request.id))?;
@@ -344,7 +354,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn answer(
+    fn record_response(
         &mut self,
         request: RequestId,
         error: ErrorCode,
@@ -355,7 +365,7 @@ impl<'a> Replay<'a> {
         if let Some((name, offset)) = offset {
             response[name] = offset.into();
         }
-        self.answers.push(timed(response, at));
+        self.responses.push(timed(response, at));
     }
 
     /// The fields that this step has changed. Fails if no `Effect::Changed` has reported one.

@@ -70,20 +70,20 @@ const MORE_VECTORS: &str = "CONFORMANCE_VECTORS";
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
 /// How many failures are written out.
-const SHOWN: usize = 20;
+const MAX_REPORTED: usize = 20;
 
 /// The directories that contain folders of vectors.
-fn places() -> impl Iterator<Item = PathBuf> {
+fn vector_roots() -> impl Iterator<Item = PathBuf> {
     std::iter::once(PathBuf::from(GOLDEN)).chain(std::env::var_os(MORE_VECTORS).map(PathBuf::from))
 }
 
-/// The folders that have vectors, in all places.
+/// The folders that have vectors, under all roots.
 pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
-    let folders = places().flat_map(|index| sorted_entries(&index));
+    let folders = vector_roots().flat_map(|index| sorted_entries(&index));
     folders.filter(|folder| !vectors_below(folder).is_empty())
 }
 
-/// Replays every `*.jsonl` file of the subject's folder, in all places. Panics if a scenario ends
+/// Replays every `*.jsonl` file of the subject's folder, under all roots. Panics if a scenario ends
 /// otherwise than it should, or if there is none.
 pub(crate) fn replay_folder(subject: &Subject) {
     let is_documentation = |file: &PathBuf| {
@@ -93,7 +93,7 @@ pub(crate) fn replay_folder(subject: &Subject) {
     let mut tally = Tally::default();
     let mut failures = Vec::new();
     let mut pinned = Vec::new();
-    for (index, position) in places().enumerate() {
+    for (index, position) in vector_roots().enumerate() {
         let folder = position.join(subject.folder);
         for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
             let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
@@ -105,8 +105,13 @@ pub(crate) fn replay_folder(subject: &Subject) {
     // Written past the test harness, which would keep the output of a passing test to itself.
     writeln!(std::io::stderr(), "conformance: {}: {tally}", subject.folder)
         .expect("stderr is open");
-    let shown: Vec<_> = failures.iter().take(SHOWN).map(String::as_str).collect();
-    assert!(failures.is_empty(), "{} failures, among them\n{}", failures.len(), shown.join("\n"));
+    let rendered: Vec<_> = failures.iter().take(MAX_REPORTED).map(String::as_str).collect();
+    assert!(
+        failures.is_empty(),
+        "{} failures, among them\n{}",
+        failures.len(),
+        rendered.join("\n")
+    );
     assert!(tally.replayed > 0, "no vectors of {}", subject.folder);
     assert_eq!(tally.skipped(), 0);
     // The pins are those of a build that replays every scenario.

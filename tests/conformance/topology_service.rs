@@ -9,7 +9,7 @@
 //!
 //! | label | what is done otherwise |
 //! | --- | --- |
-//! | none, but a plugin call outlives its shard, which comes back | what it did is not written: another coordinator may have called the plugin since |
+//! | none, but a plugin call outlives its shard, which is loaded again | what it did is not written: another coordinator may have called the plugin since |
 //! | none, but barriers of two operations wait for one commit | as for the next |
 //! | `overlapping_plugin_operations`, `stored_epoch_written_during_plugin_operation` | a second operation of a group is refused, or left out, until the first is through |
 //! | `tombstone_during_plugin_operation`, `tombstone_while_stored_is_not_none` | the group stays until the plugin is known to hold nothing; a conversion first writes that, then converts |
@@ -51,7 +51,7 @@ struct Replay {
     /// The outstanding calls that were made before the shard was unloaded.
     outlived: BTreeSet<CallNumber>,
     /// The group whose call the step completes.
-    answered: Option<String>,
+    completed_group: Option<String>,
     /// From a load of records that are not committed to the next commit, the vectors leave streams
     /// groups out.
     leaves_out: bool,
@@ -60,7 +60,7 @@ struct Replay {
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut groups = BTreeMap::new();
     for group in scenario.list("groups")? {
-        groups.insert(string(group, "group_id")?.to_owned(), given_group(group)?);
+        groups.insert(string(group, "group_id")?.to_owned(), initial_group(group)?);
     }
     let has_plugin = scenario.boolean("plugin_present")?;
     let plugin = if has_plugin { Plugin::Present(Fencing::Tokens) } else { Plugin::Absent };
@@ -86,7 +86,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         calls: BTreeMap::new(),
         open: BTreeMap::new(),
         outlived: BTreeSet::new(),
-        answered: None,
+        completed_group: None,
         leaves_out: false,
     };
     each_step(scenario, |op, step, expect| {
@@ -132,7 +132,7 @@ impl Replay {
     fn act(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let broker = &mut self.broker;
         let request = || step.integer("request");
-        self.answered = None;
+        self.completed_group = None;
         match op {
             "plugin_behaviour" => {
                 broker.plugin.on_set = behaviour(step.string("set")?)?;
@@ -167,7 +167,7 @@ impl Replay {
             "complete_plugin_call" => {
                 let call = step.integer("call")?;
                 let ending = behaviour(step.string("outcome")?)?;
-                self.answered = self.open.remove(&call);
+                self.completed_group = self.open.remove(&call);
                 // After the flows have diverged, the crate may have no such call.
                 if let Some(&call) = self.calls.get(&call) {
                     broker.end_call(call, ending);
@@ -241,10 +241,10 @@ impl Replay {
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
                 // Whether a description is requested from a member depends on the window.
-                if let Response::Heartbeat { is_asked, .. } = response
+                if let Response::Heartbeat { is_requested, .. } = response
                     && differs
                 {
-                    *is_asked = false;
+                    *is_requested = false;
                 }
             }
         }
@@ -275,7 +275,7 @@ impl Replay {
 
     /// Notes Kafka's windows, and for which groups there may be others here.
     fn follow_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        let responded = self.answered.take();
+        let responded = self.completed_group.take();
         for change in expect.list("changed_backoff")? {
             let group_id = string(change, "group_id")?;
             self.windows.remove(group_id);
@@ -411,9 +411,9 @@ fn response(event: &Fields<'_>) -> Result<Response, String> {
             current: current(event.value("current_topology_epoch")?)?,
             belief: belief(event)?,
         };
-        let is_asked = event.boolean("topology_description_required")?;
+        let is_requested = event.boolean("topology_description_required")?;
         let gate = code.is_none().then_some(gate);
-        return Ok(Response::Heartbeat { error: code, gate, is_asked });
+        return Ok(Response::Heartbeat { error: code, gate, is_requested });
     }
     Ok(Response::Other { error: code })
 }
@@ -461,7 +461,7 @@ fn string<'a>(object: &'a Value, key: &str) -> Result<&'a str, String> {
     object[key].as_str().ok_or_else(|| format!("{key} is not a string: {object}"))
 }
 
-fn given_group(group: &Value) -> Result<Group, String> {
+fn initial_group(group: &Value) -> Result<Group, String> {
     let fields = Fields::of(group)?;
     let mut given = Group::new(string(group, "type")?);
     let members = fields.list("members")?.iter().filter_map(Value::as_str);

@@ -299,7 +299,7 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
 
 /// Opens a session by name with two topics that no other session has, and leaves one of its fetches
 /// pending.
-fn throw_away(host: &mut Host, number: u32) {
+fn abandon_session(host: &mut Host, number: u32) {
     let names = [format!("topic-{number}"), format!("other-{number}")];
     let ten = ten_partitions();
     let topics =
@@ -326,9 +326,11 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
             .with_principal_sessions_max(10)
             .with_change_tracking(ChangeTracking::On);
         let mut host = Host::new(config);
-        let filling = growth(|| (0..sessions / 5).for_each(|number| throw_away(&mut host, number)));
-        let flood =
-            growth(|| (sessions / 5..sessions).for_each(|number| throw_away(&mut host, number)));
+        let filling =
+            growth(|| (0..sessions / 5).for_each(|number| abandon_session(&mut host, number)));
+        let flood = growth(|| {
+            (sessions / 5..sessions).for_each(|number| abandon_session(&mut host, number))
+        });
         let stats = host.cache.stats();
         assert!(stats.sessions <= u64::from(slots));
         assert!(stats.partitions <= 20 * u64::from(slots));
@@ -408,7 +410,7 @@ fn contexts_that_are_dropped_leave_no_memory_behind() {
 }
 
 /// Bytes that the work allocates, freed or not.
-fn traffic(work: impl FnOnce()) -> u64 {
+fn allocated_bytes(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_total
 }
 
@@ -432,7 +434,7 @@ fn a_request_costs_what_it_lists_in_a_session_of_any_size() {
             assert_eq!(host.cache.throttle(context, 1).error, ErrorCode::None);
         };
         pass(1);
-        let bytes = traffic(|| (2..20).for_each(&mut pass));
+        let bytes = allocated_bytes(|| (2..20).for_each(&mut pass));
         // The session's partitions take some 8,000,000.
         assert!(bytes < 1_000_000, "{tracking:?}: {bytes}");
     }
@@ -559,5 +561,5 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
         served += usize::from(fetcher.handle_response(head, topics).is_processable());
     }
     assert!(reported <= 2 * requested, "{reported} for {requested}");
-    assert!(served >= ROUNDS / 2, "it goes on: {served}");
+    assert!(served >= ROUNDS / 2, "it continues: {served}");
 }

@@ -23,7 +23,7 @@ const INCLUSION: [(Row, bool, (i64, i64)); 10] = [
 
 fn slot() -> Slot {
     let mut broker = Broker::of_one_shard(1, 1000);
-    let context = broker.begin(&fetch(0, 0).wants(FOO, 0));
+    let context = broker.begin(&fetch(0, 0).with_partition(FOO, 0));
     broker.cache.visit(&context).next().expect("one").slot
 }
 

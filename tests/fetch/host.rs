@@ -76,16 +76,21 @@ impl Request {
         self
     }
 
-    pub(crate) fn wants(self, topic: Topic, partition: i32) -> Self {
-        self.wants_with(topic, partition, PARAMS)
+    pub(crate) fn with_partition(self, topic: Topic, partition: i32) -> Self {
+        self.with_partition_params(topic, partition, PARAMS)
     }
 
     /// Partitions 0 to `count` of a topic.
-    pub(crate) fn wants_first(self, topic: Topic, count: i32) -> Self {
-        (0..count).fold(self, |it, partition| it.wants(topic, partition))
+    pub(crate) fn with_first_partitions(self, topic: Topic, count: i32) -> Self {
+        (0..count).fold(self, |it, partition| it.with_partition(topic, partition))
     }
 
-    pub(crate) fn wants_with(mut self, topic: Topic, partition: i32, params: FetchParams) -> Self {
+    pub(crate) fn with_partition_params(
+        mut self,
+        topic: Topic,
+        partition: i32,
+        params: FetchParams,
+    ) -> Self {
         self.wanted.push((topic, PartitionRequest { partition, params }));
         self
     }
@@ -233,7 +238,7 @@ pub(crate) struct Response {
 }
 
 /// A response without error that carries these partitions.
-pub(crate) fn answered(session_id: i32, partitions: &[&str]) -> Response {
+pub(crate) fn response_with(session_id: i32, partitions: &[&str]) -> Response {
     Response {
         error: ErrorCode::None,
         session_id,
@@ -250,12 +255,12 @@ pub(crate) fn refused(error: ErrorCode) -> Response {
 
 /// A top-level error of a request that its session had accepted.
 pub(crate) fn stale(error: ErrorCode, session_id: i32) -> Response {
-    Response { error, ..answered(session_id, &[]) }
+    Response { error, ..response_with(session_id, &[]) }
 }
 
 /// A response that only asks the fetcher to wait.
 pub(crate) fn throttled(session_id: i32, throttle_ms: i32) -> Response {
-    Response { throttle_ms, ..answered(session_id, &[]) }
+    Response { throttle_ms, ..response_with(session_id, &[]) }
 }
 
 /// Deterministic session ids: the scripted values first, then 0, 1, 2, … below the bound.
@@ -363,8 +368,8 @@ impl Broker {
         }
     }
 
-    /// Reads and responses.
-    pub(crate) fn answer(&mut self, context: FetchContext, row: impl Fn(&str) -> Row) -> Response {
+    /// Reads, and builds the response.
+    pub(crate) fn respond(&mut self, context: FetchContext, row: impl Fn(&str) -> Row) -> Response {
         let reads = self.read(&context, row);
         self.finish(context, reads)
     }
@@ -380,7 +385,7 @@ impl Broker {
     /// A whole fetch.
     pub(crate) fn serve(&mut self, request: &Request, row: impl Fn(&str) -> Row) -> Response {
         let context = self.begin(request);
-        self.answer(context, row)
+        self.respond(context, row)
     }
 
     /// A new session of these partitions; all of them at high watermark 10.
@@ -458,7 +463,7 @@ pub(crate) fn not_found() -> Response {
 }
 
 /// Fetches until nothing is left to visit. Returns the next epoch.
-pub(crate) fn settle(broker: &mut Broker, id: i32) -> i32 {
+pub(crate) fn drain_marks(broker: &mut Broker, id: i32) -> i32 {
     for _ in 0..2 {
         let session = broker.session(id);
         let request = fetch(id, session.epoch);

@@ -2,8 +2,8 @@
 //! what a session repeats, sessions of a principal.
 
 use crate::host::{
-    BAR, Broker, FOO, MODES, Row, ZAR, answered, at, failed, fetch, not_found, one_shard, stale,
-    throttled,
+    BAR, Broker, FOO, MODES, Row, ZAR, at, failed, fetch, not_found, one_shard, response_with,
+    stale, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
 use kafka_coordination::{ErrorCode, TopicId};
@@ -15,20 +15,20 @@ fn at_most_three_partitions() -> Broker {
 #[test]
 fn too_big_a_session_is_not_created_and_its_fetch_succeeds() {
     let mut broker = at_most_three_partitions();
-    let response = broker.serve(&fetch(0, 0).wants_first(FOO, 4), |_| at(10));
-    assert_eq!(response, answered(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
+    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at(10));
+    assert_eq!(response, response_with(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
     assert_eq!(broker.cache.stats().refused, 1);
-    let response = broker.serve(&fetch(0, 0).wants_first(FOO, 3), |_| at(10));
-    assert_eq!(response, answered(1, &["foo-0", "foo-1", "foo-2"]));
+    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 3), |_| at(10));
+    assert_eq!(response, response_with(1, &["foo-0", "foo-1", "foo-2"]));
 }
 
 #[test]
 fn a_session_that_grows_too_big_is_removed_after_its_response() {
     let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let context = broker.begin(&fetch(id, 1).wants(BAR, 0));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
     assert_eq!(broker.listed(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
-    assert_eq!(broker.answer(context, |_| at(10)), answered(id, &["bar-0"]));
+    assert_eq!(broker.respond(context, |_| at(10)), response_with(id, &["bar-0"]));
     assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found());
     let stats = broker.cache.stats();
     assert_eq!((stats.over_limit, stats.partitions, stats.evictions()), (1, 0, 0));
@@ -40,9 +40,9 @@ fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
     for tracking in MODES {
         let config = config.clone().with_change_tracking(tracking).with_detached_max(0, 0);
         let mut broker = Broker::new(config);
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
         let earlier = broker.begin(&fetch(id, 1));
-        let context = broker.begin(&fetch(id, 2).wants(BAR, 0));
+        let context = broker.begin(&fetch(id, 2).with_partition(BAR, 0));
         assert_eq!(context.kind(), ContextKind::Incremental);
         assert_eq!((context.session_id(), context.partition_count()), (id, 4));
         let reads = broker.read(&context, |label| if label == "foo-1" { at(20) } else { at(10) });
@@ -51,17 +51,17 @@ fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
         assert_eq!(broker.cache.response_size(&context, &plain), 4 + 12 + 2 * (18 + 37));
         let foo = TopicId::from_u128(FOO.id);
         assert_eq!(broker.cache.slots(&context).find(foo, "", 1), Some(plain[1].slot()));
-        assert_eq!(broker.finish(context, reads), answered(id, &["foo-1", "bar-0"]));
+        assert_eq!(broker.finish(context, reads), response_with(id, &["foo-1", "bar-0"]));
         let stale = stale(ErrorCode::InvalidFetchSessionEpoch, id);
-        assert_eq!(broker.answer(earlier, |_| at(10)), stale);
+        assert_eq!(broker.respond(earlier, |_| at(10)), stale);
     }
 }
 
 #[test]
 fn it_may_be_throttled() {
     let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let context = broker.begin(&fetch(id, 1).wants(BAR, 0));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
     assert_eq!(broker.throttle(context, 7), throttled(id, 7));
     assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found());
 }
@@ -69,11 +69,15 @@ fn it_may_be_throttled() {
 #[test]
 fn a_session_at_its_limit_may_exchange_and_alter_partitions() {
     let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let exchange = fetch(id, 1).wants(BAR, 0).forgets(FOO, 0);
-    assert_eq!(broker.serve(&exchange, |_| at(10)), answered(id, &["bar-0"]));
-    let alter = fetch(id, 2).wants(FOO, 1).wants(FOO, 2).wants(BAR, 0).wants(BAR, 0);
-    assert_eq!(broker.serve(&alter, |_| at(10)), answered(id, &[]));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let exchange = fetch(id, 1).with_partition(BAR, 0).forgets(FOO, 0);
+    assert_eq!(broker.serve(&exchange, |_| at(10)), response_with(id, &["bar-0"]));
+    let alter = fetch(id, 2)
+        .with_partition(FOO, 1)
+        .with_partition(FOO, 2)
+        .with_partition(BAR, 0)
+        .with_partition(BAR, 0);
+    assert_eq!(broker.serve(&alter, |_| at(10)), response_with(id, &[]));
     assert_eq!(broker.session(id).partitions.len(), 3);
 }
 
@@ -81,15 +85,15 @@ fn a_session_at_its_limit_may_exchange_and_alter_partitions() {
 fn partitions_are_limited_over_all_sessions_and_shards() {
     let config = CacheConfig::default().with_cached_partitions_max(5);
     let mut broker = Broker::new(config);
-    let first = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let second = broker.serve(&fetch(0, 0).wants_first(BAR, 3), |_| at(10));
-    assert_eq!(second, answered(0, &["bar-0", "bar-1", "bar-2"]));
-    let second = broker.open(&fetch(0, 0).wants_first(BAR, 2));
-    let growth = broker.serve(&fetch(first, 1).wants(ZAR, 0), |_| at(10));
-    assert_eq!(growth, answered(first, &["zar-0"]));
+    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let second = broker.serve(&fetch(0, 0).with_first_partitions(BAR, 3), |_| at(10));
+    assert_eq!(second, response_with(0, &["bar-0", "bar-1", "bar-2"]));
+    let second = broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
+    let growth = broker.serve(&fetch(first, 1).with_partition(ZAR, 0), |_| at(10));
+    assert_eq!(growth, response_with(first, &["zar-0"]));
     assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
     assert_eq!(broker.live(), [second]);
-    let growth = broker.serve(&fetch(second, 1).wants_first(ZAR, 3), |_| at(10));
+    let growth = broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at(10));
     assert_eq!(growth.partitions.len(), 3, "there is room again");
     assert_eq!(broker.live(), [second]);
     assert_eq!(broker.cache.stats().partitions, 5);
@@ -98,25 +102,25 @@ fn partitions_are_limited_over_all_sessions_and_shards() {
 #[test]
 fn an_idle_session_is_not_removed_because_others_filled_the_cache() {
     let mut broker = Broker::new(one_shard(10, 1000).with_cached_partitions_max(4));
-    let first = broker.open(&fetch(0, 0).wants_first(FOO, 2));
-    broker.open(&fetch(0, 0).wants_first(BAR, 2));
-    assert_eq!(broker.serve(&fetch(first, 1), |_| at(10)), answered(first, &[]));
-    let same = fetch(first, 2).wants(FOO, 1);
-    assert_eq!(broker.serve(&same, |_| at(10)), answered(first, &[]));
+    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
+    broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
+    assert_eq!(broker.serve(&fetch(first, 1), |_| at(10)), response_with(first, &[]));
+    let same = fetch(first, 2).with_partition(FOO, 1);
+    assert_eq!(broker.serve(&same, |_| at(10)), response_with(first, &[]));
 }
 
 #[test]
 fn the_sessions_of_a_principal_are_limited() {
     let config = CacheConfig::default().with_principal_sessions_max(2);
     let mut broker = Broker::new(config);
-    let of = |principal| fetch(0, 0).principal(principal).wants(FOO, 0);
+    let of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
     let first = broker.open(&of(7));
     broker.open(&of(7));
     let third = broker.serve(&of(7), |_| at(10));
-    assert_eq!(third, answered(0, &["foo-0"]));
+    assert_eq!(third, response_with(0, &["foo-0"]));
     broker.open(&of(8));
     // Asking for another in exchange for one that it has is fine.
-    let exchanged = broker.serve(&fetch(first, 0).principal(7).wants(FOO, 0), |_| at(10));
+    let exchanged = broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at(10));
     assert_ne!(exchanged.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
     // A session counts for the principal that created it, whichever one uses or closes it.
@@ -130,7 +134,7 @@ fn the_sessions_of_a_principal_are_limited() {
 #[test]
 fn a_principal_whose_session_was_evicted_may_have_another() {
     let mut broker = Broker::new(one_shard(1, 1000).with_principal_sessions_max(1));
-    let of = |principal| fetch(0, 0).principal(principal).wants(FOO, 0);
+    let of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
     broker.open(&of(7));
     let evicting = broker.at(1001).serve(&of(8), |_| at(10));
     assert!(evicting.evicted.is_some());
@@ -143,20 +147,20 @@ fn a_principal_whose_session_was_evicted_may_have_another() {
 fn memory_is_limited_over_all_sessions() {
     let taken = |partitions| {
         let mut broker = Broker::of_one_shard(10, 1000);
-        broker.open(&fetch(0, 0).wants_first(FOO, partitions));
+        broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
         broker.cache.stats().bytes
     };
     assert!((50_000..80_000).contains(&(taken(1100) - taken(100))), "some 60 a partition");
     let config = one_shard(10, 1000).with_cached_bytes_max(taken(100) + taken(200));
     let mut broker = Broker::new(config.clone());
-    let first = broker.open(&fetch(0, 0).wants_first(FOO, 100));
-    let second = broker.open(&fetch(0, 0).wants_first(FOO, 200));
-    let third = broker.serve(&fetch(0, 0).wants(BAR, 0), |_| at(10));
-    assert_eq!(third, answered(0, &["bar-0"]));
+    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 100));
+    let second = broker.open(&fetch(0, 0).with_first_partitions(FOO, 200));
+    let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
+    assert_eq!(third, response_with(0, &["bar-0"]));
     let entered = FetchCache::import(config, &broker.cache.export());
     assert_eq!(entered.expect("a state that came out goes in").stats().sessions, 2);
     // A request that grows a session over the limit gets its response, and ends the session.
-    let growth = broker.serve(&fetch(first, 1).wants_first(BAR, 100), |_| at(10));
+    let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at(10));
     assert_eq!(growth.partitions.len(), 100);
     assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
     assert_eq!(broker.live(), [second]);
@@ -172,18 +176,18 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
         for repeated in [missing, elsewhere] {
             let config = one_shard(10, 1000).with_change_tracking(tracking);
             let mut broker = Broker::new(config.with_repeated_partitions_max(2));
-            let id = broker.open(&fetch(0, 0).wants_first(FOO, 4));
+            let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 4));
             let mut serve = |epoch, row: &dyn Fn(&str) -> Row| {
                 broker.cache.mark_all();
                 broker.serve(&fetch(id, epoch), row)
             };
             // What is new does not count, even if it is an error.
-            let all = answered(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
+            let all = response_with(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
             assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), all);
             assert_eq!(serve(2, &|_| at(10)), all);
             let few = |label: &str| if label < "foo-2" { repeated } else { at(10) };
             for epoch in 3..9 {
-                assert_eq!(serve(epoch, &few), answered(id, &["foo-0", "foo-1"]));
+                assert_eq!(serve(epoch, &few), response_with(id, &["foo-0", "foo-1"]));
             }
             // The fourth partition has records, and does not count either.
             let many = |label: &str| if label < "foo-3" { repeated } else { at(10).records(7) };
@@ -195,7 +199,7 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
             assert_eq!(serve(epoch, &many), all);
             assert_eq!(serve(epoch + 1, &many), not_found());
             assert_eq!(broker.cache.stats().over_limit, 1);
-            assert_ne!(broker.open(&fetch(0, 0).wants_first(FOO, 4)), 0);
+            assert_ne!(broker.open(&fetch(0, 0).with_first_partitions(FOO, 4)), 0);
         }
     }
 }
@@ -204,9 +208,9 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
 fn no_limit_touches_an_ordinary_client() {
     let mut broker = Broker::new(CacheConfig::default());
     // A follower of 20,000 partitions, and a thousand sessions of one principal.
-    broker.open(&fetch(0, 0).follower().wants_first(FOO, 20_000));
+    broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 20_000));
     for _ in 1..1000 {
-        broker.open(&fetch(0, 0).wants_first(BAR, 10));
+        broker.open(&fetch(0, 0).with_first_partitions(BAR, 10));
     }
     let stats = broker.cache.stats();
     assert_eq!((stats.sessions, stats.refused, stats.over_limit), (1000, 0, 0));

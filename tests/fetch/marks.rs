@@ -2,7 +2,8 @@
 //! affect.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ZAR, answered, at, broker, failed, fetch, late, mark, settle,
+    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, late, mark,
+    response_with,
 };
 use kafka_coordination::fetch::{Change, ChangeTracking, FetchContext, FetcherKind, Profile};
 use kafka_coordination::{ErrorCode, Monotonic, TopicId};
@@ -10,30 +11,30 @@ use kafka_coordination::{ErrorCode, Monotonic, TopicId};
 #[test]
 fn an_idle_session_visits_nothing_and_waits_for_all_of_it() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 500));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 500));
+    let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
     assert!(broker.listed(&context).is_empty());
     assert_eq!(context.partition_count(), 500);
     assert_eq!(mark(&mut broker, FOO, 123, Change::HighWatermark), [id]);
     assert_eq!(broker.listed(&context), ["foo-123"]);
-    assert_eq!(broker.answer(context, |_| at(11)), answered(id, &["foo-123"]));
+    assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-123"]));
 }
 
 #[test]
 fn a_mark_between_the_visit_and_the_response_is_not_lost() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let epoch = drain_marks(&mut broker, id);
     mark(&mut broker, FOO, 0, Change::HighWatermark);
     let context = broker.begin(&fetch(id, epoch));
     let reads = broker.read(&context, |_| at(11));
     mark(&mut broker, FOO, 0, Change::HighWatermark);
     mark(&mut broker, FOO, 2, Change::HighWatermark);
-    assert_eq!(broker.finish(context, reads), answered(id, &["foo-0"]));
+    assert_eq!(broker.finish(context, reads), response_with(id, &["foo-0"]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.listed(&context), ["foo-0", "foo-2"]);
-    assert_eq!(broker.answer(context, |_| at(12)), answered(id, &["foo-0", "foo-2"]));
+    assert_eq!(broker.respond(context, |_| at(12)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert!(broker.listed(&context).is_empty());
 }
@@ -41,15 +42,15 @@ fn a_mark_between_the_visit_and_the_response_is_not_lost() {
 #[test]
 fn only_the_last_visit_counts() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
     for partition in [2, 0] {
         mark(&mut broker, FOO, partition, Change::HighWatermark);
     }
     assert_eq!(broker.listed(&context), ["foo-0", "foo-2"], "in the order of the session");
     mark(&mut broker, FOO, 0, Change::HighWatermark);
-    assert_eq!(broker.answer(context, |_| at(11)), answered(id, &["foo-0", "foo-2"]));
+    assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert!(broker.listed(&context).is_empty());
 }
@@ -69,15 +70,15 @@ fn an_unreported_partition_stays_due_for_a_visit() {
     ];
     for (how, respond) in responses {
         let mut broker = broker(10, ChangeTracking::On);
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-        let epoch = settle(&mut broker, id);
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+        let epoch = drain_marks(&mut broker, id);
         mark(&mut broker, FOO, 1, Change::LogStartOffset);
         let context = broker.begin(&fetch(id, epoch));
         assert_eq!(broker.listed(&context), ["foo-1"]);
         respond(&mut broker, context);
         let epoch = broker.session(id).epoch;
         let response = broker.serve(&fetch(id, epoch), |_| at(11));
-        assert_eq!(response, answered(id, &["foo-1"]), "{how}");
+        assert_eq!(response, response_with(id, &["foo-1"]), "{how}");
     }
 }
 
@@ -95,8 +96,8 @@ fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
     ];
     for (what, row, is_visited) in rows {
         let mut broker = broker(10, ChangeTracking::On);
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
-        let epoch = settle(&mut broker, id);
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
+        let epoch = drain_marks(&mut broker, id);
         mark(&mut broker, FOO, 0, Change::Unspecified);
         let _ = broker.serve(&fetch(id, epoch), |_| row);
         let context = broker.begin(&fetch(id, epoch + 1));
@@ -108,25 +109,30 @@ fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
 #[test]
 fn a_request_that_names_a_partition_visits_it() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let epoch = settle(&mut broker, id);
-    let context =
-        broker.begin(&fetch(id, epoch).wants(FOO, 2).wants(BAR, 0).wants(FOO, 0).forgets(FOO, 0));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let epoch = drain_marks(&mut broker, id);
+    let context = broker.begin(
+        &fetch(id, epoch)
+            .with_partition(FOO, 2)
+            .with_partition(BAR, 0)
+            .with_partition(FOO, 0)
+            .forgets(FOO, 0),
+    );
     assert_eq!(broker.listed(&context), ["foo-2", "bar-0"]);
 }
 
 #[test]
 fn another_profile_visits_everything() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
+    let epoch = drain_marks(&mut broker, id);
     let other = Profile { host: 7, ..Profile::default() };
     let context = broker.begin(&fetch(id, epoch).profile(other));
     assert_eq!(broker.listed(&context).len(), 2);
-    let _ = broker.answer(context, |_| at(10));
+    let _ = broker.respond(context, |_| at(10));
     let context = broker.begin(&fetch(id, epoch + 1).profile(other));
     assert!(broker.listed(&context).is_empty());
-    let _ = broker.answer(context, |_| at(10));
+    let _ = broker.respond(context, |_| at(10));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert_eq!(broker.listed(&context).len(), 2, "back is a change too");
 }
@@ -135,11 +141,11 @@ fn another_profile_visits_everything() {
 fn a_mark_reaches_the_sessions_that_it_affects() {
     let mut broker = broker(10, ChangeTracking::On);
     let committed = Profile { read_committed: true, host: 0 };
-    let consumer = broker.open(&fetch(0, 0).wants(FOO, 0));
-    let reader = broker.open(&fetch(0, 0).profile(committed).wants(FOO, 0));
-    let by_name = broker.open(&fetch(0, 0).by_name().wants(FOO, 0));
-    let follower = broker.open(&fetch(0, 0).follower().wants(FOO, 0));
-    broker.open(&fetch(0, 0).wants(FOO, 64).wants(BAR, 0));
+    let consumer = broker.open(&fetch(0, 0).with_partition(FOO, 0));
+    let reader = broker.open(&fetch(0, 0).profile(committed).with_partition(FOO, 0));
+    let by_name = broker.open(&fetch(0, 0).by_name().with_partition(FOO, 0));
+    let follower = broker.open(&fetch(0, 0).follower().with_partition(FOO, 0));
+    broker.open(&fetch(0, 0).with_partition(FOO, 64).with_partition(BAR, 0));
     let all = [consumer, reader, by_name, follower];
     let consumers = [consumer, reader, by_name];
     for (change, due) in [
@@ -165,8 +171,8 @@ fn a_mark_reaches_the_sessions_that_it_affects() {
 #[test]
 fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).follower().wants_first(FOO, 2));
-    settle(broker.at(50), id);
+    let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
+    drain_marks(broker.at(50), id);
     let marked = |broker: &mut Broker, partition| {
         let mut affected = None;
         let foo = TopicId::from_u128(FOO.id);
@@ -183,17 +189,17 @@ fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     let second = marked(&mut broker, 1);
     assert!(second.is_waiting);
     assert_eq!(second.quiet_at, Some(Monotonic::from_millis(70)), "as of the last visit");
-    let _ = broker.answer(context, |_| at(10));
+    let _ = broker.respond(context, |_| at(10));
     assert!(!marked(&mut broker, 1).is_waiting);
 }
 
 #[test]
 fn a_session_is_marked_once_though_it_has_the_topic_twice() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+    let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.clear();
     // Partition 64 is unresolved, and shares its slot in the index of changes with partition 0.
-    let _ = broker.serve(&fetch(id, 1).wants(FOO, 64), |_| at(10));
+    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 64), |_| at(10));
     assert_eq!(mark(&mut broker, FOO, 0, Change::HighWatermark), [id]);
     assert_eq!(mark(&mut broker, FOO, 64, Change::HighWatermark), [id]);
 }
@@ -201,9 +207,9 @@ fn a_session_is_marked_once_though_it_has_the_topic_twice() {
 /// A session by id whose topic foo is known by name in one partition and not in the other.
 fn half_resolved(broker: &mut Broker) -> i32 {
     broker.learn(FOO);
-    let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+    let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.remove(&FOO.id);
-    let _ = broker.serve(&fetch(id, 1).wants(FOO, 1), |_| at(10));
+    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 1), |_| at(10));
     broker.learn(FOO);
     id
 }
@@ -211,22 +217,23 @@ fn half_resolved(broker: &mut Broker) -> i32 {
 #[test]
 fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole() {
     let mut broker = broker(10, ChangeTracking::On);
-    let other = broker.open(&fetch(0, 0).wants(FOO, 0));
+    let other = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let first = half_resolved(&mut broker);
     let _ = broker.serve(&fetch(first, -1), |_| at(10));
     // This one replaces the first, and has other topics under the same numbers.
-    let id = broker.open(&fetch(0, 0).wants(BAR, 0).wants(ZAR, 0));
+    let id = broker.open(&fetch(0, 0).with_partition(BAR, 0).with_partition(ZAR, 0));
     let _ = broker.serve(&fetch(other, -1), |_| at(10));
-    settle(&mut broker, id);
+    drain_marks(&mut broker, id);
     let epoch = broker.session(id).epoch;
-    let _ = broker.serve(&fetch(id, epoch).wants(ZAR, 5).wants(BAR, 5), |_| at(10));
+    let _ =
+        broker.serve(&fetch(id, epoch).with_partition(ZAR, 5).with_partition(BAR, 5), |_| at(10));
     let _ = broker.serve(&fetch(id, epoch + 1), |_| at(10));
     for (topic, partition, label) in [(ZAR, 5, "zar-5"), (BAR, 5, "bar-5"), (ZAR, 0, "zar-0")] {
         assert_eq!(mark(&mut broker, topic, partition, Change::HighWatermark), [id], "{label}");
         let epoch = broker.session(id).epoch;
         let context = broker.begin(&fetch(id, epoch));
         assert_eq!(broker.listed(&context), [label]);
-        let _ = broker.answer(context, |_| at(10));
+        let _ = broker.respond(context, |_| at(10));
     }
 }
 
@@ -238,14 +245,15 @@ fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
     for round in 0..300_i32 {
         broker.learn(FOO);
         broker.learn(BAR);
-        let mut request = fetch(0, 0).wants(FOO, round % 5).wants(BAR, round % 3);
+        let mut request = fetch(0, 0).with_partition(FOO, round % 5).with_partition(BAR, round % 3);
         if round % 4 == 0 {
             request = request.by_name();
         }
         let id = broker.open(&request);
         if round % 4 != 0 && round % 3 == 0 {
             broker.names.clear();
-            let _ = broker.serve(&fetch(id, 1).wants(FOO, 7).wants(BAR, 7), |_| at(10));
+            let _ = broker
+                .serve(&fetch(id, 1).with_partition(FOO, 7).with_partition(BAR, 7), |_| at(10));
         }
         if round % 4 != 0 && round % 5 == 0 {
             let epoch = broker.session(id).epoch;
@@ -279,13 +287,13 @@ fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
 #[test]
 fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
     let reads = broker.read(&context, |_| at(11));
     assert!(reads.is_empty());
     broker.cache.mark_all();
-    assert_eq!(broker.finish(context, reads), answered(id, &[]));
+    assert_eq!(broker.finish(context, reads), response_with(id, &[]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.listed(&context).len(), 3);
     let reads = broker.read(&context, |_| at(11));
@@ -293,7 +301,7 @@ fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
     assert_eq!(broker.finish(context, reads).partitions.len(), 3);
     let context = broker.begin(&fetch(id, epoch + 2));
     assert_eq!(broker.listed(&context).len(), 3);
-    let _ = broker.answer(context, |_| at(11));
+    let _ = broker.respond(context, |_| at(11));
     let context = broker.begin(&fetch(id, epoch + 3));
     assert!(broker.listed(&context).is_empty());
 }
@@ -301,8 +309,8 @@ fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
 #[test]
 fn a_partition_that_was_never_quiet_has_no_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).follower().wants_first(FOO, 2));
-    settle(broker.at(50), id);
+    let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
+    drain_marks(broker.at(50), id);
     // From here on partition 0 has records that its fetcher has not confirmed.
     mark(&mut broker, FOO, 0, Change::Appended);
     let _ = broker.at(60).serve(&fetch(id, 3).follower(), |_| at(10).records(1));
@@ -320,8 +328,8 @@ fn a_partition_that_was_never_quiet_has_no_quiet_time() {
 #[test]
 fn what_was_read_without_a_visit_is_kept_as_what_was_visited() {
     let mut broker = broker(10, ChangeTracking::On);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
-    let epoch = settle(&mut broker, id);
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
+    let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
     assert!(broker.listed(&context).is_empty());
     let foo = TopicId::from_u128(FOO.id);
@@ -329,12 +337,12 @@ fn what_was_read_without_a_visit_is_kept_as_what_was_visited() {
     // Read twice, even: the leader changed in between.
     let reads = [at(10), failed(ErrorCode::NotLeaderOrFollower)];
     let reads = reads.map(|row| (String::from("foo-1"), row.of(slot)));
-    assert_eq!(broker.finish(context, reads.into()), answered(id, &["foo-1"]));
+    assert_eq!(broker.finish(context, reads.into()), response_with(id, &["foo-1"]));
     // An error is repeated until it clears.
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.listed(&context), ["foo-1"]);
-    let response = broker.answer(context, |_| at(10));
-    assert_eq!(response, answered(id, &["foo-1"]));
+    let response = broker.respond(context, |_| at(10));
+    assert_eq!(response, response_with(id, &["foo-1"]));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert!(broker.listed(&context).is_empty());
 }

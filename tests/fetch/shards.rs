@@ -1,6 +1,6 @@
 //! Which sessions are evicted, and caches of one shard each.
 
-use crate::host::{BAR, Broker, FOO, answered, at, fetch};
+use crate::host::{BAR, Broker, FOO, at, fetch, response_with};
 use kafka_coordination::fetch::{CacheConfig, EvictionReason, FetchCache, ShardRouter, StateError};
 use kafka_coordination::{ErrorCode, Monotonic};
 
@@ -8,15 +8,15 @@ use kafka_coordination::{ErrorCode, Monotonic};
 #[test]
 fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
     let mut broker = Broker::of_one_shard(2, 120_000);
-    let good = broker.open(&fetch(0, 0).wants_first(FOO, 10));
+    let good = broker.open(&fetch(0, 0).with_first_partitions(FOO, 10));
     assert_eq!(good, 1);
     let mut epoch = 0;
     let mut touch = |broker: &mut Broker, now| {
         epoch += 1;
-        assert_eq!(broker.at(now).serve(&fetch(good, epoch), |_| at(10)), answered(good, &[]));
+        assert_eq!(broker.at(now).serve(&fetch(good, epoch), |_| at(10)), response_with(good, &[]));
     };
     let churn = |broker: &mut Broker, now| {
-        let response = broker.at(now).serve(&fetch(0, 0).wants(BAR, 0), |_| at(10));
+        let response = broker.at(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
         assert_eq!(response.error, ErrorCode::None);
         assert_eq!(response.partitions, ["bar-0"], "the data is complete");
         response.session_id
@@ -40,14 +40,14 @@ fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
 #[test]
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     let mut broker = Broker::of_one_shard(6, 100);
-    let mut open = |now| broker.at(now).open(&fetch(0, 0).wants(FOO, 0));
+    let mut open = |now| broker.at(now).open(&fetch(0, 0).with_partition(FOO, 0));
     let first: Vec<i32> = (0..6).map(&mut open).collect();
     let seventh = open(101);
     assert!(!broker.live().contains(&first[0]));
     for &id in &first[1..5] {
         broker.cache.close(id);
     }
-    let mut open = |now| broker.at(now).open(&fetch(0, 0).wants(FOO, 0));
+    let mut open = |now| broker.at(now).open(&fetch(0, 0).with_partition(FOO, 0));
     let next: Vec<i32> = (110..114).map(&mut open).collect();
     let _ = open(150);
     let live = broker.live();
@@ -75,7 +75,7 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
         for broker in shards.iter_mut().chain([&mut whole]) {
             broker.draws.scripted = [7 + u32::try_from(round).unwrap()].into();
         }
-        let request = fetch(old, 0).wants(FOO, 0);
+        let request = fetch(old, 0).with_partition(FOO, 0);
         let due = whole.serve(&request, |_| at(10));
         if let Some(shard) = router.shard_of(old) {
             shards[shard].cache.close(old);
@@ -85,7 +85,7 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
         ids.push(due.session_id);
         // And a request of some session.
         let id = ids[round * 5 % ids.len()];
-        let request = fetch(id, 1).wants(BAR, 0);
+        let request = fetch(id, 1).with_partition(BAR, 0);
         let due = whole.serve(&request, |_| at(10));
         let shard = router.shard_of(id).unwrap_or(0);
         assert_eq!(shards[shard].serve(&request, |_| at(10)), due, "{round}");
@@ -100,7 +100,7 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
     let config = CacheConfig::default().with_first_shard(3);
     let mut broker = Broker::new(config.clone());
     broker.cache = FetchCache::of_shard(config.clone(), 3).expect("one of eight");
-    let session_id = broker.open(&fetch(0, 0).wants(FOO, 0));
+    let session_id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let state = broker.cache.export();
     let entered = FetchCache::import_shard(config.clone(), 3, &state).expect("its own state");
     assert_eq!(entered.export(), state);
@@ -118,7 +118,7 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
 #[test]
 fn the_host_gets_the_evicted_session_and_the_reason() {
     let mut broker = Broker::of_one_shard(1, 1000);
-    let first = broker.open(&fetch(0, 0).principal(7).wants(FOO, 0));
+    let first = broker.open(&fetch(0, 0).principal(7).with_partition(FOO, 0));
     let mut create = |now: i64, request| {
         let context = broker.at(now).begin(&request);
         let mut reads = Vec::new();
@@ -134,7 +134,7 @@ fn the_host_gets_the_evicted_session_and_the_reason() {
     let evicted = response.evicted.expect("a follower's");
     assert_eq!(evicted.principal, 8);
     assert_eq!(evicted.reason, EvictionReason::Unprivileged);
-    let response = create(1003, fetch(0, 0).wants(BAR, 0));
+    let response = create(1003, fetch(0, 0).with_partition(BAR, 0));
     assert_eq!((response.session_id, response.evicted), (0, None));
     assert_eq!(response.error, ErrorCode::None);
     let stats = broker.cache.stats();

@@ -1,6 +1,8 @@
 //! Export and import of a cache's state, and the states that are rejected.
 
-use crate::host::{BAR, Broker, FOO, Request, Row, ZAR, answered, at, failed, fetch, one_shard};
+use crate::host::{
+    BAR, Broker, FOO, Request, Row, ZAR, at, failed, fetch, one_shard, response_with,
+};
 use crate::seed::seeds;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -14,17 +16,17 @@ use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 
 /// A state with a session by id (1) and one by name (2), of two partitions each.
-fn sound() -> (CacheConfig, CacheState) {
+fn valid_state() -> (CacheConfig, CacheState) {
     let config = one_shard(2, 1000);
     let mut broker = Broker::new(config.clone());
-    broker.open(&fetch(0, 0).principal(7).wants_first(FOO, 2));
-    broker.open(&fetch(0, 0).principal(7).by_name().wants_first(BAR, 2));
+    broker.open(&fetch(0, 0).principal(7).with_first_partitions(FOO, 2));
+    broker.open(&fetch(0, 0).principal(7).by_name().with_first_partitions(BAR, 2));
     (config, broker.cache.export())
 }
 
 /// The error for the valid state after this change.
 fn refused(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
-    let (config, mut state) = sound();
+    let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
     let config = break_it(config, &mut state);
     let error = FetchCache::import(config, &state).expect_err("it is broken");
@@ -116,7 +118,7 @@ fn a_state_beyond_the_limit_is_refused() {
 
 #[test]
 fn a_state_at_the_limit_is_imported() {
-    let (config, state) = sound();
+    let (config, state) = valid_state();
     let config = config
         .with_slots(2)
         .and_then(|it| it.with_session_partitions_max(2))
@@ -130,11 +132,11 @@ fn a_state_at_the_limit_is_imported() {
 
 #[test]
 fn an_imported_cache_keeps_the_limits_for_what_it_imported() {
-    let (config, state) = sound();
+    let (config, state) = valid_state();
     let config = config.with_slots(9).unwrap().with_principal_sessions_max(2);
     let mut broker = Broker::new(config.clone());
     broker.cache = FetchCache::import(config, &state).expect("it fits");
-    let one_more = fetch(0, 0).principal(7).wants(FOO, 0);
+    let one_more = fetch(0, 0).principal(7).with_partition(FOO, 0);
     assert_eq!(broker.serve(&one_more, |_| at(10)).session_id, 0);
     let close = fetch(1, -1);
     let _ = broker.serve(&close, |_| at(10));
@@ -144,7 +146,7 @@ fn an_imported_cache_keeps_the_limits_for_what_it_imported() {
 /// Replaces the cache by an import of its own export.
 fn leave_and_enter(broker: &mut Broker, config: &CacheConfig) {
     let state = broker.cache.export();
-    broker.cache = FetchCache::import(config.clone(), &state).expect("it is sound");
+    broker.cache = FetchCache::import(config.clone(), &state).expect("it is valid");
     assert_eq!(broker.cache.export(), state);
 }
 
@@ -172,7 +174,7 @@ fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
         let partition = below(3) as i32;
         request = match below(3) {
             0 => request.forgets(topic, partition),
-            _ => request.wants(topic, partition),
+            _ => request.with_partition(topic, partition),
         };
     }
     request
@@ -223,7 +225,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
                     if is_throttled {
                         return broker.throttle(context, 10);
                     }
-                    broker.answer(context, |label| any_row(&versions, label))
+                    broker.respond(context, |label| any_row(&versions, label))
                 });
                 assert_eq!(responses[0], responses[1], "seed {seed}, step {step}");
             }
@@ -234,24 +236,24 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
 #[test]
 fn a_state_moves_between_caches_with_and_without_change_tracking() {
     let mut broker = Broker::of_one_shard(2, 1000);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);
     leave_and_enter(&mut broker, &tracking);
     // It knows of no changes before its time, and visits all.
     let response = broker.serve(&fetch(id, 1), |_| at(20));
-    assert_eq!(response, answered(id, &["foo-0", "foo-1"]));
+    assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
     let context = broker.begin(&fetch(id, 2));
     assert!(broker.listed(&context).is_empty());
     let state = broker.cache.export();
-    broker.cache = FetchCache::import(one_shard(2, 1000), &state).expect("it is sound");
+    broker.cache = FetchCache::import(one_shard(2, 1000), &state).expect("it is valid");
     let response = broker.serve(&fetch(id, 3), |_| at(30));
-    assert_eq!(response, answered(id, &["foo-0", "foo-1"]));
+    assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
 }
 
 #[cfg(feature = "serde")]
 #[test]
 fn a_stored_state_stays_readable() {
-    let (config, mut state) = sound();
+    let (config, mut state) = valid_state();
     let [by_id, by_name] = &mut state.sessions[..] else { panic!("two sessions") };
     (by_id.asked_by, by_id.quiet_at) = (FetcherKind::Follower, Some(Monotonic::from_millis(-5)));
     by_id.partitions[1].topic = None;

@@ -1,8 +1,8 @@
 //! Fetches that wait while others continue: dropped, late, overtaken, or without their session.
 
 use crate::host::{
-    BAR, BY_NAME, Broker, FOO, MODES, ZAR, answered, at, broker, fetch, late, mark, not_found,
-    one_shard, settle, throttled,
+    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, late, mark, not_found,
+    one_shard, response_with, throttled,
 };
 use kafka_coordination::fetch::{Change, FetchCache, FetchContext, PartitionRead};
 use kafka_coordination::{Monotonic, TopicId};
@@ -19,11 +19,11 @@ fn a_context_can_wait_in_another_thread() {
 fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
-        settle(&mut broker, id);
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
+        drain_marks(&mut broker, id);
         let before = broker.session(id);
         mark(&mut broker, FOO, 0, Change::HighWatermark);
-        let context = broker.begin(&fetch(id, 3).wants(BAR, 0));
+        let context = broker.begin(&fetch(id, 3).with_partition(BAR, 0));
         let _reads = broker.read(&context, |_| at(20).records(5));
         drop(context);
         let after = broker.session(id);
@@ -33,7 +33,7 @@ fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
         assert_eq!(broker.reported(id, "bar-0"), (-1, -1));
         // Nothing is lost: the next response reports both.
         let response = broker.serve(&fetch(id, 4), |_| at(20));
-        assert_eq!(response, answered(id, &["foo-0", "bar-0"]), "{tracking:?}");
+        assert_eq!(response, response_with(id, &["foo-0", "bar-0"]), "{tracking:?}");
     }
 }
 
@@ -41,7 +41,7 @@ fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
 fn a_dropped_full_context_leaves_nothing() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let before = broker.cache.export();
-    drop(broker.begin(&fetch(0, 0).wants(FOO, 0)));
+    drop(broker.begin(&fetch(0, 0).with_partition(FOO, 0)));
     assert_eq!(broker.cache.export(), before);
     assert_eq!(broker.cache.stats(), Broker::of_one_shard(10, 1000).cache.stats());
 }
@@ -49,10 +49,10 @@ fn a_dropped_full_context_leaves_nothing() {
 #[test]
 fn a_late_response_is_as_good_as_a_prompt_one() {
     let mut broker = Broker::of_one_shard(10, 1000);
-    let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+    let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let context = broker.begin(&fetch(id, 1));
     broker.at(1_000_000);
-    assert_eq!(broker.answer(context, |_| at(20)), answered(id, &["foo-0"]));
+    assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &["foo-0"]));
     assert_eq!(broker.session(id).last_used, Monotonic::from_millis(0), "as of its acceptance");
 }
 
@@ -64,11 +64,13 @@ fn removals() -> Vec<(&'static str, Removal)> {
     vec![
         ("evicted", |broker, _| {
             while broker.cache.stats().evictions() == 0 {
-                let _ = broker.serve(&fetch(0, 0).follower().wants(ZAR, 0), |_| at(10));
+                let _ = broker.serve(&fetch(0, 0).follower().with_partition(ZAR, 0), |_| at(10));
             }
         }),
         ("closed", |broker, id| drop(broker.serve(&fetch(id, -1), |_| at(10)))),
-        ("replaced", |broker, id| drop(broker.serve(&fetch(id, 0).wants(ZAR, 0), |_| at(10)))),
+        ("replaced", |broker, id| {
+            drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at(10)))
+        }),
         ("closed by another mode", |broker, id| {
             drop(broker.serve(&fetch(id, -1).version(BY_NAME), |_| at(10)));
         }),
@@ -80,8 +82,8 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
     for tracking in MODES {
         for (how, remove) in removals() {
             let mut broker = broker(3, tracking);
-            let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-            let context = broker.begin(&fetch(id, 1).wants(BAR, 0));
+            let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+            let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
             let row = |label: &str| if label == "foo-1" { at(20) } else { at(10) };
             let reads = broker.read(&context, row);
             let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
@@ -97,7 +99,7 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
             assert_eq!(found, Some(plain[3].slot()), "{how}");
             let before = (broker.cache.export(), broker.cache.stats());
             let response = broker.finish(context, reads);
-            assert_eq!(response, answered(id, &["foo-1", "bar-0"]), "{how}");
+            assert_eq!(response, response_with(id, &["foo-1", "bar-0"]), "{how}");
             assert_eq!((broker.cache.export(), broker.cache.stats()), before, "{how}");
             assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found(), "{how}");
         }
@@ -108,7 +110,7 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
 fn a_fetch_whose_session_is_gone_may_be_throttled() {
     for (how, remove) in removals() {
         let mut broker = Broker::of_one_shard(3, 1000);
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
         remove(&mut broker, id);
         assert_eq!(broker.throttle(context, 9), throttled(id, 9), "{how}");
@@ -119,14 +121,14 @@ fn a_fetch_whose_session_is_gone_may_be_throttled() {
 fn a_fetch_that_was_overtaken_is_stale_even_if_its_session_is_gone() {
     for (how, remove) in removals() {
         let mut broker = Broker::of_one_shard(3, 1000);
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let first = broker.begin(&fetch(id, 1));
         let reads = broker.read(&first, |_| at(20));
         let second = broker.begin(&fetch(id, 2));
         remove(&mut broker, id);
         assert!(broker.listed(&first).is_empty(), "{how}");
         assert_eq!(broker.finish(first, reads), late(id), "{how}");
-        assert_eq!(broker.answer(second, |_| at(20)), answered(id, &["foo-0"]), "{how}");
+        assert_eq!(broker.respond(second, |_| at(20)), response_with(id, &["foo-0"]), "{how}");
     }
 }
 
@@ -134,25 +136,25 @@ fn a_fetch_that_was_overtaken_is_stale_even_if_its_session_is_gone() {
 fn a_fetch_whose_session_was_emptied_reports_nothing() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
         let context = broker.begin(&fetch(id, 1));
         let reads = broker.read(&context, |_| at(20));
         let emptied = broker.serve(&fetch(id, 2).forgets(FOO, 0).forgets(FOO, 1), |_| at(10));
-        assert_eq!(emptied, answered(0, &[]));
+        assert_eq!(emptied, response_with(0, &[]));
         assert!(broker.listed(&context).is_empty());
-        assert_eq!(broker.finish(context, reads), answered(id, &[]));
+        assert_eq!(broker.finish(context, reads), response_with(id, &[]));
     }
 }
 
 #[test]
 fn what_a_later_request_forgot_is_not_reported_by_an_earlier_one() {
     let mut broker = Broker::of_one_shard(10, 1000);
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, 2));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let first = broker.begin(&fetch(id, 1));
     let reads = broker.read(&first, |_| at(20));
-    let second = broker.begin(&fetch(id, 2).forgets(FOO, 0).wants(BAR, 0));
+    let second = broker.begin(&fetch(id, 2).forgets(FOO, 0).with_partition(BAR, 0));
     assert_eq!(broker.finish(first, reads), late(id));
-    assert_eq!(broker.answer(second, |_| at(10)), answered(id, &["bar-0"]));
+    assert_eq!(broker.respond(second, |_| at(10)), response_with(id, &["bar-0"]));
 }
 
 #[test]
@@ -161,21 +163,21 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
     let mut broker = Broker::new(config);
     let mut waiting = Vec::new();
     for _ in 0..5 {
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
         let reads = broker.read(&context, |_| at(20));
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
         waiting.push((id, context, reads));
     }
     for (index, (id, context, reads)) in waiting.into_iter().enumerate() {
-        let due = if index < 2 { late(id) } else { answered(id, &["foo-0"]) };
+        let due = if index < 2 { late(id) } else { response_with(id, &["foo-0"]) };
         assert_eq!(broker.finish(context, reads), due, "{index}");
     }
 }
 
 /// A fetch of a session of that many partitions, which was closed meanwhile.
 fn detach(broker: &mut Broker, partitions: i32) -> FetchContext {
-    let id = broker.open(&fetch(0, 0).wants_first(FOO, partitions));
+    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
     let context = broker.begin(&fetch(id, 1));
     let _ = broker.serve(&fetch(id, -1), |_| at(10));
     context
@@ -206,10 +208,10 @@ fn finished_fetches_make_room_for_others() {
     let config = one_shard(100, 1000).with_detached_max(1, 1);
     let mut broker = Broker::new(config);
     for _ in 0..50 {
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
-        assert_eq!(broker.answer(context, |_| at(20)), answered(id, &["foo-0"]));
+        assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &["foo-0"]));
     }
 }
 
@@ -218,11 +220,11 @@ fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
         broker.draws.scripted = [41, 41].into();
-        let id = broker.open(&fetch(0, 0).wants(FOO, 0));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let old = broker.begin(&fetch(id, 1));
         let old_reads = broker.read(&old, |_| at(50).records(3));
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
-        let again = broker.open(&fetch(0, 0).wants(BAR, 7).wants(BAR, 8));
+        let again = broker.open(&fetch(0, 0).with_partition(BAR, 7).with_partition(BAR, 8));
         assert_eq!((again, id), (42, 42));
         // Both wait for the same epoch, in the same slot, under the same id.
         let new = broker.begin(&fetch(id, 1));
@@ -230,9 +232,9 @@ fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
         assert_eq!(broker.listed(&old), ["foo-0"]);
         assert_eq!(broker.listed(&new), ["bar-7", "bar-8"]);
         let before = broker.session(id);
-        assert_eq!(broker.finish(old, old_reads), answered(id, &["foo-0"]));
+        assert_eq!(broker.finish(old, old_reads), response_with(id, &["foo-0"]));
         assert_eq!(broker.session(id), before, "it is not the old one's");
-        assert_eq!(broker.finish(new, new_reads), answered(id, &["bar-7", "bar-8"]));
+        assert_eq!(broker.finish(new, new_reads), response_with(id, &["bar-7", "bar-8"]));
     }
 }
 
@@ -241,13 +243,13 @@ fn a_session_key_that_is_reused_many_times_keeps_its_contexts_apart() {
     let mut broker = Broker::of_one_shard(1, 1000);
     let mut waiting = Vec::new();
     for partition in 0..20 {
-        let id = broker.open(&fetch(0, 0).wants(FOO, partition));
+        let id = broker.open(&fetch(0, 0).with_partition(FOO, partition));
         waiting.push((id, broker.begin(&fetch(id, 1))));
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
     }
     for (partition, (id, context)) in waiting.into_iter().enumerate() {
         let label = format!("foo-{partition}");
-        assert_eq!(broker.answer(context, |_| at(20)), answered(id, &[&*label]));
+        assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &[&*label]));
     }
 }
 
@@ -255,17 +257,17 @@ fn a_session_key_that_is_reused_many_times_keeps_its_contexts_apart() {
 fn slots_of_another_context_do_no_harm() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
-        let big = broker.begin(&fetch(0, -1).wants_first(ZAR, 40));
+        let big = broker.begin(&fetch(0, -1).with_first_partitions(ZAR, 40));
         let strays: Vec<_> =
             broker.cache.visit(&big).map(|it| at(99).records(1).of(it.slot)).collect();
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
-        let epoch = settle(&mut broker, id);
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+        let epoch = drain_marks(&mut broker, id);
         let _ = broker.serve(&fetch(id, epoch).forgets(FOO, 1), |_| at(10));
         for request in [
             fetch(id, epoch + 1),
-            fetch(0, -1).wants(BAR, 0),
+            fetch(0, -1).with_partition(BAR, 0),
             fetch(9, 9),
-            fetch(0, 0).wants(BAR, 0),
+            fetch(0, 0).with_partition(BAR, 0),
         ] {
             let context = broker.begin(&request);
             let expected = context.partition_count();
@@ -274,7 +276,7 @@ fn slots_of_another_context_do_no_harm() {
             let now = Monotonic::from_millis(0);
             let _ = broker.cache.finish(context, &mut reads, &mut broker.draws, now);
             let carried = reads.iter().filter(|read| read.is_included()).count();
-            assert_eq!(carried, expected, "only those that are a place of its own");
+            assert_eq!(carried, expected, "only the reads whose slots belong to the request");
         }
         let state = broker.cache.export();
         assert!(state.sessions.iter().all(|it| it.partitions.len() <= 2));
@@ -284,7 +286,7 @@ fn slots_of_another_context_do_no_harm() {
 #[test]
 fn a_full_fetch_keeps_only_what_was_read_and_each_once() {
     let mut broker = Broker::of_one_shard(10, 1000);
-    let context = broker.begin(&fetch(0, 0).wants_first(FOO, 4).wants(BAR, 0));
+    let context = broker.begin(&fetch(0, 0).with_first_partitions(FOO, 4).with_partition(BAR, 0));
     let mut reads = broker.read(&context, |_| at(10));
     let repeated = (reads[1].0.clone(), at(77).of(reads[1].1.slot()));
     reads.truncate(3);
@@ -294,7 +296,7 @@ fn a_full_fetch_keeps_only_what_was_read_and_each_once() {
     assert_eq!(broker.order(id), ["foo-2", "foo-1", "foo-0"]);
     assert_eq!(broker.reported(id, "foo-1"), (77, 0));
     assert_eq!(broker.cache.stats().partitions, 3);
-    let context = broker.begin(&fetch(id, 1).wants(BAR, 0).wants(FOO, 3));
+    let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0).with_partition(FOO, 3));
     assert_eq!(broker.listed(&context), ["foo-2", "foo-1", "foo-0", "bar-0", "foo-3"]);
 }
 
@@ -303,18 +305,18 @@ fn a_context_of_one_cache_means_nothing_to_the_cache_that_took_over_its_state() 
     for tracking in MODES {
         let config = one_shard(10, 1000).with_change_tracking(tracking);
         let mut broker = Broker::new(config.clone());
-        let id = broker.open(&fetch(0, 0).wants_first(FOO, 3));
+        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
         // Slots in the new cache will not be those of the old.
         let _ = broker.serve(&fetch(id, 1).forgets(FOO, 0), |_| at(10));
         broker.cache.mark_all();
         let context = broker.begin(&fetch(id, 2));
         let reads = broker.read(&context, |_| at(20).records(1));
         let state = broker.cache.export();
-        broker.cache = FetchCache::import(config, &state).expect("it is sound");
+        broker.cache = FetchCache::import(config, &state).expect("it is valid");
         assert!(broker.listed(&context).is_empty());
         assert_eq!(broker.finish(context, reads), late(id));
         assert_eq!(broker.cache.export(), state);
         let response = broker.serve(&fetch(id, 3), |_| at(20));
-        assert_eq!(response, answered(id, &["foo-1", "foo-2"]));
+        assert_eq!(response, response_with(id, &["foo-1", "foo-2"]));
     }
 }

@@ -208,14 +208,14 @@ impl Shuffler {
         }
         match self.below(5) {
             0 => {}
-            1 | 2 => self.settle_and_change(&mut group),
+            1 | 2 => self.assign_and_change(&mut group),
             _ => self.scatter(&mut group),
         }
         group
     }
 
     /// The group has an assignment. Then a member joins, and another may leave.
-    fn settle_and_change(&mut self, group: &mut Group) {
+    fn assign_and_change(&mut self, group: &mut Group) {
         let new = group.members.pop().unwrap();
         group.own(model::uniform(group).parts);
         if !group.members.is_empty() && self.below(2) == 0 {

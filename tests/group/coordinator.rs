@@ -71,7 +71,7 @@ impl Coordinator {
     }
 
     /// A change notice for topics of which nothing that matters changed: leaders, ISRs.
-    pub(crate) fn notice(&mut self, topics: &[&str]) -> Vec<String> {
+    pub(crate) fn notify_unchanged(&mut self, topics: &[&str]) -> Vec<String> {
         let topics = topics.iter().copied();
         let groups = self.subscriptions.on_metadata_update(topics, &[], &self.image);
         let mut groups: Vec<String> = groups.map(String::from).collect();
@@ -111,7 +111,7 @@ impl Coordinator {
     pub(crate) fn bumps(&mut self, group: &str) -> bool {
         let is_bump = self.heartbeat(group).is_some_and(|update| update.is_bump());
         for _ in 0..3 {
-            assert_eq!(self.heartbeat(group), None, "one heartbeat settles it");
+            assert_eq!(self.heartbeat(group), None, "one heartbeat reconciles it");
         }
         is_bump
     }

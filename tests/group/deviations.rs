@@ -77,7 +77,7 @@ fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
 fn an_equal_hash_completes_a_refresh() {
     let mut it = Coordinator::with_orders();
     it.subscribe("streams", &["orders"]);
-    assert_eq!(it.notice(&["orders"]), ["streams"]);
+    assert_eq!(it.notify_unchanged(&["orders"]), ["streams"]);
     assert!(!it.heartbeat("streams").unwrap().is_bump());
     assert_eq!(it.heartbeat("streams"), None);
     assert_eq!(it.subscriptions.computed_hashes(), 2);
@@ -98,7 +98,7 @@ fn a_group_that_is_gone_leaves_no_topics() {
             assert_eq!(it.subscriptions.groups(topic).count(), 0);
         }
         assert_eq!((it.known("orders"), it.subscriptions.group_count()), (None, 0));
-        assert_eq!(it.notice(&["orders"]), [] as [&str; 0]);
+        assert_eq!(it.notify_unchanged(&["orders"]), [] as [&str; 0]);
     }
 }
 

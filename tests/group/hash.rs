@@ -25,11 +25,11 @@ fn hash(id: TopicId, name: &str, replicas: &[&[i32]]) -> i64 {
 }
 
 /// The same over bytes that are put together here.
-fn by_hand(bytes: &[&[u8]]) -> i64 {
+fn hash_of_bytes(bytes: &[&[u8]]) -> i64 {
     twox_hash::XxHash3_64::oneshot(&bytes.concat()).cast_signed()
 }
 
-fn text(string: &str) -> Vec<u8> {
+fn string_bytes(string: &str) -> Vec<u8> {
     let units: Vec<u16> = string.encode_utf16().collect();
     let bytes = units.iter().flat_map(|unit| unit.to_le_bytes());
     bytes.chain(int(units.len())).collect()
@@ -40,7 +40,7 @@ fn int(value: usize) -> [u8; 4] {
 }
 
 fn rack(name: &str) -> Vec<u8> {
-    [int(name.encode_utf16().count()).to_vec(), text(name)].concat()
+    [int(name.encode_utf16().count()).to_vec(), string_bytes(name)].concat()
 }
 
 #[test]
@@ -48,22 +48,25 @@ fn a_topic_hash_is_that_of_the_bytes_in_the_documented_order() {
     let (high, low) =
         (0x0102_0304_0506_0708_u64.to_le_bytes(), 0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
     let [r0, r1, r2] = ["rack0", "rack1", "rack2"].map(rack);
-    let (foo, count) = (text("foo"), int(2));
+    let (foo, count) = (string_bytes("foo"), int(2));
     let p0 = [&int(0)[..], &r0, &r1].concat();
     let p1 = [&int(1)[..], &r1, &r2].concat();
-    let expected = by_hand(&[&[0], &high, &low, &foo, &count, &p0, &p1]);
+    let expected = hash_of_bytes(&[&[0], &high, &low, &foo, &count, &p0, &p1]);
     assert_eq!(expected, -7_881_643_745_322_667_710);
     assert_eq!(hash(ID, "foo", &[&[0, 1], &[1, 2]]), expected);
     assert_eq!(hash(ID, "foo", &[&[1, 0], &[2, 1]]), expected, "whatever the order of replicas");
 
     let unsorted = [&int(0)[..], &r1, &r0].concat();
     let others = [
-        ("another magic byte", by_hand(&[&[1], &high, &low, &foo, &count, &p0, &p1])),
-        ("the halves of the id swapped", by_hand(&[&[0], &low, &high, &foo, &count, &p0, &p1])),
-        ("the partitions reversed", by_hand(&[&[0], &high, &low, &foo, &count, &p1, &p0])),
+        ("another magic byte", hash_of_bytes(&[&[1], &high, &low, &foo, &count, &p0, &p1])),
+        (
+            "the halves of the id swapped",
+            hash_of_bytes(&[&[0], &low, &high, &foo, &count, &p0, &p1]),
+        ),
+        ("the partitions reversed", hash_of_bytes(&[&[0], &high, &low, &foo, &count, &p1, &p0])),
         (
             "racks in the order of replicas",
-            by_hand(&[&[0], &high, &low, &foo, &count, &unsorted, &p1]),
+            hash_of_bytes(&[&[0], &high, &low, &foo, &count, &unsorted, &p1]),
         ),
     ];
     for (what, other) in others {
@@ -114,7 +117,7 @@ fn large_topics_hash_as_if_at_once() {
         let mut bytes = vec![0];
         bytes.extend(0x0102_0304_0506_0708_u64.to_le_bytes());
         bytes.extend(0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
-        bytes.extend(text("foo"));
+        bytes.extend(string_bytes("foo"));
         bytes.extend(int(partitions.len()));
         for (partition, replicas) in partitions.iter().enumerate() {
             bytes.extend(int(partition));
@@ -124,7 +127,7 @@ fn large_topics_hash_as_if_at_once() {
         }
         let topic = TopicView::new(ID, "foo", &partitions);
         let hash = TopicHasher::new().topic_hash(&image, topic);
-        assert_eq!(hash.as_i64(), by_hand(&[&bytes]), "{count} partitions");
+        assert_eq!(hash.as_i64(), hash_of_bytes(&[&bytes]), "{count} partitions");
     }
 }
 
@@ -158,7 +161,7 @@ fn many_combinations_of_racks_hash_as_if_each_were_the_first() {
     let mut bytes = vec![0];
     bytes.extend(0x0102_0304_0506_0708_u64.to_le_bytes());
     bytes.extend(0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
-    bytes.extend(text("foo"));
+    bytes.extend(string_bytes("foo"));
     bytes.extend(int(3_000));
     for partition in 0..3_000 {
         bytes.extend(int(partition));
@@ -173,7 +176,7 @@ fn many_combinations_of_racks_hash_as_if_each_were_the_first() {
     let mut hasher = TopicHasher::new();
     let mut hasher = hasher.with_image(&image);
     for _ in 0..2 {
-        assert_eq!(hasher.topic_hash(topic).as_i64(), by_hand(&[&bytes]));
+        assert_eq!(hasher.topic_hash(topic).as_i64(), hash_of_bytes(&[&bytes]));
     }
 }
 
@@ -193,8 +196,17 @@ fn brokers_that_share_a_slot_are_distinguished() {
     let racks: Vec<u8> = ["a", "b", "c", "e", "g"].into_iter().flat_map(rack).collect();
     let (high, low) =
         (0x0102_0304_0506_0708_u64.to_le_bytes(), 0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
-    let expected =
-        by_hand(&[&[0], &high, &low, &text("foo"), &int(2), &int(0), &racks, &int(1), &racks]);
+    let expected = hash_of_bytes(&[
+        &[0],
+        &high,
+        &low,
+        &string_bytes("foo"),
+        &int(2),
+        &int(0),
+        &racks,
+        &int(1),
+        &racks,
+    ]);
     assert_eq!(hash.as_i64(), expected);
 }
 
@@ -280,7 +292,7 @@ mod draft {
     }
 
     #[test]
-    fn racks_that_change_places_are_invisible_to_the_draft() {
+    fn swapped_racks_are_invisible_to_the_draft() {
         let layouts: [&[&[i32]]; 4] =
             [&[&[0], &[1]], &[&[1], &[0]], &[&[0, 1], &[]], &[&[], &[0, 1]]];
         for layout in layouts {

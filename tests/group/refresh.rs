@@ -180,7 +180,7 @@ fn a_subscription_is_rolled_back_with_its_write() {
         NONE,
         "but no group subscribes to it"
     );
-    assert_eq!(it.known("payments"), None, "and it does not stay for ever");
+    assert_eq!(it.known("payments"), None, "and it does not stay forever");
     assert!(!it.bumps("g"));
 
     it.subscribe("new", &["payments"]);
@@ -209,7 +209,7 @@ fn only_groups_on_changed_topics_are_refreshed() {
     let expired = it.groups.iter().filter(|(_, group)| group.has_expired(it.now()));
     assert_eq!(expired.map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
     assert_eq!(it.change(|_| {}), NONE);
-    assert_eq!(it.notice(&["a", "a", "b"]), ["1", "2"], "each once");
+    assert_eq!(it.notify_unchanged(&["a", "a", "b"]), ["1", "2"], "each once");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn replicas_that_move_within_their_racks_change_nothing() {
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2, 1]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3]),
-        // Two partitions change places.
+        // Two partitions are swapped.
         |delta| _ = delta.set_replicas(ORDERS, 1, &[3, 1]).set_replicas(ORDERS, 2, &[2, 3]),
         |delta| _ = delta.register_broker(3, None),
     ];

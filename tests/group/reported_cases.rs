@@ -139,7 +139,7 @@ fn topic_hashes_are_shared_and_dropped() {
     assert_eq!(it.create(TopicId::from_u128(3), "baz", &[&[1]]), [] as [&str; 0]);
     assert_eq!(it.change(|delta| _ = delta.delete_topic(bar)), ["g3"], "by its name before");
 
-    assert_eq!(it.notice(&["foo"]), ["g1", "g2"]);
+    assert_eq!(it.notify_unchanged(&["foo"]), ["g1", "g2"]);
     assert!(!it.bumps("g1") && !it.bumps("g2"), "an equal hash");
     assert_eq!(it.subscriptions.computed_hashes(), 5);
 }
@@ -160,7 +160,7 @@ fn the_rack_of_a_broker_changes_and_no_topic() {
     assert_eq!(it.known("orders"), Some(4_447_117_463_861_274_824));
 }
 
-/// KAFKA-20778, PR 19611, librdkafka 4742: brokers that go and come back.
+/// KAFKA-20778, PR 19611, librdkafka 4742: brokers that leave and return.
 #[test]
 fn a_rolling_restart_is_not_a_rebalance() {
     let mut it = Coordinator::with_orders();
@@ -168,7 +168,7 @@ fn a_rolling_restart_is_not_a_rebalance() {
     for _ in 0..2 {
         // Fenced, and back: leaders and ISRs change, the registration stays or is replaced.
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
-        assert_eq!(it.notice(&["orders"]), ["g"]);
+        assert_eq!(it.notify_unchanged(&["orders"]), ["g"]);
         assert!(!it.bumps("g"));
         assert_eq!((it.topic("orders"), it.stored("g")), (ORDERS_HASH, ORDERS_GROUP));
     }

@@ -24,7 +24,7 @@ pub(crate) struct Driver {
 
 /// What was done.
 #[derive(Clone, Debug)]
-pub(crate) enum Did {
+pub(crate) enum StepOutcome {
     /// The cluster changed, and these groups were named.
     Changed {
         named: Vec<String>,
@@ -43,7 +43,7 @@ pub(crate) enum Did {
 /// Runs the operations and shows what each did, with the coordinator before and after.
 pub(crate) fn run(
     operations: &[Operation],
-    mut show: impl FnMut(&Driver, &Did, &mut Driver) -> TestCaseResult,
+    mut show: impl FnMut(&Driver, &StepOutcome, &mut Driver) -> TestCaseResult,
 ) -> TestCaseResult {
     let mut driver = Driver {
         image: ClusterImage::new(),
@@ -71,7 +71,7 @@ impl Driver {
         self.names.get(group).into_iter().flatten().copied()
     }
 
-    fn operate(&mut self, operation: &Operation) -> Did {
+    fn operate(&mut self, operation: &Operation) -> StepOutcome {
         match operation {
             Operation::Delta(changes) => {
                 let delta = delta(&self.image, changes);
@@ -80,7 +80,7 @@ impl Driver {
                 let named = named.map(String::from).collect();
                 self.wake(named)
             }
-            Operation::Notice(name) => {
+            Operation::Unchanged(name) => {
                 let named = self.subscriptions.on_metadata_update([*name], &[], &self.image);
                 let named = named.map(String::from).collect();
                 self.wake(named)
@@ -103,23 +103,28 @@ impl Driver {
                 for metadata in self.groups.values_mut() {
                     *metadata = GroupMetadata::new(metadata.epoch(), metadata.metadata_hash());
                 }
-                Did::Else
+                StepOutcome::Else
             }
             Operation::Wait(ms) => {
                 self.now += ms;
-                Did::Else
+                StepOutcome::Else
             }
         }
     }
 
-    fn wake(&mut self, named: Vec<String>) -> Did {
+    fn wake(&mut self, named: Vec<String>) -> StepOutcome {
         for group in &named {
             self.groups.get_mut(group.as_str()).unwrap().request_refresh();
         }
-        Did::Changed { named }
+        StepOutcome::Changed { named }
     }
 
-    fn subscribe(&mut self, group: &'static str, names: &[&'static str], fails: bool) -> Did {
+    fn subscribe(
+        &mut self,
+        group: &'static str,
+        names: &[&'static str],
+        fails: bool,
+    ) -> StepOutcome {
         let new = GroupMetadata::new(1, MetadataHash::NONE);
         let metadata = *self.groups.entry(group).or_insert(new);
         self.subscriptions.subscribe(group, names);
@@ -135,10 +140,10 @@ impl Driver {
         did
     }
 
-    fn heartbeat(&mut self, group: &'static str, fails: bool) -> Did {
-        let Some(&metadata) = self.groups.get(group) else { return Did::Else };
+    fn heartbeat(&mut self, group: &'static str, fails: bool) -> StepOutcome {
+        let Some(&metadata) = self.groups.get(group) else { return StepOutcome::Else };
         if !metadata.has_expired(self.now()) {
-            return Did::Idle;
+            return StepOutcome::Idle;
         }
         let did = self.refresh(group, GroupChange::Unchanged, fails);
         if fails {
@@ -147,21 +152,21 @@ impl Driver {
         did
     }
 
-    fn refresh(&mut self, group: &'static str, change: GroupChange, failed: bool) -> Did {
+    fn refresh(&mut self, group: &'static str, change: GroupChange, failed: bool) -> StepOutcome {
         let now = self.now();
         let hash = self.subscriptions.metadata_hash(group, &self.image);
         let metadata = self.groups.get_mut(group).unwrap();
         let update = metadata.decide_refresh(hash, change, now).unwrap();
         metadata.commit(update).unwrap();
-        Did::Refreshed { group, update, failed }
+        StepOutcome::Refreshed { group, update, failed }
     }
 
-    fn leave(&mut self, group: &'static str) -> Did {
-        let Some(metadata) = self.groups.get_mut(group) else { return Did::Else };
+    fn leave(&mut self, group: &'static str) -> StepOutcome {
+        let Some(metadata) = self.groups.get_mut(group) else { return StepOutcome::Else };
         self.subscriptions.remove(group);
         self.names.remove(group);
         let update = metadata.decide_leave(Some(MetadataHash::NONE)).unwrap();
         metadata.commit(update).unwrap();
-        Did::Else
+        StepOutcome::Else
     }
 }

@@ -36,7 +36,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_3_a_metadata_hash_goes_by_the_order_of_names(
+    fn gs_3_a_metadata_hash_follows_the_order_of_names(
         topics in btree_map(".{0,3}", any::<i64>(), 2..8),
         shift in 0_usize..8,
         swapped in any::<(prop::sample::Index, prop::sample::Index)>(),
@@ -127,7 +127,7 @@ impl Random {
         i32::try_from(self.below(4)).unwrap()
     }
 
-    /// Changes one thing that counts: the id, the name, the number of partitions, or the racks of
+    /// Changes one input of the hash: the id, the name, the number of partitions, or the racks of
     /// one.
     fn change(&mut self) {
         let at = self.below(self.partitions.len().max(1));
@@ -154,7 +154,7 @@ impl Random {
     }
 }
 
-/// A million pairs that differ in one thing.
+/// A million pairs that differ in one input.
 #[test]
 fn gs_2_any_change_changes_the_topic_hash() {
     let source = Pcg32::seed_from_u64(crate::seed::seed());

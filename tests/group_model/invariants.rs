@@ -6,7 +6,7 @@
 //! - GS-2: another id, name, number of partitions or rack of a replica gives another topic hash;
 //!   only racks with control characters in their names can pass for other racks.
 //! - GS-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
-//!   which they are given; two hashes that change places give another one.
+//!   which they are given; two swapped hashes give another one.
 //! - GS-4: after any reported changes, each cached topic hash is that of the image.
 //! - GS-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
 //!   have a group.
@@ -23,7 +23,7 @@
 //!   that lies between.
 
 use crate::cases::cases;
-use crate::driver::{Did, Driver, run};
+use crate::driver::{Driver, StepOutcome, run};
 use crate::operation::{GROUPS, NAMES, operations};
 use crate::reference;
 use kafka_coordination::TopicName;
@@ -88,7 +88,7 @@ proptest! {
     #[test]
     fn gs_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
         run(&operations, |before, did, driver| {
-            let Did::Refreshed { group, update, failed: false } = did else { return Ok(()) };
+            let StepOutcome::Refreshed { group, update, failed: false } = did else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
             let new = driver.groups[group];
             let is_subscription = before.names.get(group) != driver.names.get(group);
@@ -105,7 +105,7 @@ proptest! {
     #[test]
     fn gs_8_a_refresh_lasts_up_to_its_deadline(operations in operations()) {
         run(&operations, |_, did, driver| {
-            let Did::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
+            let StepOutcome::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
             let metadata = driver.groups[group];
             prop_assert!(!metadata.has_expired(driver.now()));
             let deadline = metadata.deadline().unwrap();
@@ -119,7 +119,7 @@ proptest! {
     #[test]
     fn gs_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
         run(&operations, |_, did, driver| {
-            let Did::Refreshed { group, update, failed: true } = did else { return Ok(()) };
+            let StepOutcome::Refreshed { group, update, failed: true } = did else { return Ok(()) };
             if !update.is_bump() {
                 return Ok(());
             }
@@ -142,7 +142,7 @@ proptest! {
     #[test]
     fn gs_10_a_group_from_its_record_bumps_only_if_the_image_changed(operations in operations()) {
         run(&operations, |_, did, driver| {
-            let Did::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
+            let StepOutcome::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
             let stored = driver.groups[group];
             let mut subscriptions = Subscriptions::new(1);
             subscriptions.subscribe(group, driver.names(group));
@@ -170,7 +170,7 @@ proptest! {
     #[test]
     fn gs_12_the_hash_equals_the_reference(operations in operations()) {
         run(&operations, |_, did, driver| {
-            if let Did::Refreshed { group, update, failed: false } = did {
+            if let StepOutcome::Refreshed { group, update, failed: false } = did {
                 prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
             }
             // A group that finds nothing to do has it too.
@@ -186,7 +186,7 @@ proptest! {
     #[test]
     fn gs_13_each_group_that_a_change_concerns_is_named_once(operations in operations()) {
         run(&operations, |before, did, driver| {
-            let Did::Changed { named } = did else { return Ok(()) };
+            let StepOutcome::Changed { named } = did else { return Ok(()) };
             let once: BTreeSet<&str> = named.iter().map(String::as_str).collect();
             prop_assert_eq!(once.len(), named.len());
             for group in GROUPS {

@@ -18,7 +18,7 @@ pub(crate) enum Operation {
     /// The cluster changes, all at once.
     Delta(Vec<Change>),
     /// A notice for a topic of which nothing changed.
-    Notice(&'static str),
+    Unchanged(&'static str),
     /// Changes that were missed.
     Missed(Vec<Change>),
     /// Members join, leave or change their subscription; the write may fail.
@@ -73,7 +73,7 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let names = vec(select(NAMES.to_vec()), 0..4);
     let operation = prop_oneof![
         6 => vec(change(), 1..8).prop_map(Operation::Delta),
-        1 => select(NAMES.to_vec()).prop_map(Operation::Notice),
+        1 => select(NAMES.to_vec()).prop_map(Operation::Unchanged),
         1 => vec(change(), 1..4).prop_map(Operation::Missed),
         4 => (group(), names, fails())
             .prop_map(|(group, names, fails)| Operation::Subscribe { group, names, fails }),

@@ -72,7 +72,7 @@ impl Shard {
     }
 
     /// Lets time pass, with all that happens meanwhile.
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         let goal = self.ms + ms;
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
@@ -144,7 +144,7 @@ impl Shard {
 /// Each heartbeat comes within the session, and none changes anything.
 fn stay(shard: &mut Shard, ms: i64) {
     for _ in 0..ms / 40_000 {
-        shard.pass(40_000);
+        shard.advance(40_000);
         assert!(matches!(
             shard.heartbeat(2).as_slice(),
             [GroupAnswer::ConsumerHeartbeat(Ok(response))] if response.member_epoch == 2
@@ -163,9 +163,9 @@ fn offsets_stay_as_long_as_the_group_lives_and_a_week_longer() {
     stay(&mut shard, WEEK_MS + 2 * RETENTION_CHECK_MS);
     assert!(shard.has_offset());
     shard.heartbeat(-1);
-    shard.pass(WEEK_MS - RETENTION_CHECK_MS);
+    shard.advance(WEEK_MS - RETENTION_CHECK_MS);
     assert!(shard.has_offset());
-    shard.pass(2 * RETENTION_CHECK_MS);
+    shard.advance(2 * RETENTION_CHECK_MS);
     assert!(!shard.has_offset());
     assert_eq!(shard.groups(), 0);
     assert_eq!(shard.log.last().map(|(key, value)| (key[1], value.is_some())), Some((3, false)));

@@ -44,7 +44,7 @@ fn fetch(offsets: &mut Offsets, request: u64, require_stable: bool) {
     offsets.fetch(RequestId(request), &fetch, None, NOW, at(0));
 }
 
-fn answer(effect: Option<OffsetsEffect>) -> (u64, OffsetsAnswer) {
+fn response_of(effect: Option<OffsetsEffect>) -> (u64, OffsetsAnswer) {
     match effect {
         Some(OffsetsEffect::Answer { request, answer: response }) => (request.0, response),
         other => panic!("no response but {other:?}"),
@@ -66,16 +66,16 @@ fn a_plain_fetch_returns_what_is_replicated_and_a_stable_one_waits() {
     commit(&mut offsets, 1, &[offset(0, 5)], at(0));
     let Some(OffsetsEffect::Append(write)) = offsets.poll_effect() else { panic!("no write") };
     fetch(&mut offsets, 2, false);
-    assert_eq!(answer(offsets.poll_effect()), (2, fetched(None)));
+    assert_eq!(response_of(offsets.poll_effect()), (2, fetched(None)));
     fetch(&mut offsets, 3, true);
     assert_eq!(offsets.poll_effect(), None);
     offsets.appended(write.id(), Ok(0));
     assert_eq!(offsets.poll_effect(), None);
     offsets.committed(1);
-    assert!(matches!(answer(offsets.poll_effect()), (1, OffsetsAnswer::Commit(Ok(_)))));
-    assert_eq!(answer(offsets.poll_effect()), (3, fetched(Some(5))));
+    assert!(matches!(response_of(offsets.poll_effect()), (1, OffsetsAnswer::Commit(Ok(_)))));
+    assert_eq!(response_of(offsets.poll_effect()), (3, fetched(Some(5))));
     fetch(&mut offsets, 4, false);
-    assert_eq!(answer(offsets.poll_effect()), (4, fetched(Some(5))));
+    assert_eq!(response_of(offsets.poll_effect()), (4, fetched(Some(5))));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn commits_are_buffered_behind_a_write_in_flight_and_time_out() {
     offsets.handle_timeout(Monotonic::from_millis(49));
     assert_eq!(offsets.poll_effect(), None);
     offsets.handle_timeout(Monotonic::from_millis(50));
-    let (request, OffsetsAnswer::Commit(Err(error))) = answer(offsets.poll_effect()) else {
+    let (request, OffsetsAnswer::Commit(Err(error))) = response_of(offsets.poll_effect()) else {
         panic!("the commit has no error");
     };
     assert_eq!((request, error.code()), (1, ErrorCode::CoordinatorNotAvailable));
@@ -221,7 +221,7 @@ fn records_that_come_after_the_load_are_ignored() {
         offsets.replay(&GroupRecord::decode(key, value).unwrap(), None);
     }
     fetch(&mut offsets, 2, false);
-    assert_eq!(answer(offsets.poll_effect()), (2, fetched(None)));
+    assert_eq!(response_of(offsets.poll_effect()), (2, fetched(None)));
 }
 
 /// A member whose epoch has risen while its commit was under way keeps what it had been assigned

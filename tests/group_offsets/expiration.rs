@@ -80,7 +80,7 @@ impl Host {
         }
         if self.fault == Fault::ExpiresOpenPartitions {
             for (_, offset) in self.machine.inspect().staged {
-                let (request, parts) = (self.ask(), [(&*offset.topic, offset.partition)]);
+                let (request, parts) = (self.new_request(), [(&*offset.topic, offset.partition)]);
                 self.machine.delete(request, &offset.group_id, &parts, None, now, time);
             }
         }

@@ -18,21 +18,21 @@ fn is_found(fault: Fault) -> bool {
 }
 
 #[test]
-fn offsets_of_a_live_group_that_expire_are_noticed() {
+fn offsets_of_a_live_group_that_expire_are_detected() {
     assert!(is_found(Fault::ExpiresLiveGroups));
 }
 
 #[test]
-fn transactional_offsets_that_are_ordered_by_their_marker_are_noticed() {
+fn transactional_offsets_that_are_ordered_by_their_marker_are_detected() {
     assert!(is_found(Fault::OrdersByMarker));
 }
 
 #[test]
-fn an_expiration_that_ignores_open_transactions_is_noticed() {
+fn an_expiration_that_ignores_open_transactions_is_detected() {
     assert!(is_found(Fault::ExpiresOpenPartitions));
 }
 
 #[test]
-fn a_refused_write_that_leaves_its_records_applied_is_noticed() {
+fn a_refused_write_that_leaves_its_records_applied_is_detected() {
     assert!(is_found(Fault::KeepsRefused));
 }

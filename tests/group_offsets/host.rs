@@ -51,7 +51,7 @@ pub(crate) struct Host {
     pub(crate) time: i64,
     requests: u64,
     waiting: BTreeSet<u64>,
-    answers: Vec<(u64, OffsetsAnswer)>,
+    responses: Vec<(u64, OffsetsAnswer)>,
     /// All responses that there were.
     pub(crate) history: Vec<(u64, OffsetsAnswer)>,
     hash_seed: u64,
@@ -73,7 +73,7 @@ impl Host {
             time: 1_000,
             requests: 0,
             waiting: BTreeSet::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             history: Vec::new(),
             hash_seed: 0,
         }
@@ -90,7 +90,7 @@ impl Host {
         (Monotonic::from_millis(self.time), Timestamp::from_millis(self.time))
     }
 
-    pub(crate) fn ask(&mut self) -> RequestId {
+    pub(crate) fn new_request(&mut self) -> RequestId {
         self.requests += 1;
         self.waiting.insert(self.requests);
         RequestId(self.requests)
@@ -100,13 +100,13 @@ impl Host {
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Result<(), String> {
         for operation in operations {
             let before = self.machine.inspect();
-            self.history.append(&mut self.answers);
+            self.history.append(&mut self.responses);
             self.step(operation)
                 .and_then(|()| self.check_outcome(operation, &before))
                 .and_then(|()| self.check())
                 .map_err(|error| format!("after {operation:?}: {error}"))?;
         }
-        self.settle()?;
+        self.append_pending()?;
         self.check()?;
         if self.waiting.is_empty() {
             Ok(())
@@ -125,20 +125,20 @@ impl Host {
             Operation::End { producer_id, is_committed } => {
                 let producer = Producer { id: producer_id, epoch: 0 };
                 let end = TransactionEnd { producer, is_committed, coordinator_epoch: 1 };
-                let request = self.ask();
+                let request = self.new_request();
                 self.machine.end_transaction(request, &end, now, time);
             }
             Operation::Delete { group, ref parts } => {
                 let parts: Vec<_> =
                     parts.iter().map(|part| (TOPICS[part.topic], part.partition)).collect();
-                let request = self.ask();
+                let request = self.new_request();
                 let machine = &mut self.machine;
                 with_view(self.groups.get(GROUPS[group]), |view| {
                     machine.delete(request, GROUPS[group], &parts, view, now, time);
                 });
             }
             Operation::DeleteGroup { group } => {
-                let request = self.ask();
+                let request = self.new_request();
                 let machine = &mut self.machine;
                 let is_gone = with_view(self.groups.get(GROUPS[group]), |view| {
                     let own = view.map(|view| (view, &[][..]));
@@ -202,7 +202,7 @@ impl Host {
         let (member_id, epoch) = if is_member { ("m", 5) } else { ("", -1) };
         let caller = Caller { version: 9, member_id, instance_id: None, epoch };
         let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &offsets };
-        let request = self.ask();
+        let request = self.new_request();
         let machine = &mut self.machine;
         with_view(self.groups.get(group_id), |view| match producer_id {
             None => machine.commit(request, &commit, view, now, time),
@@ -241,7 +241,7 @@ impl Host {
                     if !self.waiting.remove(&request.0) {
                         return Err(format!("{request:?} has two responses"));
                     }
-                    self.answers.push((request.0, response));
+                    self.responses.push((request.0, response));
                 }
                 OffsetsEffect::RenewSession { .. } => {}
                 OffsetsEffect::RestoreGroup { group_id } => {
@@ -257,7 +257,7 @@ impl Host {
     }
 
     /// Appends all pending writes.
-    pub(crate) fn settle(&mut self) -> Result<(), String> {
+    pub(crate) fn append_pending(&mut self) -> Result<(), String> {
         self.carry_out()?;
         while self.out.is_some() {
             self.appended(true);
@@ -269,7 +269,7 @@ impl Host {
     }
 
     fn reload(&mut self, dropped: u64) -> Result<(), String> {
-        self.settle()?;
+        self.append_pending()?;
         self.machine.close();
         self.carry_out()?;
         let full = Model::of(&self.log);
@@ -313,7 +313,7 @@ impl Host {
             operation,
             Operation::Commit { .. } | Operation::Delete { .. } | Operation::DeleteGroup { .. }
         );
-        let refused = self.answers.iter().any(|(request, response)| {
+        let refused = self.responses.iter().any(|(request, response)| {
             *request == self.requests
                 && matches!(
                     response,

@@ -52,11 +52,11 @@ class Process:
             self._lines.put(line.rstrip("\n"))
         self._lines.put(None)
 
-    def say(self, line):
+    def send_line(self, line):
         try:
             self._child.stdin.write(line + "\n")
         except OSError as error:
-            raise Died(f"{self.name} is gone: {error}; {self.last_words()}") from error
+            raise Died(f"{self.name} is gone: {error}; {self.last_output()}") from error
 
     def signal(self, number):
         self._child.send_signal(number)
@@ -66,9 +66,9 @@ class Process:
         try:
             line = self._lines.get(timeout=max(0, deadline - time.monotonic()))
         except queue.Empty:
-            raise Silent(f"{self.name} printed nothing in time; {self.last_words()}") from None
+            raise Silent(f"{self.name} printed nothing in time; {self.last_output()}") from None
         if line is None:
-            raise Died(f"{self.name} ended early; {self.last_words()}")
+            raise Died(f"{self.name} ended early; {self.last_output()}")
         return line
 
     def processor_seconds(self):
@@ -94,7 +94,7 @@ class Process:
             self._child.kill()
             self._child.wait()
 
-    def last_words(self):
+    def last_output(self):
         tail = self._log.read_text(errors="replace").splitlines()[-5:]
         return " | ".join(tail) or "its log is empty"
 

@@ -34,18 +34,18 @@ pub(crate) fn draw(
     transitions: &[Transition<'_>],
     note: &str,
 ) -> String {
-    let place = |state: &str| {
+    let position = |state: &str| {
         let found = states.iter().position(|it| *it == state);
         found.unwrap_or_else(|| panic!("no state {state}"))
     };
     let mut above = Vec::new();
     let mut below = Vec::new();
     for &(from, to, why) in transitions {
-        let (from, to) = (place(from), place(to));
+        let (from, to) = (position(from), position(to));
         assert_ne!(from, to, "{title}: a transition to the same state cannot be drawn");
         if from < to { above.push((from, to, why)) } else { below.push((from, to, why)) }
     }
-    let (above, below) = (lay(&above), lay(&below));
+    let (above, below) = (lay_out(&above), lay_out(&below));
     let height = |arrows: &[Arrow<'_>]| {
         let lanes = arrows.iter().map(|arrow| arrow.lane + 1).max().unwrap_or(0);
         LANE * (lanes as f64 + 0.8)
@@ -59,10 +59,10 @@ pub(crate) fn draw(
          viewBox=\"0 0 {width:.0} {full:.0}\" width=\"{width:.0}\" \
          style=\"max-width:100%;height:auto;font:11.5px sans-serif\" fill=\"currentColor\" stroke=\"none\">\n"
     );
-    let told = transitions.iter().map(|(from, to, why)| format!("{from} to {to}: {why}."));
-    let told = told.collect::<Vec<_>>().join(" ");
+    let sentences = transitions.iter().map(|(from, to, why)| format!("{from} to {to}: {why}."));
+    let sentences = sentences.collect::<Vec<_>>().join(" ");
     writeln!(svg, "<title id=\"{id}-title\">{title}</title>").unwrap();
-    writeln!(svg, "<desc id=\"{id}-text\">{told} {note}</desc>").unwrap();
+    writeln!(svg, "<desc id=\"{id}-text\">{sentences} {note}</desc>").unwrap();
     writeln!(
         svg,
         "<defs><marker id=\"{id}-end\" viewBox=\"0 0 8 8\" refX=\"7\" refY=\"4\" markerWidth=\"8\" markerHeight=\"8\" \
@@ -94,7 +94,7 @@ pub(crate) fn draw(
                 arrow.from,
                 arrow.to,
                 edge + direction * 1.5,
-                free_place(arrow, arrows),
+                free_position(arrow, arrows),
                 lane - 4.0,
                 arrow.why,
             )
@@ -108,7 +108,7 @@ pub(crate) fn draw(
 }
 
 /// Gives each transition its ends and a lane of its own, short ones next to the states.
-fn lay<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
+fn lay_out<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
     // Where a state has several ends, those of short transitions lie inside of those of long ones.
     let end = |state: usize, other: usize| {
         let mut others: Vec<usize> = Vec::new();
@@ -118,8 +118,8 @@ fn lay<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
         }
         others.sort_unstable_by_key(|it| (*it > state, std::cmp::Reverse(*it)));
         others.dedup();
-        let (place, count) = (others.iter().position(|it| *it == other).unwrap(), others.len());
-        STEP * (state as f64 + 0.5) + BOX.0 * ((place as f64 + 1.0) / (count as f64 + 1.0) - 0.5)
+        let (position, count) = (others.iter().position(|it| *it == other).unwrap(), others.len());
+        STEP * (state as f64 + 0.5) + BOX.0 * ((position as f64 + 1.0) / (count as f64 + 1.0) - 0.5)
     };
     let mut arrows: Vec<Arrow<'a>> = Vec::new();
     let mut short_first = transitions.to_vec();
@@ -142,7 +142,7 @@ fn lay<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
 }
 
 /// The middle of the widest stretch of a lane that no other transition crosses.
-fn free_place(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
+fn free_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
     let (left, right) = arrow.ends();
     let outer = arrows.iter().filter(|other| other.lane > arrow.lane);
     let mut stops: Vec<f64> = outer.flat_map(|other| [other.from, other.to]).collect();

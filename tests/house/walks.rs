@@ -106,7 +106,7 @@ fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<Stri
     found
 }
 
-/// The tables say where the parts of the project are.
+/// The tables show where the parts of the project are.
 #[test]
 fn what_the_page_names_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -2,7 +2,7 @@
 //! `DescribeQuorum`.
 
 use crate::host::{Host, LISTENER, config, endpoints, key, voter};
-use crate::peers::{answer, fetch_of};
+use crate::peers::{fetch_of, peer_response};
 use crate::random::Least;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, NextRead};
 use kafka_coordination::kraft::message::{BatchContent, Request, Response, UpdateVoter};
@@ -22,7 +22,7 @@ fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     for (correlation, _, _) in host.sent() {
-        let acknowledgement = answer(ErrorCode::None, Some(1), 6, ());
+        let acknowledgement = peer_response(ErrorCode::None, Some(1), 6, ());
         host.respond(correlation, Response::BeginQuorumEpoch(acknowledgement));
     }
     everyone_fetches(&mut host);
@@ -64,7 +64,7 @@ fn unreachable() -> Endpoints {
 }
 
 /// The endpoints that were probed with `ApiVersions` since the last poll.
-fn asked(host: &Host) -> Option<(Correlation, i32)> {
+fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
             Some((*correlation, to.id))
@@ -74,7 +74,7 @@ fn asked(host: &Host) -> Option<(Correlation, i32)> {
 }
 
 /// The response to a change since the last poll.
-fn answered(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
+fn change_response(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
             if *request == requested =>
@@ -115,10 +115,10 @@ fn a_broker_does_not_become_a_voter() {
     {
         let mut host = leader();
         let request = add(&mut host, 4);
-        let (correlation, to) = asked(&host).expect("it is probed");
+        let (correlation, to) = probe_sent(&host).expect("it is probed");
         assert_eq!(to, 4);
         host.respond(correlation, response.clone());
-        let refused = answered(&host, request).map(|result| result.clone().unwrap_err());
+        let refused = change_response(&host, request).map(|result| result.clone().unwrap_err());
         assert_eq!(refused.is_none(), is_added, "{response:?}");
         assert!(refused.is_none_or(|error| error.code() == ErrorCode::InvalidRequest));
         host.tick();
@@ -132,9 +132,9 @@ fn a_voter_is_not_updated_to_where_a_broker_listens() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
     let request = update(&mut host, 2, endpoints(7));
-    let (correlation, _) = asked(&host).expect("it is probed");
+    let (correlation, _) = probe_sent(&host).expect("it is probed");
     host.respond(correlation, Response::Broker);
-    assert_eq!(answered(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
+    assert_eq!(change_response(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
     assert_eq!(host.replica.control_log().voters(), &before);
     // A probe response that arrives after the change has ended changes nothing either.
@@ -158,7 +158,7 @@ fn a_voter_that_cannot_be_reached_keeps_out_no_other() {
             if is_tried && !voter_ids(&host).contains(&4) {
                 tries += 1;
                 add(&mut host, 4);
-                if let Some((correlation, 4)) = asked(&host) {
+                if let Some((correlation, 4)) = probe_sent(&host) {
                     let error = ErrorCode::None;
                     let supports = Response::ApiVersions { error, supported_versions: LEVELS };
                     host.respond(correlation, supports);
@@ -227,11 +227,11 @@ fn a_leader_upgrades_the_level_and_writes_the_voters() {
 fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::only_leader();
     add(&mut host, 4);
-    let (first, _) = asked(&host).expect("it is probed");
+    let (first, _) = probe_sent(&host).expect("it is probed");
     host.after(2_000);
     assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
     add(&mut host, 5);
-    let (second, _) = asked(&host).expect("it is probed");
+    let (second, _) = probe_sent(&host).expect("it is probed");
 
     let supported_versions = Some(SupportedVersions::ALL);
     let response = Response::ApiVersions { error: ErrorCode::None, supported_versions };

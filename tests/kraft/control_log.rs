@@ -91,7 +91,7 @@ fn a_snapshot_before_the_start_of_the_log_is_read_once() {
     let mut log = ControlLog::new(VoterSet::empty());
     let snapshot = OffsetAndEpoch::new(5, 1);
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Snapshot(snapshot));
-    log.load_snapshot(5, []).expect("it is sound");
+    log.load_snapshot(5, []).expect("it is valid");
     // The records in between are nowhere: what the host reads at 10 is refused.
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Log { from: 5 });
     assert!(log.on_data(10, 19).is_err());

@@ -3,7 +3,7 @@
 use crate::host::{
     Host, config, endpoints, header, key, nothing_fetched, static_storage, storage, voter,
 };
-use crate::peers::{answer, fetched, voted};
+use crate::peers::{fetched, peer_response, voted};
 use crate::random::Least;
 use kafka_coordination::kraft::ReplicaRole::{
     Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -22,7 +22,7 @@ fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.after(1_000);
     assert_eq!(host.kind(), (Prospective, 5));
-    let requested = questions(&mut host, true);
+    let requested = vote_requests(&mut host, true);
     (host, requested)
 }
 
@@ -31,12 +31,12 @@ fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [two, _]) = prospective();
     host.respond(two, voted(true, 5));
     assert_eq!(host.kind(), (Candidate, 6));
-    let requested = questions(&mut host, false);
+    let requested = vote_requests(&mut host, false);
     (host, requested)
 }
 
 /// Its requests to 2 and 3.
-fn questions(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
+fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
     let requested = host.sent();
@@ -152,7 +152,7 @@ fn a_voter_without_known_endpoints_gets_no_request() {
     let mut control = ControlLog::new(VoterSet::empty());
     let voters = ControlRecord::Voters(VoterSet::new([voter(1), voter(2), elsewhere]));
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, voters]).expect("it is sound");
+    control.load_snapshot(0, [level, voters]).expect("it is valid");
     control.on_data(0, 9).expect("it is the next one");
     let disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut host = Host::start(config(), Storage { control, ..disk });
@@ -181,7 +181,7 @@ fn a_vote_of_another_epoch_is_ignored() {
 #[test]
 fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
     let (mut host, [two, _]) = candidate();
-    host.respond(two, Response::Vote(answer(ErrorCode::InvalidVoterKey, None, 6, false)));
+    host.respond(two, Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)));
     host.tick();
     host.after(19);
     assert_eq!((host.sent(), host.kind()), (Vec::new(), (Candidate, 6)));

@@ -71,7 +71,7 @@ pub(super) fn served(reply: &Reply) -> Served {
 }
 
 /// The immediate response to a fetch, if there is one.
-pub(super) fn answer(host: &mut Host, request: &FetchRecordsRequest) -> Option<Served> {
+pub(super) fn immediate_response(host: &mut Host, request: &FetchRecordsRequest) -> Option<Served> {
     let replies = host.serve(request);
     assert!(replies.len() <= 1, "{replies:?}");
     replies.first().map(served)
@@ -236,7 +236,8 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
         (false, (15, 3), (None, None, true)),
     ] {
         let mut host = leader(starts_at_0);
-        let response = answer(&mut host, &fetch_of(2, log_end, 6)).expect("there is a response");
+        let response =
+            immediate_response(&mut host, &fetch_of(2, log_end, 6)).expect("there is a response");
         assert_eq!(response.error, ErrorCode::None);
         let body = response.body;
         let reported = (body.diverging, body.snapshot, body.records.is_some());
@@ -244,7 +245,7 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
         assert_eq!(body.log_start_offset, if starts_at_0 { 0 } else { 5 });
     }
     // testFetchRequestWithLargerLastFetchedEpoch.
-    let response = answer(&mut leader(false), &fetch_of(2, (15, 7), 6));
+    let response = immediate_response(&mut leader(false), &fetch_of(2, (15, 7), 6));
     assert_eq!(response.map(|response| response.error), Some(ErrorCode::InvalidRequest));
 }
 
@@ -253,7 +254,8 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
 fn the_bootstrap_checkpoint_is_never_handed_out() {
     let mut host = Host::leader();
     assert_eq!(host.replica.log().latest_snapshot(), Some(OffsetAndEpoch::BOOTSTRAP));
-    let response = answer(&mut host, &fetch_of(2, (0, 0), 6)).expect("there are records");
+    let response =
+        immediate_response(&mut host, &fetch_of(2, (0, 0), 6)).expect("there are records");
     assert_eq!((response.body.snapshot, response.body.records.is_some()), (None, true));
 }
 
@@ -290,7 +292,7 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
         let mut host = Host::leader();
         let mut by_observer = fetch_of(7, (13, 6), 6);
         by_observer.high_watermark = known;
-        assert_eq!(answer(&mut host, &by_observer), None);
+        assert_eq!(immediate_response(&mut host, &by_observer), None);
         // Then 13 is committed, and all delayed fetches complete.
         let replies = host.serve(&fetch_of(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
@@ -302,7 +304,7 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
             [(Unsupported, true), (At(13), true), (At(14), true), (At(12), false), (Unknown, false)]
         {
             by_observer.high_watermark = known;
-            let response = answer(&mut host, &by_observer);
+            let response = immediate_response(&mut host, &by_observer);
             assert_eq!(response.is_none(), waits, "{known:?}");
             if let Some(response) = response {
                 assert_eq!((response.body.high_watermark, response.body.records), (Some(13), None));
@@ -319,7 +321,7 @@ fn delayed_fetches_complete_in_order_of_arrival() {
     host.serve(&fetch_of(2, (13, 6), 6));
     let mut ids = Vec::new();
     for id in [8, 7, 9, 3] {
-        assert_eq!(answer(&mut host, &waiting(id)), None);
+        assert_eq!(immediate_response(&mut host, &waiting(id)), None);
         ids.push(id);
     }
     append(&mut host, 1);
@@ -365,7 +367,7 @@ fn delayed_fetches_fail_when_the_leadership_ends() {
         let mut waiting = fetch_of(3, (13, 6), 6);
         waiting.high_watermark = Unsupported;
         host.serve(&fetch_of(2, (13, 6), 6));
-        assert_eq!(answer(&mut host, &waiting), None);
+        assert_eq!(immediate_response(&mut host, &waiting), None);
         leave(&mut host);
         let replies = host.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply: Reply::Fetch(response), .. } => {

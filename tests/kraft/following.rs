@@ -2,7 +2,7 @@
 
 use crate::host::{Host, config, key, nothing_fetched, storage, voter};
 use crate::peers::Leave;
-use crate::peers::{answer, fetch_failed, fetched, led_by, not_leader, voted};
+use crate::peers::{fetch_failed, fetched, led_by, not_leader, peer_response, voted};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -42,7 +42,7 @@ pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>
     FetchedRecords { diverging, ..nothing_fetched(None) }
 }
 
-/// The fetch that is sent now, and to whom.
+/// The fetch that is sent now, and its destination.
 pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), KnownHighWatermark) {
     host.effects.clear();
     host.tick();
@@ -283,7 +283,7 @@ fn responses_of_an_earlier_epoch_are_ignored() {
     let mut host = Host::follower();
     let (correlation, ..) = next_fetch(&mut host);
     let body = records(vec![batch(10, 12, 4)], 13);
-    host.respond(correlation, Response::Fetch(answer(ErrorCode::None, Some(3), 4, body)));
+    host.respond(correlation, Response::Fetch(peer_response(ErrorCode::None, Some(3), 4, body)));
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
     assert_eq!(host.replica.log().end_offset(), 10);
 }

@@ -183,13 +183,13 @@ fn the_quorum_is_found_by_voters_or_by_servers() {
 #[test]
 fn controllers_are_static_voters_and_brokers_are_not() {
     for roles in ROLES {
-        let stranger = NodeConfig { node_id: 7, ..with_static_voters(roles) };
+        let non_voter = NodeConfig { node_id: 7, ..with_static_voters(roles) };
         let voter = NodeConfig { node_id: 2, ..with_static_voters(roles) };
         if roles == ProcessRoles::Broker {
             assert_eq!(voter.check(), Err(NodeConfigError::BrokerIsVoter { node_id: 2 }));
-            assert_eq!(stranger.check(), Ok(()));
+            assert_eq!(non_voter.check(), Ok(()));
         } else {
-            assert_eq!(stranger.check(), Err(NodeConfigError::NotVoter { node_id: 7 }));
+            assert_eq!(non_voter.check(), Err(NodeConfigError::NotVoter { node_id: 7 }));
             assert_eq!(voter.check(), Ok(()));
         }
     }
@@ -379,9 +379,9 @@ fn a_controller_of_a_dynamic_quorum_needs_an_initial_quorum_option() {
         let result = plan(&request(&node(roles), InitialQuorum::Unspecified));
         assert_eq!(result, Err(FormatError::QuorumUnspecified));
     }
-    let mut mute = node(ProcessRoles::Controller);
-    mute.listeners.clear();
-    let result = plan(&request(&mute, InitialQuorum::Standalone));
+    let mut no_listener = node(ProcessRoles::Controller);
+    no_listener.listeners.clear();
+    let result = plan(&request(&no_listener, InitialQuorum::Standalone));
     assert_eq!(result, Err(FormatError::NoControllerListener));
 }
 

@@ -147,7 +147,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let mut control = ControlLog::new(VoterSet::empty());
     let set = ControlRecord::Voters(VoterSet::new([own, voter(2), voter(3)]));
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, set]).expect("it is sound");
+    control.load_snapshot(0, [level, set]).expect("it is valid");
     control.on_data(0, 9).expect("it is the next one");
     let mut config = config();
     config.auto_join = true;

@@ -233,8 +233,8 @@ fn a_majority_has_what_a_fetch_commits() {
                 end >= Some(mark)
             };
             let states = run.leader.voter_states();
-            let number = states.filter(|state| has(state.key(), state.end_offset())).count();
-            prop_assert!(number >= run.voters.majority());
+            let count = states.filter(|state| has(state.key(), state.end_offset())).count();
+            prop_assert!(count >= run.voters.majority());
             Ok(())
         }
     });

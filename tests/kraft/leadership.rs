@@ -1,7 +1,7 @@
 //! How a leader keeps its leadership.
 
 use crate::host::{Host, header, key};
-use crate::peers::{answer, fetch_of};
+use crate::peers::{fetch_of, peer_response};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Leader, Resigned};
@@ -27,7 +27,7 @@ fn acknowledge(host: &mut Host) -> Vec<i32> {
     });
     let begun: Vec<_> = begun.collect();
     for (correlation, _) in &begun {
-        let response = answer(ErrorCode::None, Some(1), 6, ());
+        let response = peer_response(ErrorCode::None, Some(1), 6, ());
         host.respond(*correlation, Response::BeginQuorumEpoch(response));
     }
     host.tick();
@@ -168,7 +168,7 @@ fn a_voter_that_is_removed_may_still_respond() {
     assert_eq!(host.replica.latest_voters().voters.ids().collect::<Vec<_>>(), [1, 2]);
     let (three, to, _) = begun.last().expect("both were notified");
     assert_eq!(to.id, 3);
-    let response = answer(ErrorCode::None, Some(1), 6, ());
+    let response = peer_response(ErrorCode::None, Some(1), 6, ());
     host.respond(*three, Response::BeginQuorumEpoch(response));
     assert_eq!((host.kind(), host.replica.fatal()), ((Leader, 6), None));
 }

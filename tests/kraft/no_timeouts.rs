@@ -9,7 +9,7 @@ use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 const CALLS: usize = 20;
 
 /// Every combination of a replica's timeouts, from zero up.
-fn impatient() -> impl Iterator<Item = ReplicaConfig> {
+fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
     let few = [0, 1, 2, 1_000];
     let choices = few.into_iter().flat_map(move |election| {
         let of_fetch = few.into_iter().map(move |fetch| (election, fetch));
@@ -64,7 +64,7 @@ fn live(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
 #[test]
 fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
     let voters: [&[i32]; 3] = [&[1], &[1, 2, 3], &[2, 3]];
-    for config in impatient() {
+    for config in short_timeouts() {
         for voters in voters {
             for election in [
                 ElectionState::with_unknown_leader(5, []),

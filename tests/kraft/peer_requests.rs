@@ -30,8 +30,8 @@ fn broken() -> Response {
     Response::Failed(ErrorCode::BrokerNotAvailable)
 }
 
-/// The only request that goes out now, and to whom.
-fn asks(host: &mut Host) -> (Correlation, i32) {
+/// The only request that goes out now, and its destination.
+fn only_request(host: &mut Host) -> (Correlation, i32) {
     host.tick();
     let (correlation, to, _) = host.only_sent();
     (correlation, to.id)
@@ -51,27 +51,27 @@ fn unknown(epoch: i32) -> ElectionState {
 #[test]
 fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
     let mut host = unattached(2);
-    let (first, to) = asks(&mut host);
+    let (first, to) = only_request(&mut host);
     assert_eq!(to, -2);
     waits(&mut host, 30_000);
     host.respond(first, broken());
-    let (second, to) = asks(&mut host);
+    let (second, to) = only_request(&mut host);
     assert_eq!(to, -3);
     host.after(99);
     host.respond(second, broken());
     waits(&mut host, 1);
     host.now = host.now.saturating_add(1);
-    assert_eq!(asks(&mut host).1, -2);
+    assert_eq!(only_request(&mut host).1, -2);
 }
 
 #[test]
 fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
     let mut host = unattached(1);
-    let (first, _) = asks(&mut host);
+    let (first, _) = only_request(&mut host);
     host.now = host.now.saturating_add(29_999);
     waits(&mut host, 1);
     host.now = host.now.saturating_add(1);
-    let (second, to) = asks(&mut host);
+    let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
     host.respond(first, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), None);
@@ -83,31 +83,31 @@ fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
 #[test]
 fn a_response_counts_once() {
     let mut host = unattached(1);
-    let (first, _) = asks(&mut host);
+    let (first, _) = only_request(&mut host);
     host.respond(first, broken());
     host.respond(first, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), None);
     waits(&mut host, 100);
     host.respond(first, broken());
     host.now = host.now.saturating_add(100);
-    assert_eq!(asks(&mut host).1, -2, "the rest was not made longer");
+    assert_eq!(only_request(&mut host).1, -2, "the rest was not made longer");
 }
 
 #[test]
 fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = observer(1, election);
-    let (first, to) = asks(&mut host);
+    let (first, to) = only_request(&mut host);
     assert_eq!(to, 2);
     waits(&mut host, 30_000);
     host.now = host.now.saturating_add(30_000);
     // The request has timed out: the next goes to another node, and then one to this node again.
-    let (second, to) = asks(&mut host);
+    let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
     host.respond(first, fetched(2, 5, nothing_fetched(Some(9))));
     assert_eq!(host.replica.log().high_watermark(), 0, "it comes too late");
     host.respond(second, broken());
-    let (third, to) = asks(&mut host);
+    let (third, to) = only_request(&mut host);
     assert_eq!(to, 2, "nothing rests it");
     host.respond(third, fetched(2, 5, nothing_fetched(Some(9))));
     assert_eq!(host.replica.log().high_watermark(), 9);
@@ -118,7 +118,7 @@ fn a_successful_response_allows_the_next_request_at_once() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = observer(1, election);
     for known in 1..=9 {
-        let (correlation, to) = asks(&mut host);
+        let (correlation, to) = only_request(&mut host);
         assert_eq!(to, 2);
         host.respond(correlation, fetched(2, 5, nothing_fetched(Some(known))));
         assert_eq!(host.replica.next_deadline(), Some(host.now));
@@ -130,7 +130,7 @@ fn a_successful_response_allows_the_next_request_at_once() {
 fn a_useless_response_backs_off_the_connection() {
     for response in [not_leader(None, 5), not_leader(None, 4), not_leader(Some(3), 4)] {
         let mut host = unattached(1);
-        let (first, _) = asks(&mut host);
+        let (first, _) = only_request(&mut host);
         host.respond(first, response);
         waits(&mut host, 100);
     }

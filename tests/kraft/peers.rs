@@ -11,7 +11,7 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, ReplicaRole, Reply};
 
 /// A peer's response for the partition, which names this leader.
-pub(crate) fn answer<T>(
+pub(crate) fn peer_response<T>(
     error: ErrorCode,
     leader_id: Option<i32>,
     epoch: i32,
@@ -24,12 +24,12 @@ pub(crate) fn answer<T>(
 
 /// The response of a voter that knows of no leader.
 pub(crate) fn voted(granted: bool, epoch: i32) -> Response {
-    Response::Vote(answer(ErrorCode::None, None, epoch, granted))
+    Response::Vote(peer_response(ErrorCode::None, None, epoch, granted))
 }
 
 /// The response of a leader to a fetch.
 pub(crate) fn fetched(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
-    Response::Fetch(answer(ErrorCode::None, Some(leader_id), epoch, body))
+    Response::Fetch(peer_response(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
 /// The fetch response of a replica that does not lead.
@@ -39,7 +39,7 @@ pub(crate) fn not_leader(leader_id: Option<i32>, epoch: i32) -> Response {
 
 /// The response to a fetch that is refused.
 pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32) -> Response {
-    Response::Fetch(answer(error, leader_id, epoch, nothing_fetched(None)))
+    Response::Fetch(peer_response(error, leader_id, epoch, nothing_fetched(None)))
 }
 
 /// The fetch of a replica whose log ends there.
@@ -94,7 +94,7 @@ impl Host {
         delivered.collect()
     }
 
-    /// The requests that were sent since the last poll, to whom.
+    /// The requests that were sent since the last poll, with their destinations.
     pub(crate) fn requests(&self) -> Vec<(i32, &Request)> {
         let sent = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Send { to, request, .. } => Some((to.id, request)),

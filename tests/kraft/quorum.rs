@@ -95,7 +95,7 @@ pub(crate) struct Quorum {
     pub(crate) probes: Vec<Probe>,
     /// Whether what is queued stays so until [`append`](Self::append) is called.
     pub(crate) holds_back: bool,
-    answers: BTreeMap<u64, Answer>,
+    responses: BTreeMap<u64, Answer>,
     requests: u64,
 }
 
@@ -138,7 +138,7 @@ impl Quorum {
             queued: Vec::new(),
             probes: Vec::new(),
             holds_back: false,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             requests: 0,
             log,
             leader,
@@ -260,7 +260,7 @@ impl Quorum {
                     self.changes.appended(id, self.next_offset - 1, &self.leader);
                 }
                 ChangeEffect::Answer { request, result, leader } => {
-                    let before = self.answers.insert(request.0, Answer { result, leader });
+                    let before = self.responses.insert(request.0, Answer { result, leader });
                     assert_eq!(before, None, "{request:?} had a response before");
                 }
                 other => panic!("{other:?}"),
@@ -307,12 +307,12 @@ impl Quorum {
 
     /// The error code of a request's response; `None` while it waits.
     pub(crate) fn code(&self, request: RequestId) -> Option<ErrorCode> {
-        let response = self.answers.get(&request.0)?;
+        let response = self.responses.get(&request.0)?;
         Some(response.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))
     }
 
-    pub(crate) fn answer(&self, request: RequestId) -> &Answer {
-        &self.answers[&request.0]
+    pub(crate) fn response_to(&self, request: RequestId) -> &Answer {
+        &self.responses[&request.0]
     }
 
     /// The ids of the last voters in the log.

@@ -45,7 +45,7 @@ fn a_request_names_this_cluster_or_none() {
         let request = quorum.update(&UpdateVoter { cluster_id, ..update_voter(key(2)) });
         assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
         if refused {
-            let leader = quorum.answer(request).leader.clone().unwrap();
+            let leader = quorum.response_to(request).leader.clone().unwrap();
             assert_eq!((leader.id, leader.epoch), (LEADER, EPOCH));
             assert_eq!(leader.endpoint.unwrap().port, 9_001);
         }
@@ -158,7 +158,7 @@ fn a_leader_commits_a_record_of_its_own_first() {
         [quorum.add_key(key(3)), quorum.remove_key(key(2)), quorum.update(&update_voter(key(2)))]
     {
         assert_eq!(quorum.code(request), REQUEST_TIMED_OUT);
-        assert_eq!(quorum.answer(request).result, Err(ChangeError::HighWatermarkUnknown));
+        assert_eq!(quorum.response_to(request).result, Err(ChangeError::HighWatermarkUnknown));
     }
 }
 
@@ -185,7 +185,7 @@ fn two_changes_are_never_in_progress() {
             quorum.remove_key(key(2)),
             quorum.update(&update_voter(key(2))),
         ] {
-            assert_eq!(quorum.answer(request).result, Err(ChangeError::ChangePending));
+            assert_eq!(quorum.response_to(request).result, Err(ChangeError::ChangePending));
             assert_eq!(quorum.code(request), REQUEST_TIMED_OUT);
         }
         assert!(quorum.is_pending());

@@ -264,7 +264,7 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
 }
 
 #[test]
-fn a_snapshot_asked_for_by_the_leader_itself_or_beyond_its_end_is_refused() {
+fn a_snapshot_requested_by_the_leader_itself_or_beyond_its_end_is_refused() {
     let mut host = Host::only_leader();
     let end = host.replica.log().high_watermark();
     let snapshot = OffsetAndEpoch::new(end, 6);

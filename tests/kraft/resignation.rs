@@ -1,7 +1,7 @@
 //! Leaders that resign, and replicas that leave.
 
 use crate::host::{Host, config, endpoints, key, storage};
-use crate::peers::{answer, fetch_of, voted_for, with};
+use crate::peers::{fetch_of, peer_response, voted_for, with};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{
@@ -77,7 +77,8 @@ fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     host.tick();
     let reported = host.sent();
     assert_eq!(reported.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
-    let acknowledgement = || Response::EndQuorumEpoch(answer(ErrorCode::None, Some(1), 6, ()));
+    let acknowledgement =
+        || Response::EndQuorumEpoch(peer_response(ErrorCode::None, Some(1), 6, ()));
     host.respond(reported[0].0, acknowledgement());
     host.after(299);
     assert_eq!(host.sent(), []);

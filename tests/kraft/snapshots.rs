@@ -1,7 +1,7 @@
 //! Snapshots: created, served, and fetched chunk by chunk.
 
 use crate::host::{Host, config, header, key, node, nothing_fetched, storage, voter};
-use crate::peers::{answer, fetch_of, fetched, led_by, with};
+use crate::peers::{fetch_of, fetched, led_by, peer_response, with};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -70,7 +70,7 @@ fn part(
 ) -> Response {
     let bytes = Bytes::from(vec![7; 60]);
     let body = FetchedSnapshot { snapshot, size: 100, position: 0, bytes };
-    Response::FetchSnapshot(answer(error, leader_id, epoch, body))
+    Response::FetchSnapshot(peer_response(error, leader_id, epoch, body))
 }
 
 fn remaining(host: &Host) -> i64 {
@@ -81,7 +81,7 @@ fn remaining(host: &Host) -> i64 {
 }
 
 fn from_leader(body: FetchedSnapshot<Bytes>) -> Response {
-    Response::FetchSnapshot(answer(ErrorCode::None, Some(2), 5, body))
+    Response::FetchSnapshot(peer_response(ErrorCode::None, Some(2), 5, body))
 }
 
 fn bytes_from(position: i64, length: usize, size: i64) -> Response {
@@ -294,7 +294,7 @@ fn a_snapshot_replaces_the_log() {
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(SNAPSHOT)), "{:?}", host.effects);
     host.effects.clear();
     host.tick();
-    assert_eq!(host.sent(), [], "nothing is fetched before the snapshot is in its place");
+    assert_eq!(host.sent(), [], "nothing is fetched before the snapshot is installed");
 
     let four = VoterSet::new([1, 2, 3, 4].map(voter));
     let records = vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four)];
@@ -422,7 +422,10 @@ fn a_snapshot_is_installed_although_its_leader_is_followed_no_more() {
     let (correlation, ..) = host.only_sent();
     let bytes = Bytes::from_static(b"snapshot");
     let body = FetchedSnapshot { snapshot: SNAPSHOT, size: 8, position: 0, bytes };
-    host.respond(correlation, Response::FetchSnapshot(answer(ErrorCode::None, Some(2), 5, body)));
+    host.respond(
+        correlation,
+        Response::FetchSnapshot(peer_response(ErrorCode::None, Some(2), 5, body)),
+    );
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(SNAPSHOT)), "{:?}", host.effects);
 
     let request = VoteRequest {

@@ -103,7 +103,7 @@ fn committed_records_are_delivered_from_the_start() {
 
 /// A slow state machine does not hold up replication, and is given all at once what came meanwhile.
 #[test]
-fn a_state_machine_has_one_thing_to_do_at_a_time() {
+fn a_state_machine_gets_one_delivery_at_a_time() {
     let mut host = slow_follower();
     host.fetch(2, nothing_fetched(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
@@ -150,7 +150,7 @@ fn committed_records_are_delivered_without_a_leader_too() {
 
 /// KAFKA-15076, testLeaderListenerNotified, testFollowerListenerNotified.
 #[test]
-fn a_state_machine_starts_with_the_snapshot_and_goes_on_with_records() {
+fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
     let snapshot = OffsetAndEpoch::new(5, 4);
     let disk = |election: ElectionState| {
         let mut disk = storage(&[1, 2, 3], &[(9, 4)], election);

@@ -31,7 +31,7 @@ fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_co
     assert_eq!(quorum.log.voters().endpoints(2), moved());
     assert!(quorum.log.voters_offset() >= quorum.leader.high_watermark());
     assert!(quorum.is_pending());
-    let leader = quorum.answer(request).leader.clone().unwrap();
+    let leader = quorum.response_to(request).leader.clone().unwrap();
     assert_eq!(leader.endpoint, voter(LEADER).endpoints.get(&listener()).cloned());
 
     quorum.catch_up(key(2));
@@ -79,7 +79,10 @@ fn a_voter_that_does_not_support_the_level_is_not_updated() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
     let _ = quorum.probed(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
-    assert!(matches!(quorum.answer(request).result, Err(ChangeError::LevelUnsupported { .. })));
+    assert!(matches!(
+        quorum.response_to(request).result,
+        Err(ChangeError::LevelUnsupported { .. })
+    ));
     assert_eq!(quorum.code(request), Some(ErrorCode::InvalidRequest));
 }
 
@@ -123,7 +126,10 @@ fn an_update_waits_for_the_last_change_to_be_committed() {
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.probed(SUPPORTED);
-    assert!(matches!(quorum.answer(request).result, Err(ChangeError::UncommittedVoters { .. })));
+    assert!(matches!(
+        quorum.response_to(request).result,
+        Err(ChangeError::UncommittedVoters { .. })
+    ));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
 }
 
@@ -143,7 +149,7 @@ fn a_leader_that_resigns_names_itself_in_the_response() {
     let request = quorum.update(&update_voter(key(2)));
     quorum.step_down();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
-    let leader = quorum.answer(request).leader.clone().unwrap();
+    let leader = quorum.response_to(request).leader.clone().unwrap();
     assert_eq!((leader.id, leader.epoch), (LEADER, crate::quorum::EPOCH));
     assert!(leader.endpoint.is_some());
 }
@@ -157,7 +163,7 @@ fn the_leaders_endpoint_is_that_of_the_requests_listener() {
         leader_epoch: -1,
         ..update_voter(key(2))
     });
-    assert_eq!(quorum.answer(request).leader.clone().unwrap().endpoint, None);
+    assert_eq!(quorum.response_to(request).leader.clone().unwrap().endpoint, None);
 }
 
 #[test]
@@ -174,8 +180,8 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     assert_eq!(quorum.code(update), None);
 
     let add = quorum.add_key(key(4));
-    assert_eq!(quorum.answer(update).result, Err(ChangeError::ChangePending));
-    assert_eq!(quorum.answer(update).leader.clone().unwrap().id, LEADER);
+    assert_eq!(quorum.response_to(update).result, Err(ChangeError::ChangePending));
+    assert_eq!(quorum.response_to(update).leader.clone().unwrap().id, LEADER);
     // The voter retries, and waits for its turn.
     let update = quorum.update(&update_voter(key(2)));
     assert_eq!(quorum.code(update), Some(ErrorCode::RequestTimedOut));
@@ -200,18 +206,18 @@ fn updates_that_follow_each_other_keep_out_one_removal() {
 #[test]
 fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
     let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
-    for (add, is_answered, gives_way) in
+    for (add, has_response, gives_way) in
         [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]
     {
         let mut quorum = Quorum::fenced([1, 2, 3]);
         quorum.catch_up(key(4));
         quorum.add(&add);
-        if is_answered {
+        if has_response {
             let _ = quorum.probed(SUPPORTED);
         }
         quorum.remove_key(key(3));
         quorum.advance(1);
         quorum.remove_key(key(3));
-        assert_eq!(!quorum.voter_ids().contains(&3), gives_way, "{add:?}, {is_answered}");
+        assert_eq!(!quorum.voter_ids().contains(&3), gives_way, "{add:?}, {has_response}");
     }
 }

@@ -157,7 +157,7 @@ fn voters_are_collected_and_then_written_with_the_level() {
     quorum.queued.clear();
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.answer(request).result, Err(ChangeError::UpgradeUnderWay));
+    assert_eq!(quorum.response_to(request).result, Err(ChangeError::UpgradeUnderWay));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
     let request = quorum.add_key(key(4));
     assert_eq!(quorum.code(request), Some(ErrorCode::UnsupportedVersion));

@@ -94,7 +94,7 @@ impl Replica {
         let Some(leading) = &mut self.leading else { return false };
         let appended = leading.leader.appended(end, &voters).unwrap();
         let flushed = leading.leader.flushed(end).unwrap();
-        self.settle();
+        self.report_high_watermark();
         appended.or(flushed).is_some()
     }
 
@@ -102,7 +102,7 @@ impl Replica {
     pub(crate) fn fetched(&mut self, replica: usize, offset: i64) {
         let Some(leading) = &mut self.leading else { return };
         if leading.leader.fetched(key(replica), offset, NOW).unwrap().is_some() {
-            self.settle();
+            self.report_high_watermark();
         }
     }
 
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// Reports the high watermark to the changes.
-    fn settle(&mut self) {
+    fn report_high_watermark(&mut self) {
         let (offset, voters) = self.voters();
         let (set, Some(leading)) = (voter_set(voters), &mut self.leading) else { return };
         leading.changes.high_watermark_moved(&mut leading.leader, log(&set, offset));

@@ -19,14 +19,14 @@ pub(crate) fn least(state: &Quorum) -> Bytes {
     let replicas = state.replicas.iter().enumerate();
     let signatures: Vec<_> = replicas.map(|(id, replica)| signature(id, replica)).collect();
     let (first, rest) = signatures.split_at(voters);
-    let mut places = Vec::with_capacity(REPLICAS);
+    let mut permutation = Vec::with_capacity(REPLICAS);
     let mut least = None;
     for first in sorted(first) {
         for rest in sorted(rest) {
-            places.clear();
-            places.extend(first);
-            places.extend(rest.iter().map(|id| voters + id));
-            let encoding = encode(state, &places);
+            permutation.clear();
+            permutation.extend(first);
+            permutation.extend(rest.iter().map(|id| voters + id));
+            let encoding = encode(state, &permutation);
             if least.as_ref().is_none_or(|least| encoding < *least) {
                 least = Some(encoding);
             }
@@ -69,22 +69,22 @@ fn signature(id: usize, replica: &Replica) -> Bytes {
     out
 }
 
-/// The state, with replica `places[0]` as the first one, and so on.
-fn encode(state: &Quorum, places: &[usize]) -> Bytes {
+/// The state, with replica `permutation[0]` as the first one, and so on.
+fn encode(state: &Quorum, permutation: &[usize]) -> Bytes {
     let mut names = [0; REPLICAS];
-    for (name, &id) in places.iter().enumerate() {
+    for (name, &id) in permutation.iter().enumerate() {
         names[id] = name;
     }
     let mut out = Vec::with_capacity(128);
     out.extend([state.requests, u8::from(state.is_broken)]);
     entries(&state.committed, &names, &mut out);
-    for &id in places {
-        replica(&state.replicas[id], places, &names, &mut out);
+    for &id in permutation {
+        replica(&state.replicas[id], permutation, &names, &mut out);
     }
     out
 }
 
-fn replica(replica: &Replica, places: &[usize], names: &[usize; REPLICAS], out: &mut Bytes) {
+fn replica(replica: &Replica, permutation: &[usize], names: &[usize; REPLICAS], out: &mut Bytes) {
     out.push(replica.epoch);
     entries(&replica.log, names, out);
     let Some(leading) = &replica.leading else { return out.push(0) };
@@ -92,7 +92,7 @@ fn replica(replica: &Replica, places: &[usize], names: &[usize; REPLICAS], out: 
     let is_pending = leading.changes.pending() == PendingChange::Yes;
     out.extend([1, u8::from(is_pending), offset(leading.leader.high_watermark())]);
     out.push(leading.queued.map_or(0, |voters| renamed(voters, names)));
-    for &id in places {
+    for &id in permutation {
         out.push(offset(replica.known_end(id)));
     }
 }

@@ -44,14 +44,14 @@ pub(crate) fn run(bytes: &[u8]) -> BTreeSet<&'static str> {
     for id in 1..=3 {
         manager.update_broker(id, Some(broker(false)), now);
     }
-    let mut world = World { manager, now, input: Input(bytes), book: Book::default() };
+    let mut world = World { manager, now, input: Input(bytes), model: Model::default() };
     while !world.input.0.is_empty() {
         world.step();
     }
     world.manager.close();
     world.poll();
-    assert!(world.book.delayed.is_empty(), "PR-7: never completed");
-    world.book.reached
+    assert!(world.model.delayed.is_empty(), "PR-7: never completed");
+    world.model.reached
 }
 
 struct Input<'a>(&'a [u8]);
@@ -87,17 +87,17 @@ struct World<'a> {
     manager: ReplicaManager,
     now: Monotonic,
     input: Input<'a>,
-    book: Book,
+    model: Model,
 }
 
 /// What the host has in progress, and what the checks remember.
 #[derive(Default)]
-struct Book {
+struct Model {
     requests: u64,
     /// The clock may go back from here.
     latest_time: Monotonic,
     /// Whether the last `AlterPartition` is in flight or waits for its retry.
-    is_alter_unanswered: bool,
+    is_alter_in_flight: bool,
     /// The deadline of each delayed operation, and the high watermark that a write needs.
     delayed: BTreeMap<RequestId, (Monotonic, i64)>,
     alter: Option<AlterPartitionRequest>,
@@ -126,7 +126,7 @@ impl World<'_> {
         };
         let before: BTreeMap<_, _> =
             self.manager.partitions().map(|it| (it.key(), Before::of(it))).collect();
-        self.book.resolved.clear();
+        self.model.resolved.clear();
         match self.input.below(32) {
             0..2 => self.register(key),
             2..7 => self.write(key),
@@ -149,10 +149,10 @@ impl World<'_> {
         self.poll();
         for partition in self.manager.partitions() {
             let before = &before[&partition.key()];
-            before.check(partition, self.book.resolved.contains(&partition.id()));
+            before.check(partition, self.model.resolved.contains(&partition.id()));
         }
-        assert_eq!(self.manager.stats().delayed_operations, self.book.delayed.len(), "PR-7");
-        if let Some(earliest) = self.book.delayed.values().map(|(deadline, _)| *deadline).min() {
+        assert_eq!(self.manager.stats().delayed_operations, self.model.delayed.len(), "PR-7");
+        if let Some(earliest) = self.model.delayed.values().map(|(deadline, _)| *deadline).min() {
             assert!(self.manager.next_deadline().is_some_and(|next| next <= earliest), "PR-7");
         }
     }
@@ -180,7 +180,7 @@ impl World<'_> {
         match self.manager.apply_registration(key, &registration, self.now) {
             Err(_) => assert_eq!(state, self.state(), "PR-8"),
             Ok(Transition::Leader) => {
-                self.book.last_fetch.extend([2, 3].map(|id| ((key, id), self.now)));
+                self.model.last_fetch.extend([2, 3].map(|id| ((key, id), self.now)));
             }
             Ok(_) => {}
         }
@@ -201,7 +201,7 @@ impl World<'_> {
             assert_eq!(state, self.state(), "PR-8");
         } else if acks != Acks::Leader {
             let deadline = self.now.saturating_add(timeout_ms.into());
-            self.book.delayed.insert(request, (deadline, last_offset + 1));
+            self.model.delayed.insert(request, (deadline, last_offset + 1));
         }
     }
 
@@ -209,7 +209,7 @@ impl World<'_> {
         let ((request, timeout_ms), state) = (self.request(), self.state());
         let offset = self.input.offset(self.log(key).high_watermark() - 1);
         if self.manager.delete_records(request, key, offset, timeout_ms, self.now).is_ok() {
-            self.book.delayed.insert(request, (self.now.saturating_add(timeout_ms.into()), 0));
+            self.model.delayed.insert(request, (self.now.saturating_add(timeout_ms.into()), 0));
         } else {
             assert_eq!(state, self.state(), "PR-8");
         }
@@ -228,7 +228,7 @@ impl World<'_> {
         };
         match self.manager.follower_fetch(key, &fetch, self.now).map(|read| read.data) {
             Ok(FetchData::Records(_)) => {
-                let last = self.book.last_fetch.entry((key, fetch.replica_id)).or_insert(self.now);
+                let last = self.model.last_fetch.entry((key, fetch.replica_id)).or_insert(self.now);
                 *last = self.now.max(*last);
             }
             _ => assert_eq!(state, self.state(), "PR-8"),
@@ -236,11 +236,11 @@ impl World<'_> {
     }
 
     fn respond_to_alter(&mut self) {
-        let Some(request) = self.book.alter.take() else { return };
+        let Some(request) = self.model.alter.take() else { return };
         if self.input.one_in(6) {
             return self.manager.handle_alter_partition_error(request.id, self.now);
         }
-        self.book.is_alter_unanswered = false;
+        self.model.is_alter_in_flight = false;
         let mut results = Vec::new();
         for proposal in &request.partitions {
             let error = self.input.one_in(3).then(|| self.input.pick(&ERRORS));
@@ -250,7 +250,7 @@ impl World<'_> {
                 isr: proposal.isr.iter().map(|member| member.broker_id).collect(),
             };
             if error.is_none_or(|error| ERRORS[..2].contains(&error)) {
-                self.book.resolved.push(proposal.partition);
+                self.model.resolved.push(proposal.partition);
             }
             results.push((proposal.partition, error.map_or(Ok(accepted), Err)));
         }
@@ -260,12 +260,12 @@ impl World<'_> {
     fn advance(&mut self) {
         let interval = |time: Monotonic| time.as_millis() / (LAG_MS / 2);
         self.now = self.now.saturating_add(self.input.pick(&[10, 60, 300, 700]));
-        let is_check_due = interval(self.now) > interval(self.book.latest_time);
-        self.book.latest_time = self.book.latest_time.max(self.now);
+        let is_check_due = interval(self.now) > interval(self.model.latest_time);
+        self.model.latest_time = self.model.latest_time.max(self.now);
         self.manager.handle_timeout(self.now);
         self.poll();
         assert!(self.manager.next_deadline().is_none_or(|next| next > self.now));
-        assert!(self.book.delayed.values().all(|(deadline, _)| *deadline > self.now), "PR-7");
+        assert!(self.model.delayed.values().all(|(deadline, _)| *deadline > self.now), "PR-7");
         if is_check_due {
             self.manager.partitions().for_each(|partition| self.check_lag(partition));
         }
@@ -275,11 +275,11 @@ impl World<'_> {
         let (log, followers) = (partition.log(), partition.followers());
         let is_behind = |it: &RemoteReplica| it.log_end_offset() != log.end_offset();
         let is_silent = |it: &RemoteReplica| {
-            self.now.millis_since(self.book.last_fetch[&(partition.key(), it.id())]) > LAG_MS
+            self.now.millis_since(self.model.last_fetch[&(partition.key(), it.id())]) > LAG_MS
         };
         let lags = followers.iter().any(|it| it.is_in_isr() && is_behind(it) && is_silent(it));
         // An earlier proposal of the partition may be queued behind a request without a response.
-        let is_blocked = self.book.is_alter_unanswered;
+        let is_blocked = self.model.is_alter_in_flight;
         assert!(!lags || is_blocked || partition.has_pending_isr_change(), "PR-9: no shrink");
         let may_wait =
             |it: &RemoteReplica| is_behind(it) && (it.is_in_maximal_isr() || !is_silent(it));
@@ -291,14 +291,14 @@ impl World<'_> {
 
     fn follow(&mut self, key: PartitionKey) {
         let (log, now) = (self.log(key), self.now);
-        if let Some(request) = self.book.list_offsets.pop() {
+        if let Some(request) = self.model.list_offsets.pop() {
             let offset = log.end_offset().saturating_add(self.input.pick(&[-2, 0, 4, 4]));
             let result =
                 if self.input.one_in(5) { Err(self.input.pick(&ERRORS)) } else { Ok(offset) };
             let update = self.manager.handle_list_offsets_response(request, result, now);
             return self.update_log(update);
         }
-        let Some((_, fetch)) = self.book.fetches.pop_first() else { return };
+        let Some((_, fetch)) = self.model.fetches.pop_first() else { return };
         if self.input.one_in(10) {
             return self.manager.fail_fetch(fetch, now);
         }
@@ -327,7 +327,7 @@ impl World<'_> {
         });
         let update = self.manager.handle_fetch_response(&fetch, key, &response, batches, now);
         if is_stale {
-            self.book.reached.insert("stale response");
+            self.model.reached.insert("stale response");
             assert!(update.is_none() && state == self.state(), "PR-8");
         }
         self.update_log(update);
@@ -337,10 +337,10 @@ impl World<'_> {
     fn update_log(&mut self, update: Option<LogUpdate>) {
         let Some(update) = update else { return };
         if self.input.one_in(20) {
-            self.book.reached.insert("failure");
+            self.model.reached.insert("failure");
             return self.manager.log_update_failed(update);
         }
-        self.book.reached.insert(match update.operation() {
+        self.model.reached.insert(match update.operation() {
             LogOperation::Append { .. } => "append",
             LogOperation::Truncate { .. } => "truncation",
             LogOperation::TruncateFully { .. } => "full truncation",
@@ -353,24 +353,24 @@ impl World<'_> {
             match effect {
                 Effect::ProduceResponse { request, key, error, .. }
                 | Effect::DeleteRecordsResponse { request, key, error, .. } => {
-                    let (deadline, offset) = self.book.delayed.remove(&request).unwrap();
+                    let (deadline, offset) = self.model.delayed.remove(&request).unwrap();
                     if error == ErrorCode::None {
                         let partition = self.manager.partition(key).unwrap();
                         assert!(
                             partition.is_leader() && partition.log().high_watermark() >= offset
                         );
-                        self.book.reached.insert("commit");
+                        self.model.reached.insert("commit");
                     } else if error == ErrorCode::RequestTimedOut {
                         assert!(deadline <= self.now, "PR-7: early timeout");
-                        self.book.reached.insert("timeout");
+                        self.model.reached.insert("timeout");
                     }
                 }
                 Effect::AlterPartition(request) => self.sent(request),
                 Effect::Fetch { leader_id } => {
                     let (fetch, _) = self.manager.begin_fetch(leader_id, self.now).unwrap();
-                    assert!(self.book.fetches.insert(leader_id, fetch).is_none());
+                    assert!(self.model.fetches.insert(leader_id, fetch).is_none());
                 }
-                Effect::ListOffsets(request) => self.book.list_offsets.push(request),
+                Effect::ListOffsets(request) => self.model.list_offsets.push(request),
                 Effect::UpdateLog(update) => self.update_log(Some(update)),
                 _ => {}
             }
@@ -389,15 +389,15 @@ impl World<'_> {
             let isr: BTreeSet<_> = partition.isr().collect();
             let expands = proposed.is_superset(&isr) && proposed.len() == isr.len() + 1;
             assert!(expands || proposed.is_subset(&isr) && proposed != isr, "PR-5");
-            self.book.reached.insert(if expands { "expand" } else { "shrink" });
+            self.model.reached.insert(if expands { "expand" } else { "shrink" });
         }
-        self.book.is_alter_unanswered = true;
-        assert!(self.book.alter.replace(request).is_none(), "PR-5");
+        self.model.is_alter_in_flight = true;
+        assert!(self.model.alter.replace(request).is_none(), "PR-5");
     }
 
     fn request(&mut self) -> (RequestId, i32) {
-        self.book.requests += 1;
-        (RequestId(self.book.requests), self.input.pick(&[i32::MIN, 0, 50, 400, 2_000, i32::MAX]))
+        self.model.requests += 1;
+        (RequestId(self.model.requests), self.input.pick(&[i32::MIN, 0, 50, 400, 2_000, i32::MAX]))
     }
 
     fn log(&self, key: PartitionKey) -> LogState {

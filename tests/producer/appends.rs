@@ -1,18 +1,18 @@
 //! Which batches are accepted, what an append will change, and appends that come too late.
 
-use crate::log::{Fate, Log, OUT_OF_ORDER, data, marker, transactional};
+use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data, marker, transactional};
 use kafka_coordination::producer::{
     Append, FirstSequence, MarkerKind, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
     ProducerEntry, ProducerVerdict, TransactionVersion,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-const ACCEPTED: Fate = Fate::Accepted;
+const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
 fn a_client_without_epoch_is_refused() {
     let mut log = Log::unverified();
-    assert_eq!(log.client(&data(1, -1, 0, 0, 0)), Fate::Refused(ErrorCode::InvalidRecord));
+    assert_eq!(log.client(&data(1, -1, 0, 0, 0)), AppendOutcome::Refused(ErrorCode::InvalidRecord));
     assert_eq!(
         log.replicated(&data(1, -1, 0, 0, 0)),
         ACCEPTED,
@@ -64,8 +64,12 @@ fn offsets_that_no_batch_has_are_refused() {
         for producer in [-1, 1] {
             let batch = ProducerBatch { base_offset, last_offset, ..data(producer, 0, 0, 0, 0) };
             for origin in [Origin::Client, Origin::Replication] {
-                let fate = log.append(origin, None, &batch);
-                assert_eq!(fate, Fate::Refused(ErrorCode::InvalidRecord), "{batch:?}");
+                let append_outcome = log.append(origin, None, &batch);
+                assert_eq!(
+                    append_outcome,
+                    AppendOutcome::Refused(ErrorCode::InvalidRecord),
+                    "{batch:?}"
+                );
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Expiration and eviction of producers.
 
-use crate::log::{Fate, Log, data, marker, timed, transactional};
+use crate::log::{AppendOutcome, Log, data, marker, timed, transactional};
 use core::time::Duration;
 use kafka_coordination::producer::{
     ExpiryTime, MarkerKind, Origin, ProducerAppendError, ProducerConfig, ProducerVerdict,
@@ -8,7 +8,7 @@ use kafka_coordination::producer::{
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-const ACCEPTED: Fate = Fate::Accepted;
+const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 fn aged(expiration_ms: i32) -> ProducerConfig {
     ProducerConfig::default().with_expiration_ms(expiration_ms).unwrap()
@@ -43,7 +43,7 @@ fn an_open_transaction_is_never_forgotten() {
     assert_eq!(log.client(&data(2, 0, 0, 0, 1)), ACCEPTED);
     assert_eq!(log.client(&transactional(data(3, 0, 0, 0, 2))), ACCEPTED);
     assert_eq!(log.ids(), [1, 3]);
-    let refused = Fate::Refused(ErrorCode::NotEnoughReplicas);
+    let refused = AppendOutcome::Refused(ErrorCode::NotEnoughReplicas);
     assert_eq!(log.client(&data(4, 0, 0, 0, 3)), refused);
     assert_eq!(log.replicated(&data(4, 0, 0, 0, 3)), ACCEPTED, "a follower takes what is written");
     assert_eq!(log.ids(), [1, 3, 4]);

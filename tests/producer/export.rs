@@ -1,6 +1,6 @@
 //! Exported and imported states: each broken invariant is reported.
 
-use crate::log::{Fate, Log, data, marker, transactional};
+use crate::log::{AppendOutcome, Log, data, marker, transactional};
 use kafka_coordination::Timestamp;
 #[cfg(feature = "serde")]
 use kafka_coordination::producer::Position;
@@ -12,13 +12,13 @@ use kafka_coordination::producer::{
 /// A state with every field in use.
 fn full() -> ExportedProducers {
     let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 0))), Fate::Accepted);
-    assert_eq!(log.client(&transactional(data(2, 0, 0, 4, 5))), Fate::Accepted);
-    assert_eq!(log.client(&transactional(data(3, 0, 0, 4, 10))), Fate::Accepted);
+    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 0))), AppendOutcome::Accepted);
+    assert_eq!(log.client(&transactional(data(2, 0, 0, 4, 5))), AppendOutcome::Accepted);
+    assert_eq!(log.client(&transactional(data(3, 0, 0, 4, 10))), AppendOutcome::Accepted);
     let end = |producer, offset| marker(producer, 0, MarkerKind::Abort, 0, offset);
-    assert_eq!(log.replicated(&end(2, 15)), Fate::Accepted);
+    assert_eq!(log.replicated(&end(2, 15)), AppendOutcome::Accepted);
     log.confirm();
-    assert_eq!(log.replicated(&end(3, 16)), Fate::Accepted);
+    assert_eq!(log.replicated(&end(3, 16)), AppendOutcome::Accepted);
     log.verify(7, 0, 0, EpochBump::Supported);
     log.states.snapshot_written(12);
     log.states.export()
@@ -101,8 +101,8 @@ fn append_times_are_exported_and_imported() {
 #[test]
 fn stored_producers_are_a_state() {
     let mut log = Log::unverified();
-    assert_eq!(log.client(&data(2, 0, 0, 4, 0)), Fate::Accepted);
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 5))), Fate::Accepted);
+    assert_eq!(log.client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
+    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 5))), AppendOutcome::Accepted);
     let stored: Vec<_> = log.states.producers().map(|(id, entry)| (id, *entry)).collect();
     let config = log.states.config().clone();
     let backwards = stored.iter().rev().copied();

@@ -10,16 +10,17 @@ use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The outcome of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum AppendOutcome {
     Accepted,
     /// With the first and last offset that are known.
     Duplicate(i64, i64),
     Refused(ErrorCode),
 }
 
-pub(crate) const OUT_OF_ORDER: Fate = Fate::Refused(ErrorCode::OutOfOrderSequenceNumber);
-pub(crate) const FENCED: Fate = Fate::Refused(ErrorCode::InvalidProducerEpoch);
-pub(crate) const INVALID_STATE: Fate = Fate::Refused(ErrorCode::InvalidTxnState);
+pub(crate) const OUT_OF_ORDER: AppendOutcome =
+    AppendOutcome::Refused(ErrorCode::OutOfOrderSequenceNumber);
+pub(crate) const FENCED: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidProducerEpoch);
+pub(crate) const INVALID_STATE: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidTxnState);
 
 pub(crate) struct Log {
     pub(crate) states: ProducerStates,
@@ -47,7 +48,7 @@ impl Log {
         origin: Origin,
         guard: Option<Guard>,
         batch: &ProducerBatch,
-    ) -> Fate {
+    ) -> AppendOutcome {
         let version = TransactionVersion::V0;
         self.append_at(origin, guard, version, batch)
     }
@@ -58,35 +59,39 @@ impl Log {
         guard: Option<Guard>,
         version: TransactionVersion,
         batch: &ProducerBatch,
-    ) -> Fate {
+    ) -> AppendOutcome {
         let before = self.states.export();
         let append = self.states.begin(origin).with_guard(guard);
         let mut append = append.with_transaction_version(version);
-        let fate = match self.states.push(&mut append, batch) {
+        let append_outcome = match self.states.push(&mut append, batch) {
             Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) => {
                 self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
-                return Fate::Accepted;
+                return AppendOutcome::Accepted;
             }
             Ok(ProducerVerdict::Duplicate(known)) => {
-                Fate::Duplicate(known.first_offset(), known.last_offset)
+                AppendOutcome::Duplicate(known.first_offset(), known.last_offset)
             }
-            Err(error) => Fate::Refused(error.code()),
+            Err(error) => AppendOutcome::Refused(error.code()),
         };
         drop(append);
-        assert_eq!(before, self.states.export(), "{fate:?} changes nothing");
-        fate
+        assert_eq!(before, self.states.export(), "{append_outcome:?} changes nothing");
+        append_outcome
     }
 
-    pub(crate) fn client(&mut self, batch: &ProducerBatch) -> Fate {
+    pub(crate) fn client(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Client, None, batch)
     }
 
-    pub(crate) fn replicated(&mut self, batch: &ProducerBatch) -> Fate {
+    pub(crate) fn replicated(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Replication, None, batch)
     }
 
     /// A marker of a coordinator.
-    pub(crate) fn marker(&mut self, version: TransactionVersion, batch: &ProducerBatch) -> Fate {
+    pub(crate) fn marker(
+        &mut self,
+        version: TransactionVersion,
+        batch: &ProducerBatch,
+    ) -> AppendOutcome {
         self.append_at(Origin::Coordinator, None, version, batch)
     }
 

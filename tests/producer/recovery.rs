@@ -1,14 +1,14 @@
 //! Snapshots that are loaded, and rebuilds: which snapshot, what is read after it, and what is
 //! written.
 
-use crate::log::{Fate, Log, data, marker, saved};
+use crate::log::{AppendOutcome, Log, data, marker, saved};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     MarkerKind, MissingSnapshots, ProducerConfig, ProducerLoadError, ProducerStates, RebuildStep,
     ReloadFrom, SnapshotEntry, snapshot_offset,
 };
 
-const ACCEPTED: Fate = Fate::Accepted;
+const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 /// The steps of a rebuild in which the snapshots of `good` can be loaded and others are damaged.
 fn steps(

@@ -1,10 +1,10 @@
 //! Transactions, where the crate deviates from Kafka.
 
-use crate::log::{FENCED, Fate, INVALID_STATE, Log, data, emptied, marker, transactional};
+use crate::log::{AppendOutcome, FENCED, INVALID_STATE, Log, data, emptied, marker, transactional};
 use kafka_coordination::producer::{MarkerKind, Origin, ProducerVerdict, TransactionVersion};
 use kafka_coordination::{ErrorCode, Timestamp};
 
-const ACCEPTED: Fate = Fate::Accepted;
+const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
 fn the_index_of_a_follower_does_not_hide_the_next_transaction() {
@@ -72,5 +72,5 @@ fn a_transaction_does_not_start_where_another_does() {
     let mut log = Log::bounded(4);
     assert_eq!(log.replicated(&transactional(data(1, 0, 0, 0, 7))), ACCEPTED);
     let same = transactional(data(2, 0, 0, 0, 7));
-    assert_eq!(log.replicated(&same), Fate::Refused(ErrorCode::UnknownServerError));
+    assert_eq!(log.replicated(&same), AppendOutcome::Refused(ErrorCode::UnknownServerError));
 }

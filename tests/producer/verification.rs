@@ -1,12 +1,12 @@
 //! Verifications, where the crate deviates from Kafka.
 
-use crate::log::{Fate, INVALID_STATE, Log, OUT_OF_ORDER, data, transactional};
+use crate::log::{AppendOutcome, INVALID_STATE, Log, OUT_OF_ORDER, data, transactional};
 use kafka_coordination::producer::{
     EpochBump, MAX_SEQUENCE, Origin, ProducerConfig, ProducerVerdict, VerificationError,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-const ACCEPTED: Fate = Fate::Accepted;
+const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
 fn tentative_sequences_wrap() {

@@ -1,7 +1,7 @@
 //! How a planted fault distorts a replica's inputs and effects.
 
 use crate::fault::Fault;
-use crate::in_flight::Flights;
+use crate::in_flight::InFlightRequests;
 use crate::node::{Node, id};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::ControlRecord;
@@ -69,7 +69,7 @@ pub(crate) fn late(
             if fault == Fault::CountsOldVotes && state.kind() == ReplicaRole::Candidate =>
         {
             let vote = result.partition.as_mut().filter(|vote| vote.body)?;
-            let out = vote_to(&node.flights, Some(from))?;
+            let out = vote_to(&node.in_flight, Some(from))?;
             (vote.epoch, vote.leader_id) = (state.epoch(), None);
             Some((out, response))
         }
@@ -81,7 +81,7 @@ pub(crate) fn late(
             // The replica itself rejects batches that do not continue its log.
             let end = node.disk.end_offset();
             body.records.retain(|batch| batch.base_offset >= end);
-            let mut out = node.flights.iter();
+            let mut out = node.in_flight.iter();
             let (out, _) = out.find(|(_, request)| matches!(request, Request::Fetch(_)))?;
             Some((out, response))
         }
@@ -90,7 +90,7 @@ pub(crate) fn late(
 }
 
 /// A vote request: for this node, or for any.
-fn vote_to(flights: &Flights, node: Option<usize>) -> Option<Correlation> {
+fn vote_to(in_flight: &InFlightRequests, node: Option<usize>) -> Option<Correlation> {
     let asks = |request: &Request| match request {
         Request::Vote(vote) => {
             let voter = vote.voter.map(|voter| voter.id);
@@ -98,7 +98,7 @@ fn vote_to(flights: &Flights, node: Option<usize>) -> Option<Correlation> {
         }
         _ => false,
     };
-    flights.iter().find(|(_, request)| asks(request)).map(|(correlation, _)| correlation)
+    in_flight.iter().find(|(_, request)| asks(request)).map(|(correlation, _)| correlation)
 }
 
 /// A second voter for which a granted vote is counted.
@@ -109,11 +109,11 @@ pub(crate) fn other_vote(node: &Node, response: &Response) -> Option<Correlation
     if !is_granted || state.kind() != ReplicaRole::Candidate {
         return None;
     }
-    vote_to(&node.flights, None)
+    vote_to(&node.in_flight, None)
 }
 
 /// A leader's records, as seen by a replica that has already read up to this offset.
-pub(crate) fn overlook(node: &mut Node, response: &mut Response) {
+pub(crate) fn hide_records(node: &mut Node, response: &mut Response) {
     let Response::Fetch(result) = response else { return };
     let Some(partition) = &mut result.partition else { return };
     for batch in &mut partition.body.records {

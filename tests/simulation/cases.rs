@@ -12,7 +12,7 @@ pub(crate) enum First {
     /// It followed a leader whose endpoints are unknown.
     FollowedLeader,
     /// It was a candidate.
-    Stood,
+    WasCandidate,
     /// It voted for another, or is no voter any more.
     Voted,
     /// It knows nothing of the epoch.
@@ -25,7 +25,7 @@ pub(crate) enum Row {
     /// No response for the partition: the peer is unreachable.
     Unavailable,
     /// No response for the partition, for another reason.
-    Unanswered,
+    NoPartition,
     /// A peer does not support pre-votes.
     NoPreVotes,
     /// The leader's endpoints are those of the voters, as the response has none.
@@ -57,7 +57,7 @@ pub(crate) enum Row {
     /// Any other error, which the API's own handler processes.
     OtherError,
     /// A transition that a message may cause.
-    Maybe(Sender, Maybe),
+    MessageEffect(Sender, MessageEffect),
 }
 
 /// The kind of message that causes a transition.
@@ -72,7 +72,7 @@ pub(crate) enum Sender {
 /// What a message means for the state. No seed has a message that contradicts the state; see
 /// `tests/kraft/requests.rs` for those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Maybe {
+pub(crate) enum MessageEffect {
     /// Newer, with a leader.
     NewLeader,
     /// Newer, with a leader that cannot be found.

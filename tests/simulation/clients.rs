@@ -4,8 +4,8 @@
 use crate::cluster::Cluster;
 use crate::disk::Snapshot;
 use crate::event::Event;
-use crate::node::{Owed, endpoints};
-use crate::plan::Home;
+use crate::node::{PendingRequest, endpoints};
+use crate::plan::VoterSource;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::UpgradeMode;
@@ -38,7 +38,7 @@ impl Cluster {
             node.prepared.push((last + 1 - count, last));
             replica.schedule_append(clock).expect("it leads");
         }
-        self.settle(index)
+        self.execute_effects(index)
     }
 
     /// Adds or removes a voter, or raises the level of `kraft.version`.
@@ -50,14 +50,14 @@ impl Cluster {
         let replica = node.replica.as_mut().expect("it leads");
         let voters = replica.control_log().voters().clone();
         if !replica.kraft_version().is_reconfiguration_supported() {
-            if self.plan.home == Home::ConfigurationAtFirst {
+            if self.plan.home == VoterSource::ConfigurationAtFirst {
                 let epoch = replica.epoch();
                 // It is refused until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
                 let upgrade =
                     replica.upgrade_kraft_version(epoch, level, UpgradeMode::Apply, clock);
                 self.note(|_| format!("change  at {index} of kraft.version: {upgrade:?}"));
-                return self.settle(index);
+                return self.execute_effects(index);
             }
             return Ok(());
         }
@@ -88,7 +88,8 @@ impl Cluster {
         let (now, listeners) = (self.now, self.plan.listeners);
         let node = &mut self.nodes[index];
         let clock = node.clock(now);
-        node.owed.insert(id, Owed { sender: None, request: None, since: clock });
+        node.pending_requests
+            .insert(id, PendingRequest { sender: None, request: None, since: clock });
         let replica = node.replica.as_mut().expect("it leads");
         let voter = match (change, added) {
             (Change::Remove(voter), _) => {
@@ -110,7 +111,7 @@ impl Cluster {
         };
         let what = if added.is_some() { "added" } else { "removed" };
         self.note(|_| format!("change  at {index}: {voter} is to be {what}"));
-        self.settle(index)
+        self.execute_effects(index)
     }
 
     /// A node makes a snapshot of what its state machine has, and may delete what is before it.

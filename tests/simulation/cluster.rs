@@ -4,10 +4,10 @@ use crate::coverage::Coverage;
 use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
-use crate::in_flight::Flights;
-use crate::local::{Cause, check_books};
-use crate::node::{Age, Machine, Node, config, key, static_voter, voter};
-use crate::plan::{Home, Plan};
+use crate::in_flight::InFlightRequests;
+use crate::local::{Cause, check_log_view};
+use crate::node::{Machine, Node, Release, config, key, static_voter, voter};
+use crate::plan::{Plan, VoterSource};
 use crate::rng::Rng;
 use crate::safety::Safety;
 use crate::stuck::{Stuck, why_stuck};
@@ -80,11 +80,11 @@ impl Cluster {
 
     pub(crate) fn with(plan: Plan, mut rng: Rng, fault: Option<Fault>, is_traced: bool) -> Self {
         transitions::listen();
-        let places = 0..plan.voters;
+        let indexes = 0..plan.voters;
         let voters: VoterSet = if plan.home.is_static() {
-            places.map(static_voter).collect()
+            indexes.map(static_voter).collect()
         } else {
-            places.map(|index| voter(index, plan.listeners_known)).collect()
+            indexes.map(|index| voter(index, plan.listeners_known)).collect()
         };
         let nodes: Vec<_> =
             (0..plan.nodes).map(|index| new_node(index, &voters, &plan, &mut rng)).collect();
@@ -151,7 +151,7 @@ impl Cluster {
         while let Some((at, event)) = self.events.pop(end) {
             self.now = at;
             self.cause = Cause::Other;
-            self.happen(event)?;
+            self.handle_event(event)?;
             if self.has_made_progress() {
                 break;
             }
@@ -161,9 +161,9 @@ impl Cluster {
 
     pub(crate) fn run(&mut self) -> Result<(), String> {
         self.run_until(self.plan.ends_at)?;
-        let has_own_books = self.fault.is_some_and(Fault::is_in_the_books);
-        for node in self.nodes.iter().filter(|_| !has_own_books) {
-            check_books(node)?;
+        let has_faulty_log_view = self.fault.is_some_and(Fault::affects_log_view);
+        for node in self.nodes.iter().filter(|_| !has_faulty_log_view) {
+            check_log_view(node)?;
         }
         self.safety.check_kept(&self.nodes)?;
         self.seen.recovery = self.now - self.plan.healed_at;
@@ -180,7 +180,7 @@ impl Cluster {
                 self.note(|_| format!("stuck   {stuck:?}"));
                 self.operate(stuck)?;
             } else if self.has_led_since
-                && before.is_some_and(|before| !self.get_on(&before, &reached))
+                && before.is_some_and(|before| !self.makes_progress(&before, &reached))
             {
                 break;
             }
@@ -190,7 +190,7 @@ impl Cluster {
         if self.has_made_progress() {
             return Ok(());
         }
-        let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.place)).collect();
+        let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.node_index)).collect();
         Err(format!("no progress to {:?}: {ends:#?}", self.goal))
     }
 
@@ -235,7 +235,7 @@ impl Cluster {
     /// them.
     fn have_made_progress(&self, except: &[usize]) -> bool {
         let Some(goal) = self.goal else { return false };
-        self.nodes.iter().filter(|node| !except.contains(&node.place)).all(|node| {
+        self.nodes.iter().filter(|node| !except.contains(&node.node_index)).all(|node| {
             node.replica.as_ref().is_some_and(|replica| replica.log().high_watermark() >= goal)
         })
     }
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Whether every node that is behind the goal has gained on it.
-    fn get_on(&self, before: &[i64], now: &[i64]) -> bool {
+    fn makes_progress(&self, before: &[i64], now: &[i64]) -> bool {
         let goal = self.goal.unwrap_or(i64::MAX);
         before.iter().zip(now).all(|(before, now)| *now >= goal || now > before)
     }
@@ -259,7 +259,7 @@ impl Cluster {
             replica.is_some_and(|it| matches!(it.inspect().state(), EpochState::Leader(_)))
         };
         let latest = |node: &&Node| node.replica.as_ref().map(Replica::epoch);
-        self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.place)
+        self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.node_index)
     }
 
     /// When the faults are over, a leader is found in time.
@@ -270,13 +270,13 @@ impl Cluster {
         }
         let is_late = self.now - self.plan.healed_at > ELECTION;
         if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
-            let states = self.nodes.iter().map(|node| self.describe(node.place));
+            let states = self.nodes.iter().map(|node| self.describe(node.node_index));
             return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
         }
         Ok(())
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), String> {
+    fn handle_event(&mut self, event: Event) -> Result<(), String> {
         let to = match event {
             Event::Wake { node } => Some(node),
             Event::Request { to, .. } | Event::Response { to, .. } => Some(to),
@@ -294,15 +294,17 @@ impl Cluster {
         }
         match event {
             Event::Wake { node } => self.wake(node),
-            Event::Request { from, to, life, correlation, request } => {
-                self.request(from, to, life, correlation, request)
+            Event::Request { from, to, incarnation, correlation, request } => {
+                self.request(from, to, incarnation, correlation, request)
             }
-            Event::Response { from, to, life, correlation, response } => {
-                self.response(from, to, life, correlation, response)
+            Event::Response { from, to, incarnation, correlation, response } => {
+                self.response(from, to, incarnation, correlation, response)
             }
-            Event::Flushed { node, life, end_offset } => self.flushed(node, life, end_offset),
+            Event::Flushed { node, incarnation, end_offset } => {
+                self.flushed(node, incarnation, end_offset)
+            }
             Event::Start { node } => self.start(node),
-            Event::Fault => self.misfortune(),
+            Event::Fault => self.inject_fault(),
             Event::Append => {
                 self.check_leader()?;
                 self.client_append()
@@ -330,33 +332,35 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
     config.auto_join = plan.auto_join;
     config.append_linger_ms = rng.number(30);
     // If the run has nodes that behave like Kafka, half of those with current versions do.
-    let age = match rng.number(1_000) {
-        draw if draw < plan.old && plan.home == Home::Configuration => Age::WithoutDirectories,
-        draw if draw < plan.old => Age::WithoutPreVotes,
-        draw if draw < plan.old.midpoint(1_000) && plan.old > 0 => Age::Kafkas,
-        _ => Age::New,
+    let release = match rng.number(1_000) {
+        draw if draw < plan.old && plan.home == VoterSource::Configuration => {
+            Release::WithoutDirectories
+        }
+        draw if draw < plan.old => Release::WithoutPreVotes,
+        draw if draw < plan.old.midpoint(1_000) && plan.old > 0 => Release::Kafka,
+        _ => Release::New,
     };
     Node {
-        place: index,
-        age,
+        node_index: index,
+        release,
         config,
         disk,
         lost: None,
         replica: None,
-        life: 0,
+        incarnation: 0,
         random: Pcg64Mcg::new(u128::from(rng.number(u32::MAX)) << 1 | 1),
         skew,
         origin: rng.millis(1_000_000),
         paused_until: 0,
-        owed: BTreeMap::new(),
-        flights: Flights::default(),
+        pending_requests: BTreeMap::new(),
+        in_flight: InFlightRequests::default(),
         machine: Machine::default(),
         prepared: Vec::new(),
         received: 0,
         wake_at: None,
         state: State { kind: ReplicaRole::Unattached, epoch: 0, leader: None },
         generation: 0,
-        shown: None,
+        observed: None,
         unread: BTreeMap::new(),
         unread_below: 0,
     }

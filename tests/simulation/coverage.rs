@@ -1,6 +1,6 @@
 //! What all seeds together have to cover: every transition, and every case of a message.
 
-use crate::cases::{First, Maybe, Row, Sender};
+use crate::cases::{First, MessageEffect, Row, Sender};
 use crate::transitions::State;
 use kafka_coordination::kraft::ReplicaRole::{
     self, Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -19,7 +19,7 @@ pub(crate) enum Epochs {
 
 /// What a transition does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Into {
+pub(crate) enum Target {
     State(ReplicaRole, Epochs),
     /// Stays, and has voted.
     AddsVote,
@@ -31,10 +31,10 @@ pub(crate) enum Into {
 
 /// A cell of the matrix of transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Cell(ReplicaRole, Into);
+pub(crate) struct Cell(ReplicaRole, Target);
 
 const fn cell(from: ReplicaRole, to: ReplicaRole, epochs: Epochs) -> Cell {
-    Cell(from, Into::State(to, epochs))
+    Cell(from, Target::State(to, epochs))
 }
 
 /// Every transition that may be made; what is not here is an error.
@@ -44,20 +44,20 @@ const fn cell(from: ReplicaRole, to: ReplicaRole, epochs: Epochs) -> Cell {
 /// leader.
 const CELLS: [Cell; 29] = [
     cell(Unattached, Unattached, Epochs::Higher),
-    Cell(Unattached, Into::AddsVote),
-    Cell(Unattached, Into::LearnsLeader),
+    Cell(Unattached, Target::AddsVote),
+    Cell(Unattached, Target::LearnsLeader),
     cell(Unattached, Prospective, Epochs::Same),
     cell(Unattached, Follower, Epochs::Same),
     cell(Unattached, Follower, Epochs::Higher),
     cell(Prospective, Unattached, Epochs::Same),
     cell(Prospective, Unattached, Epochs::Higher),
-    Cell(Prospective, Into::AddsVote),
-    Cell(Prospective, Into::LearnsLeader),
+    Cell(Prospective, Target::AddsVote),
+    Cell(Prospective, Target::LearnsLeader),
     cell(Prospective, Candidate, Epochs::Next),
     cell(Prospective, Follower, Epochs::Same),
     cell(Prospective, Follower, Epochs::Higher),
     cell(Candidate, Unattached, Epochs::Higher),
-    Cell(Candidate, Into::LearnsLeader),
+    Cell(Candidate, Target::LearnsLeader),
     cell(Candidate, Prospective, Epochs::Same),
     cell(Candidate, Leader, Epochs::Same),
     cell(Candidate, Follower, Epochs::Same),
@@ -77,8 +77,8 @@ const CELLS: [Cell; 29] = [
 /// The transitions that an observer makes.
 const OBSERVERS: [Cell; 8] = [
     cell(Unattached, Unattached, Epochs::Higher),
-    Cell(Unattached, Into::AddsVote),
-    Cell(Unattached, Into::LearnsLeader),
+    Cell(Unattached, Target::AddsVote),
+    Cell(Unattached, Target::LearnsLeader),
     cell(Unattached, Follower, Epochs::Same),
     cell(Unattached, Follower, Epochs::Higher),
     cell(Follower, Unattached, Epochs::Higher),
@@ -91,13 +91,13 @@ impl Cell {
     pub(crate) fn of(from: State, to: State) -> Option<Self> {
         let learns = from.leader.is_none() && to.leader.is_some();
         let into = match to.epoch - from.epoch {
-            0 if to.kind == Unattached && learns => Into::LearnsLeader,
+            0 if to.kind == Unattached && learns => Target::LearnsLeader,
             0 if to.kind == from.kind && to.leader == from.leader && to.kind != Follower => {
-                Into::AddsVote
+                Target::AddsVote
             }
-            0 => Into::State(to.kind, Epochs::Same),
-            1 if to.kind == Candidate => Into::State(to.kind, Epochs::Next),
-            1.. => Into::State(to.kind, Epochs::Higher),
+            0 => Target::State(to.kind, Epochs::Same),
+            1 if to.kind == Candidate => Target::State(to.kind, Epochs::Next),
+            1.. => Target::State(to.kind, Epochs::Higher),
             _ => return None,
         };
         let cell = Self(from.kind, into);
@@ -105,7 +105,7 @@ impl Cell {
     }
 
     pub(crate) const fn is_vote(self) -> bool {
-        matches!(self.1, Into::AddsVote)
+        matches!(self.1, Target::AddsVote)
     }
 
     /// Whether it brings a follower more endpoints of its leader.
@@ -117,16 +117,16 @@ impl Cell {
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Into::State(to, epochs) => write!(f, "{:?} to {to:?}, {epochs:?} epoch", self.0),
-            Into::AddsVote => write!(f, "{:?} adds a vote", self.0),
-            Into::LearnsLeader => write!(f, "{:?} to Unattached that knows a leader", self.0),
+            Target::State(to, epochs) => write!(f, "{:?} to {to:?}, {epochs:?} epoch", self.0),
+            Target::AddsVote => write!(f, "{:?} adds a vote", self.0),
+            Target::LearnsLeader => write!(f, "{:?} to Unattached that knows a leader", self.0),
         }
     }
 }
 
 const ROWS: [Row; 17] = [
     Row::Unavailable,
-    Row::Unanswered,
+    Row::NoPartition,
     Row::NoPreVotes,
     Row::EndpointsOfVoters,
     Row::OldEpoch,
@@ -144,14 +144,14 @@ const ROWS: [Row; 17] = [
     Row::OtherError,
 ];
 
-const MAYBES: [Maybe; 7] = [
-    Maybe::NewLeader,
-    Maybe::NewLeaderSomewhere,
-    Maybe::NewEpoch,
-    Maybe::Leader,
-    Maybe::LeaderSomewhere,
-    Maybe::Endpoints,
-    Maybe::Nothing,
+const MAYBES: [MessageEffect; 7] = [
+    MessageEffect::NewLeader,
+    MessageEffect::NewLeaderSomewhere,
+    MessageEffect::NewEpoch,
+    MessageEffect::Leader,
+    MessageEffect::LeaderSomewhere,
+    MessageEffect::Endpoints,
+    MessageEffect::Nothing,
 ];
 
 const FIRSTS: [First; 7] = [
@@ -159,7 +159,7 @@ const FIRSTS: [First; 7] = [
     First::Led,
     First::Followed,
     First::FollowedLeader,
-    First::Stood,
+    First::WasCandidate,
     First::Voted,
     First::Plain,
 ];
@@ -240,7 +240,7 @@ fn items() -> impl Iterator<Item = Item> {
     let cells = CELLS.map(Item::Transition).into_iter().chain(OBSERVERS.map(Item::OfObserver));
     let maybes = [Sender::Answer, Sender::Request].into_iter().flat_map(|sender| {
         let cases = MAYBES.into_iter().filter(move |maybe| is_possible(sender, *maybe));
-        cases.map(move |maybe| Row::Maybe(sender, maybe))
+        cases.map(move |maybe| Row::MessageEffect(sender, maybe))
     });
     let rows = ROWS.into_iter().chain(maybes).map(Item::Message);
     cells.chain(rows).chain(FIRSTS.map(Item::Start))
@@ -254,17 +254,17 @@ fn items() -> impl Iterator<Item = Item> {
 /// - A log of a later epoch than the election state beside it: a host does not lose the one and
 ///   keep the other.
 const DIRECTED: [Item; 8] = [
-    Item::Transition(Cell(Unattached, Into::LearnsLeader)),
-    Item::Transition(Cell(Prospective, Into::LearnsLeader)),
-    Item::Transition(Cell(Candidate, Into::LearnsLeader)),
-    Item::OfObserver(Cell(Unattached, Into::LearnsLeader)),
-    Item::Message(Row::Maybe(Sender::Answer, Maybe::LeaderSomewhere)),
-    Item::Message(Row::Maybe(Sender::Request, Maybe::LeaderSomewhere)),
-    Item::Message(Row::Maybe(Sender::Request, Maybe::NewLeaderSomewhere)),
+    Item::Transition(Cell(Unattached, Target::LearnsLeader)),
+    Item::Transition(Cell(Prospective, Target::LearnsLeader)),
+    Item::Transition(Cell(Candidate, Target::LearnsLeader)),
+    Item::OfObserver(Cell(Unattached, Target::LearnsLeader)),
+    Item::Message(Row::MessageEffect(Sender::Answer, MessageEffect::LeaderSomewhere)),
+    Item::Message(Row::MessageEffect(Sender::Request, MessageEffect::LeaderSomewhere)),
+    Item::Message(Row::MessageEffect(Sender::Request, MessageEffect::NewLeaderSomewhere)),
     Item::Start(First::OfLog),
 ];
 
 /// Requests come from a leader, and name it.
-fn is_possible(sender: Sender, maybe: Maybe) -> bool {
-    sender == Sender::Answer || maybe != Maybe::NewEpoch
+fn is_possible(sender: Sender, maybe: MessageEffect) -> bool {
+    sender == Sender::Answer || maybe != MessageEffect::NewEpoch
 }

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
-use crate::node::{Age, key};
+use crate::node::{Release, key};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::stuck::{Stuck, why_stuck};
@@ -45,25 +45,25 @@ impl Scenario {
     }
 
     /// The id of a request in flight.
-    fn asked(&self) -> Correlation {
-        let mut flights = self.cluster.nodes[self.node].flights.iter();
-        flights.next().map(|(correlation, _)| correlation).expect("it has a request in flight")
+    fn in_flight_id(&self) -> Correlation {
+        let mut in_flight = self.cluster.nodes[self.node].in_flight.iter();
+        in_flight.next().map(|(correlation, _)| correlation).expect("it has a request in flight")
     }
 
-    fn ask(&mut self, request: Request) {
-        let correlation = self.asked();
-        self.cluster.request(PEER, self.node, 0, correlation, request).expect("it is sound");
+    fn receive(&mut self, request: Request) {
+        let correlation = self.in_flight_id();
+        self.cluster.request(PEER, self.node, 0, correlation, request).expect("it is valid");
     }
 
     /// A `BeginQuorumEpoch` without the leader's endpoints.
     fn begin(&mut self, epoch: i32) {
         let (leader_id, leader_endpoints) = (UNKNOWN_LEADER, Endpoints::empty());
         let begin = BeginQuorumEpochRequest { voter: None, leader_id, epoch, leader_endpoints };
-        self.ask(Request::BeginQuorumEpoch(begin));
+        self.receive(Request::BeginQuorumEpoch(begin));
     }
 
     /// A vote request of a candidate whose log is too short.
-    fn stand(&mut self, epoch: i32) {
+    fn request_vote(&mut self, epoch: i32) {
         let vote = VoteRequest {
             voter: None,
             candidate: key(PEER),
@@ -71,19 +71,20 @@ impl Scenario {
             log_end: OffsetAndEpoch::new(0, 0),
             is_pre_vote: false,
         };
-        self.ask(Request::Vote(vote));
+        self.receive(Request::Vote(vote));
     }
 
-    fn answer(&mut self, response: Response) {
-        let (life, correlation) = (self.cluster.nodes[self.node].life, self.asked());
-        let answered = self.cluster.response(PEER, self.node, life, correlation, response);
-        answered.expect("it is sound");
+    fn respond(&mut self, response: Response) {
+        let (incarnation, correlation) =
+            (self.cluster.nodes[self.node].incarnation, self.in_flight_id());
+        let handled = self.cluster.response(PEER, self.node, incarnation, correlation, response);
+        handled.expect("it is valid");
     }
 
     fn after(&mut self, ms: i64) {
         self.cluster.now += ms;
         self.cluster.nodes[self.node].wake_at = Some(self.cluster.now);
-        self.cluster.wake(self.node).expect("it is sound");
+        self.cluster.wake(self.node).expect("it is valid");
     }
 
     fn coverage(self) -> Coverage {
@@ -103,28 +104,28 @@ fn unknown_voters() -> Vec<Scenario> {
     let mut newer = Scenario::new(0);
     newer.begin(5);
     let mut unattached = Scenario::new(0);
-    unattached.stand(5);
+    unattached.request_vote(5);
     unattached.begin(5);
     let mut observer = Scenario::new(3);
-    observer.stand(5);
+    observer.request_vote(5);
     observer.begin(5);
 
-    let mut asks = prospective();
-    let epoch = asks.epoch();
-    asks.begin(epoch);
-    let mut stands = prospective();
-    stands.answer(Response::Failed(ErrorCode::UnsupportedVersion));
-    assert_eq!(stands.kind(), ReplicaRole::Candidate);
-    let epoch = stands.epoch();
-    stands.begin(epoch);
+    let mut pre_voting = prospective();
+    let epoch = pre_voting.epoch();
+    pre_voting.begin(epoch);
+    let mut candidate = prospective();
+    candidate.respond(Response::Failed(ErrorCode::UnsupportedVersion));
+    assert_eq!(candidate.kind(), ReplicaRole::Candidate);
+    let epoch = candidate.epoch();
+    candidate.begin(epoch);
 
-    let mut told = prospective();
+    let mut notified = prospective();
     let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(UNKNOWN_LEADER));
-    let partition = PartitionAnswer { error, leader_id, epoch: told.epoch(), body: false };
+    let partition = PartitionAnswer { error, leader_id, epoch: notified.epoch(), body: false };
     let (error, nodes) = (ErrorCode::None, Vec::new());
-    told.answer(Response::Vote(Answer { error, partition: Some(partition), nodes }));
+    notified.respond(Response::Vote(Answer { error, partition: Some(partition), nodes }));
 
-    let all = vec![newer, unattached, observer, asks, stands, told];
+    let all = vec![newer, unattached, observer, pre_voting, candidate, notified];
     for scenario in &all {
         let state = scenario.cluster.nodes[scenario.node].state;
         assert_eq!((state.kind, state.leader), (ReplicaRole::Unattached, Some(UNKNOWN_LEADER)));
@@ -133,7 +134,7 @@ fn unknown_voters() -> Vec<Scenario> {
 }
 
 /// A node whose election state is lost, and its log is not.
-fn forgetful() -> Scenario {
+fn lost_election_state() -> Scenario {
     let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
     let node = &mut cluster.nodes[0];
     let snapshots = std::mem::take(&mut node.disk.snapshots);
@@ -152,23 +153,23 @@ fn forgetful() -> Scenario {
 #[test]
 fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
     let observer = 3;
-    for (age, is_served) in [(Age::New, true), (Age::WithoutPreVotes, false)] {
+    for (release, is_served) in [(Release::New, true), (Release::WithoutPreVotes, false)] {
         let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
-        cluster.nodes.iter_mut().for_each(|node| node.age = age);
-        cluster.run_until(10_000).expect("it is sound");
+        cluster.nodes.iter_mut().for_each(|node| node.release = release);
+        cluster.run_until(10_000).expect("it is valid");
         let leader = cluster.leader();
         let mut scenario = Scenario { cluster, node: observer };
         let epoch = scenario.epoch() + 20;
-        scenario.stand(epoch);
+        scenario.request_vote(epoch);
 
         let mut cluster = scenario.cluster;
-        cluster.run_until(10_050).expect("it is sound");
-        assert_eq!(cluster.leader(), leader, "{age:?}: the same replica leads, or leads again");
+        cluster.run_until(10_050).expect("it is valid");
+        assert_eq!(cluster.leader(), leader, "{release:?}: the same replica leads, or leads again");
         let committed = cluster.safety.committed();
-        cluster.run_until(15_000).expect("it is sound");
-        assert!(cluster.safety.committed() > committed, "{age:?}: the leader commits");
+        cluster.run_until(15_000).expect("it is valid");
+        assert!(cluster.safety.committed() > committed, "{release:?}: the leader commits");
         let replica = cluster.nodes[observer].replica.as_ref().expect("it is up");
-        assert_eq!(replica.log().high_watermark() > committed, is_served, "{age:?}");
+        assert_eq!(replica.log().high_watermark() > committed, is_served, "{release:?}");
         match why_stuck(&cluster.nodes) {
             None => assert!(is_served),
             Some(Stuck::LeftBehind(nodes)) => {
@@ -182,7 +183,7 @@ fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
 #[test]
 fn directed_scenarios_cover_what_no_seed_reaches() {
     let mut coverage = Coverage::default();
-    for scenario in unknown_voters().into_iter().chain([forgetful()]) {
+    for scenario in unknown_voters().into_iter().chain([lost_election_state()]) {
         coverage.add(scenario.coverage());
     }
     let missed = coverage.missed_on_purpose();

@@ -188,7 +188,7 @@ impl Disk {
         if let Some((id, snapshot)) = latest.filter(|(id, _)| id.offset >= self.start_offset) {
             // Where the log and the snapshot overlap, the log is read.
             from = id.offset;
-            control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is sound");
+            control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is valid");
         }
         control.next_read(latest.map(|(id, _)| *id), self.start_offset, self.end_offset());
         let last_voters = self.log.iter().rposition(|batch| {

@@ -10,11 +10,17 @@ pub(crate) enum Event {
     /// A node's deadline may have come.
     Wake { node: usize },
     /// A request arrives.
-    Request { from: usize, to: usize, life: u64, correlation: Correlation, request: Request },
+    Request { from: usize, to: usize, incarnation: u64, correlation: Correlation, request: Request },
     /// A response arrives, for the incarnation of the node that sent the request.
-    Response { from: usize, to: usize, life: u64, correlation: Correlation, response: Response },
+    Response {
+        from: usize,
+        to: usize,
+        incarnation: u64,
+        correlation: Correlation,
+        response: Response,
+    },
     /// A node's log is durable up to here.
-    Flushed { node: usize, life: u64, end_offset: i64 },
+    Flushed { node: usize, incarnation: u64, end_offset: i64 },
     /// A node that was down starts.
     Start { node: usize },
     /// The faults of the plan.

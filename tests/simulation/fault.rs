@@ -64,7 +64,7 @@ pub(crate) enum Fault {
 impl Fault {
     /// Whether the fault makes the replica's log index differ from the disk. It has to be found by
     /// its consequences.
-    pub(crate) const fn is_in_the_books(self) -> bool {
+    pub(crate) const fn affects_log_view(self) -> bool {
         matches!(
             self,
             Self::NotTruncated | Self::StaleVoters | Self::SnapshotKeepsLog | Self::TwoVotersAtOnce

@@ -9,7 +9,7 @@ use crate::local::{
     check, check_idle, check_leader_change, check_request, check_response, check_step, show,
 };
 use crate::message::{refuse, response};
-use crate::node::{place_of, voter};
+use crate::node::{index_of, voter};
 use crate::safety::Safety;
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
@@ -19,7 +19,7 @@ use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{Replica, ReplicaEffect, ReplicaRole, Reply};
 
 /// The number of calls at one instant after which a replica counts as spinning.
-const RESTLESS: u32 = 200;
+const MAX_CALLS_AT_ONCE: u32 = 200;
 
 impl Cluster {
     /// Records a replica's transitions since the last call. Each must be legal, and the last must
@@ -34,9 +34,9 @@ impl Cluster {
             return Err(format!("node {index} makes {made} transitions, and reports {entered:?}"));
         }
         let is_observer = !node.is_voter();
-        let was_observer = node.shown.as_ref().is_none_or(|shown| shown.is_observer);
+        let was_observer = node.observed.as_ref().is_none_or(|observed| observed.is_observer);
         let endpoints = state.leader_endpoints().map_or(0, Endpoints::len);
-        let known = node.shown.as_ref().map_or(0, |shown| shown.endpoints);
+        let known = node.observed.as_ref().map_or(0, |observed| observed.endpoints);
         for to in &entered {
             let from = node.state;
             let cell = Cell::of(from, *to);
@@ -45,7 +45,7 @@ impl Cluster {
                 return Err(format!("node {index} follows again with {endpoints} endpoints"));
             }
             if !cell.is_vote() {
-                node.flights.forget();
+                node.in_flight.forget();
             }
             self.seen.coverage.transition(cell, is_observer && was_observer);
             if to.kind == ReplicaRole::Leader {
@@ -54,23 +54,23 @@ impl Cluster {
             node.state = *to;
         }
         node.generation += made;
-        let is_shown = State::of(state) == node.state;
-        if !is_shown {
+        let is_observed = State::of(state) == node.state;
+        if !is_observed {
             return Err(format!("node {index} shows {state:?}, and reports {:?}", node.state));
         }
         Ok(entered)
     }
 
     /// Executes a replica's effects, and everything that follows from them at this instant.
-    pub(crate) fn settle(&mut self, index: usize) -> Result<(), String> {
-        for _ in 0..RESTLESS {
+    pub(crate) fn execute_effects(&mut self, index: usize) -> Result<(), String> {
+        for _ in 0..MAX_CALLS_AT_ONCE {
             self.observe(index)?;
             while let Some(effect) =
                 self.nodes[index].replica.as_mut().and_then(Replica::poll_effect)
             {
                 self.carry_out(index, effect)?;
             }
-            self.look_at(index)?;
+            self.check_node(index)?;
             let keeps_leading = self.fault_of(index) == Some(Fault::RemovedLeaderStays)
                 && bug::keeps_leading(&self.nodes[index]);
             let (now, node) = (self.now, &mut self.nodes[index]);
@@ -125,16 +125,16 @@ impl Cluster {
         Ok(())
     }
 
-    fn look_at(&mut self, index: usize) -> Result<(), String> {
+    fn check_node(&mut self, index: usize) -> Result<(), String> {
         let now = self.now;
         let is_persisting = self.fault != Some(Fault::VoteNotPersisted);
         let node = &self.nodes[index];
         check(node, &mut self.safety, is_persisting)?;
         let Some(replica) = &node.replica else { return Ok(()) };
-        let shown = show(node, replica, node.clock(now));
-        check_step(node, &shown, self.cause)?;
-        let state = shown.state;
-        let before = self.nodes[index].shown.replace(shown);
+        let observed = show(node, replica, node.clock(now));
+        check_step(node, &observed, self.cause)?;
+        let state = observed.state;
+        let before = self.nodes[index].observed.replace(observed);
         if before.is_some_and(|before| before.state == state) {
             return Ok(());
         }
@@ -187,18 +187,18 @@ impl Cluster {
                 let is_over = matches!(&request, Request::EndQuorumEpoch(end)
                     if end.epoch < node.state.epoch);
                 if !is_over {
-                    node.flights
+                    node.in_flight
                         .sent(to.id, correlation, &request, clock, timeout_ms)
                         .map_err(|clash| format!("node {index}: {clash}"))?;
                 }
-                self.send(index, place_of(&to), correlation, request);
+                self.send(index, index_of(&to), correlation, request);
             }
             ReplicaEffect::Reply { request, reply } => self.reply(index, request, reply)?,
             ReplicaEffect::Append(batch) => self.append(index, batch)?,
             ReplicaEffect::Flush { end_offset } => {
                 let at = now + self.rng.millis(self.plan.flush);
-                let life = self.nodes[index].life;
-                self.events.push(at, Event::Flushed { node: index, life, end_offset });
+                let incarnation = self.nodes[index].incarnation;
+                self.events.push(at, Event::Flushed { node: index, incarnation, end_offset });
             }
             ReplicaEffect::Truncate { end_offset } => self.truncate(index, end_offset)?,
             ReplicaEffect::HighWatermark(offset) => {
@@ -225,11 +225,13 @@ impl Cluster {
     }
 
     fn reply(&mut self, index: usize, id: RequestId, reply: Reply) -> Result<(), String> {
-        let owed = self.nodes[index].owed.remove(&id);
-        let owed = owed.ok_or_else(|| {
+        let pending_requests = self.nodes[index].pending_requests.remove(&id);
+        let pending_requests = pending_requests.ok_or_else(|| {
             format!("node {index} responds to {id:?} twice, or without a request")
         })?;
-        let (Some((from, life, correlation)), Some(request)) = (owed.sender, owed.request) else {
+        let (Some((from, incarnation, correlation)), Some(request)) =
+            (pending_requests.sender, pending_requests.request)
+        else {
             return Ok(());
         };
         let fault = self.fault_of(index);
@@ -240,7 +242,7 @@ impl Cluster {
         if !self.is_healed && self.rng.happens(self.plan.refused) {
             refuse(&mut result, &mut self.rng);
         }
-        self.respond(index, from, life, correlation, &result);
+        self.respond(index, from, incarnation, correlation, &result);
         Ok(())
     }
 }

@@ -27,13 +27,13 @@ pub(crate) enum Expectation {
 
 /// By the id of the destination.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Flights(BTreeMap<i32, InFlight>);
+pub(crate) struct InFlightRequests(BTreeMap<i32, InFlight>);
 
 const fn is_fetch(request: &Request) -> bool {
     matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_))
 }
 
-impl Flights {
+impl InFlightRequests {
     /// Records a sent request. No other is in flight to the same node, and no other fetch to any
     /// node. A probe is abandoned when its voter change is preempted.
     pub(crate) fn sent(
@@ -59,7 +59,7 @@ impl Flights {
     }
 
     /// Records a received response.
-    pub(crate) fn answered(
+    pub(crate) fn record_response(
         &mut self,
         correlation: Correlation,
         now: Monotonic,

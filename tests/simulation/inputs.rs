@@ -6,10 +6,10 @@ use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::fault::Fault;
-use crate::in_flight::{Expectation, Flights};
+use crate::in_flight::{Expectation, InFlightRequests};
 use crate::local::Cause;
 use crate::message::deliver;
-use crate::node::{Machine, Node, Owed, directory};
+use crate::node::{Machine, Node, PendingRequest, directory};
 use crate::prediction::{self, Prediction};
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
@@ -26,9 +26,9 @@ impl Cluster {
         if node.replica.is_some() {
             return Ok(());
         }
-        node.life += 1;
-        node.owed.clear();
-        node.flights = Flights::default();
+        node.incarnation += 1;
+        node.pending_requests.clear();
+        node.in_flight = InFlightRequests::default();
         node.machine = Machine::default();
         node.prepared.clear();
         (node.received, node.unread_below) = (0, 0);
@@ -38,11 +38,11 @@ impl Cluster {
         let replica = Replica::start(node.config.clone(), storage, &mut node.random, clock);
         let replica = replica.map_err(|error| format!("node {index} does not start: {error}"))?;
         // The start itself may make transitions.
-        (node.state, node.generation, node.shown) = (state, 0, None);
+        (node.state, node.generation, node.observed) = (state, 0, None);
         node.replica = Some(replica);
         self.seen.coverage.start(first);
         self.note(|cluster| format!("start   {}", cluster.describe(index)));
-        self.settle(index)
+        self.execute_effects(index)
     }
 
     pub(crate) fn crash(&mut self, index: usize) -> Result<(), String> {
@@ -94,22 +94,23 @@ impl Cluster {
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         replica.handle_timeout(&mut node.random, clock);
-        self.settle(index)
+        self.execute_effects(index)
     }
 
     pub(crate) fn request(
         &mut self,
         from: usize,
         to: usize,
-        life: u64,
+        incarnation: u64,
         correlation: Correlation,
         mut request: Request,
     ) -> Result<(), String> {
-        let (fault, age) = (self.fault_of(to), self.nodes[from].age.min(self.nodes[to].age));
+        let (fault, release) =
+            (self.fault_of(to), self.nodes[from].release.min(self.nodes[to].release));
         let (now, node) = (self.now, &mut self.nodes[to]);
         if node.replica.is_none() {
             let error = ErrorCode::BrokerNotAvailable;
-            self.respond(to, from, life, correlation, &Response::Failed(error));
+            self.respond(to, from, incarnation, correlation, &Response::Failed(error));
             return Ok(());
         }
         if let Some(fault) = fault {
@@ -121,40 +122,44 @@ impl Cluster {
         let prediction = prediction::of_request(node, &request);
         let id = RequestId(self.next_request);
         self.next_request += 1;
-        let response = deliver(node, id, &request, age, now);
+        let response = deliver(node, id, &request, release, now);
         let since = node.clock(now);
-        let owed = Owed { sender: Some((from, life, correlation)), request: Some(request), since };
+        let pending_requests = PendingRequest {
+            sender: Some((from, incarnation, correlation)),
+            request: Some(request),
+            since,
+        };
         match response {
-            Some(response) => self.respond(to, from, life, correlation, &response),
+            Some(response) => self.respond(to, from, incarnation, correlation, &response),
             None => {
-                node.owed.insert(id, owed);
+                node.pending_requests.insert(id, pending_requests);
             }
         }
-        self.understood(to, &prediction)?;
+        self.check_prediction(to, &prediction)?;
         if fault == Some(Fault::CommitsByCount)
             && let Some(offset) = bug::counted(&self.nodes[to])
         {
             self.carry_out(to, ReplicaEffect::HighWatermark(offset))?;
         }
-        self.settle(to)
+        self.execute_effects(to)
     }
 
     pub(crate) fn response(
         &mut self,
         from: usize,
         to: usize,
-        life: u64,
+        incarnation: u64,
         correlation: Correlation,
         mut response: Response,
     ) -> Result<(), String> {
         let fault = self.fault_of(to);
         let (now, node) = (self.now, &mut self.nodes[to]);
-        if node.life != life || node.replica.is_none() {
+        if node.incarnation != incarnation || node.replica.is_none() {
             return Ok(());
         }
         let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
         if fault == Some(Fault::OverlooksVoters) {
-            bug::overlook(node, &mut response);
+            bug::hide_records(node, &mut response);
         }
         let leader_responds = matches!(
             response,
@@ -164,17 +169,17 @@ impl Cluster {
             self.cause = Cause::LeaderResponds;
         }
         let node = &mut self.nodes[to];
-        match node.flights.answered(correlation, clock, timeout_ms) {
+        match node.in_flight.record_response(correlation, clock, timeout_ms) {
             Expectation::Yes(request) => {
                 let prediction = prediction::of_response(node, &request, &response);
                 let again = response.clone();
                 node.take(correlation, response, clock);
-                self.understood(to, &prediction)?;
+                self.check_prediction(to, &prediction)?;
                 let node = &mut self.nodes[to];
                 if fault == Some(Fault::CountsVotesTwice)
                     && let Some(other) = bug::other_vote(node, &again)
                 {
-                    let _ = node.flights.answered(other, clock, timeout_ms);
+                    let _ = node.in_flight.record_response(other, clock, timeout_ms);
                     node.take(other, again, clock);
                 }
             }
@@ -183,9 +188,9 @@ impl Cluster {
                 let before = node.replica.as_ref().and_then(Replica::next_deadline);
                 let bug = fault.and_then(|fault| bug::late(fault, node, from, &response));
                 if let Some((correlation, response)) = bug {
-                    let _ = node.flights.answered(correlation, clock, timeout_ms);
+                    let _ = node.in_flight.record_response(correlation, clock, timeout_ms);
                     node.take(correlation, response, clock);
-                    return self.settle(to);
+                    return self.execute_effects(to);
                 }
                 node.take(correlation, response, clock);
                 let replica = node.replica.as_mut().expect("it is up");
@@ -196,11 +201,11 @@ impl Cluster {
                 }
             }
         }
-        self.settle(to)
+        self.execute_effects(to)
     }
 
     /// Checks a replica's state after it has handled a message.
-    fn understood(&mut self, index: usize, prediction: &Prediction) -> Result<(), String> {
+    fn check_prediction(&mut self, index: usize, prediction: &Prediction) -> Result<(), String> {
         prediction.rows.iter().for_each(|row| self.seen.coverage.message(*row));
         let entered = self.observe(index)?;
         if prediction.forecast.is_met(&entered) {
@@ -212,12 +217,12 @@ impl Cluster {
     pub(crate) fn flushed(
         &mut self,
         index: usize,
-        life: u64,
+        incarnation: u64,
         end_offset: i64,
     ) -> Result<(), String> {
         let fault = self.fault_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
-        if node.life != life {
+        if node.incarnation != incarnation {
             return Ok(());
         }
         let clock = node.clock(now);
@@ -228,7 +233,7 @@ impl Cluster {
             node.disk.flush(end_offset);
         }
         replica.flushed(end_offset, &mut node.random, clock);
-        self.settle(index)
+        self.execute_effects(index)
     }
 }
 
@@ -258,7 +263,7 @@ fn first_state(node: &Node, storage: &Storage) -> (First, State) {
         }
         (Some(leader), _) => (First::Followed, state(Follower, Some(leader))),
         (None, Some(voted)) if voted.matches(&key) && voters.is_voter(&key) => {
-            (First::Stood, state(Candidate, None))
+            (First::WasCandidate, state(Candidate, None))
         }
         (None, Some(_)) => (First::Voted, state(Unattached, None)),
         (None, None) => (First::Plain, state(Unattached, None)),

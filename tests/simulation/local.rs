@@ -8,7 +8,7 @@
 //! - Only responses of its leader reset a follower's fetch timeout.
 //! - Every request gets its response in time.
 
-use crate::node::{Machine, Node, Shown};
+use crate::node::{Machine, Node, Observed};
 use crate::safety::Safety;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
@@ -27,16 +27,16 @@ pub(crate) enum Cause {
 }
 
 /// The observable state of a replica.
-pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Shown {
+pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Observed {
     let state = replica.inspect().state();
-    let gives_up = match state {
+    let fetch_deadline = match state {
         EpochState::Follower(follower) => {
             let remaining = follower.remaining_fetch_ms(clock);
             (remaining > 0).then(|| clock.saturating_add(remaining))
         }
         _ => None,
     };
-    Shown {
+    Observed {
         state: State::of(state),
         generation: replica.inspect().generation(),
         voted: state.voted_key(),
@@ -44,13 +44,13 @@ pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Shown {
         high_watermark: state.high_watermark(),
         log_high_watermark: replica.log().high_watermark(),
         is_observer: !replica.control_log().voters().is_voter(&node.key()),
-        gives_up,
+        fetch_deadline,
     }
 }
 
 /// What may not happen from one moment to the next.
-pub(crate) fn check_step(node: &Node, now: &Shown, cause: Cause) -> Result<(), String> {
-    let (index, Some(before)) = (node.place, &node.shown) else { return Ok(()) };
+pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<(), String> {
+    let (index, Some(before)) = (node.node_index, &node.observed) else { return Ok(()) };
     let (old, new) = (before.state, now.state);
     let err = |what: &str| Err(format!("node {index} {what}: {before:?}, then {now:?}"));
     if new.epoch < old.epoch {
@@ -73,7 +73,7 @@ pub(crate) fn check_step(node: &Node, now: &Shown, cause: Cause) -> Result<(), S
         return err("lowers its high watermark");
     }
     let is_same = now.generation == before.generation;
-    if is_same && now.gives_up > before.gives_up && cause == Cause::Other {
+    if is_same && now.fetch_deadline > before.fetch_deadline && cause == Cause::Other {
         return err("waits longer for its leader");
     }
     Ok(())
@@ -95,7 +95,7 @@ pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String
     if disk.is_some() && (!is_vote || voted.is_some_and(|voted| voted.matches(&node.key()))) {
         return Ok(());
     }
-    Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.place))
+    Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.node_index))
 }
 
 /// The epoch, the leader and the vote in a response are durable.
@@ -117,7 +117,7 @@ pub(crate) fn check_response(
         Response::FetchSnapshot(result) => epoch_and_leader(result),
         _ => None,
     };
-    let (index, disk) = (node.place, node.disk.election());
+    let (index, disk) = (node.node_index, node.disk.election());
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
     // For an epoch that has ended since, it only has to name no leader.
     let is_over = |(epoch, leader): (i32, Option<i32>)| {
@@ -148,7 +148,7 @@ pub(crate) fn check_response(
 /// What holds at any moment.
 pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
-    let index = node.place;
+    let index = node.node_index;
     if let Some(fatal) = replica.fatal() {
         return Err(format!("node {index} has stopped: {fatal}"));
     }
@@ -183,7 +183,7 @@ pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Re
 }
 
 fn check_log(node: &Node, replica: &Replica) -> Result<(), String> {
-    let (index, log, control) = (node.place, replica.log(), replica.control_log());
+    let (index, log, control) = (node.node_index, replica.log(), replica.control_log());
     let (start, high_watermark, end) = (log.start_offset(), log.high_watermark(), log.end_offset());
     let first = log.snapshots().first().copied();
     let is_sound = start <= high_watermark
@@ -210,7 +210,7 @@ pub(crate) fn check_leader_change(
     leader: Option<i32>,
     epoch: i32,
 ) -> Result<(), String> {
-    let (index, Machine { next_offset, leader: last, .. }) = (node.place, node.machine);
+    let (index, Machine { next_offset, leader: last, .. }) = (node.node_index, node.machine);
     let is_news = last.is_none_or(|(last_leader, last_epoch)| {
         epoch > last_epoch || epoch == last_epoch && last_leader.is_none() && leader.is_some()
     });
@@ -232,16 +232,16 @@ pub(crate) fn check_leader_change(
 
 /// What holds when the replica has nothing to do at this moment.
 pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Result<(), String> {
-    let index = node.place;
-    for (id, owed) in &node.owed {
-        let patience = match &owed.request {
+    let index = node.node_index;
+    for (id, pending_requests) in &node.pending_requests {
+        let max_wait = match &pending_requests.request {
             Some(Request::Fetch(fetch)) => i64::from(fetch.max_wait_ms),
             Some(Request::AddVoter(_) | Request::RemoveVoter(_) | Request::UpdateVoter(_))
             | None => i64::from(node.config.request_timeout_ms),
             Some(_) => 0,
         };
-        if clock.millis_since(owed.since) > patience || patience == 0 {
-            return Err(format!("node {index} does not respond to {id:?}: {owed:?}"));
+        if clock.millis_since(pending_requests.since) > max_wait || max_wait == 0 {
+            return Err(format!("node {index} does not respond to {id:?}: {pending_requests:?}"));
         }
     }
     let state = replica.inspect().state();
@@ -253,39 +253,40 @@ pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Re
     let leads_alone = state.kind() == ReplicaRole::Leader
         && replica.control_log().voters().is_only_voter(&node.key());
     if node.is_voter() && !leads_alone && replica.next_deadline().is_none() {
-        return Err(format!("voter {index} waits for ever"));
+        return Err(format!("voter {index} waits forever"));
     }
     Ok(())
 }
 
 /// A replica's view of its log equals a fresh read of its disk. Expensive.
-pub(crate) fn check_books(node: &Node) -> Result<(), String> {
+pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
-    let index = node.place;
+    let index = node.node_index;
     let ends = (node.disk.end_offset(), replica.log().end_offset());
     if ends.0 != ends.1 {
         return Err(format!("the log of node {index} ends at {} and not at {}", ends.0, ends.1));
     }
     let scratch = node.disk.control_log(None);
-    let books = replica.control_log();
+    let control_log = replica.control_log();
     // Before the latest snapshot they may know more, or less.
     let from = node.disk.snapshots.keys().map(|id| id.offset - 1).max().unwrap_or(-1);
-    let entries = [&scratch, books].into_iter().flat_map(|log| {
+    let entries = [&scratch, control_log].into_iter().flat_map(|log| {
         let voters = log.voter_sets().map(|(offset, _)| offset);
         voters.chain(log.kraft_versions().map(|(offset, _)| offset)).collect::<Vec<_>>()
     });
     let changes = entries.chain([from]).filter(|offset| *offset >= from);
     for offset in changes.filter(|offset| *offset < scratch.next_offset()) {
-        let (read, known) = (scratch.voters_at(offset), books.voters_at(offset));
-        if read != known || scratch.kraft_version_at(offset) != books.kraft_version_at(offset) {
+        let (read, known) = (scratch.voters_at(offset), control_log.voters_at(offset));
+        if read != known || scratch.kraft_version_at(offset) != control_log.kraft_version_at(offset)
+        {
             return Err(format!("node {index} knows {known:?} at {offset}, its log has {read:?}"));
         }
     }
     let view = |log: &ControlLog| (log.voters().clone(), log.kraft_version(), log.next_offset());
-    if view(&scratch) != view(books) {
+    if view(&scratch) != view(control_log) {
         return Err(format!(
             "node {index} reads {:?}, its log has {:?}",
-            view(books),
+            view(control_log),
             view(&scratch)
         ));
     }

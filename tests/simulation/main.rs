@@ -92,7 +92,7 @@ fn run(seed: u64, fault: Option<Fault>, is_traced: bool) -> (Result<Report, Stri
 }
 
 /// The report of a failed seed: the error, the end of the trace, and the command for all of it.
-fn tell(seed: u64, failure: &str) -> String {
+fn failure_report(seed: u64, failure: &str) -> String {
     // Equal seeds give equal runs, so the trace is made on demand.
     let (_, trace) = run(seed, None, true);
     let lines: Vec<_> = trace.lines().collect();
@@ -138,10 +138,10 @@ fn clusters_keep_their_invariants() {
     }
     if let Some((seed, failure)) = failures.first() {
         let seeds: Vec<_> = failures.iter().map(|(seed, _)| seed).collect();
-        panic!("{}\nall seeds that fail: {seeds:?}", tell(*seed, failure));
+        panic!("{}\nall seeds that fail: {seeds:?}", failure_report(*seed, failure));
     }
     eprintln!(
-        "simulation: {seeds} seeds, {commits} records committed, {stuck} went on with an operator's help, {recovery} ms to recover at most"
+        "simulation: {seeds} seeds, {commits} records committed, {stuck} needed an operator, {recovery} ms to recover at most"
     );
     for (item, times) in coverage.all() {
         eprintln!("simulation: {times:>9} {item}");

@@ -3,7 +3,7 @@
 use crate::bug::counted;
 use crate::disk::control_records;
 use crate::fault::Fault;
-use crate::node::{Age, LISTENER, Node};
+use crate::node::{LISTENER, Node, Release};
 use crate::rng::Rng;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -25,7 +25,7 @@ pub(crate) fn deliver(
     node: &mut Node,
     id: RequestId,
     request: &Request,
-    age: Age,
+    release: Release,
     now: i64,
 ) -> Option<Response> {
     let clock = node.clock(now);
@@ -33,11 +33,11 @@ pub(crate) fn deliver(
     let header = RequestHeader {
         cluster_id: Some("cluster"),
         is_metadata_partition: true,
-        version: match (age, request) {
-            (Age::New | Age::Kafkas, _) => 18,
-            (Age::WithoutPreVotes, _) => 17,
-            (Age::WithoutDirectories, Request::Fetch(_)) => 16,
-            (Age::WithoutDirectories, _) => 0,
+        version: match (release, request) {
+            (Release::New | Release::Kafka, _) => 18,
+            (Release::WithoutPreVotes, _) => 17,
+            (Release::WithoutDirectories, Request::Fetch(_)) => 16,
+            (Release::WithoutDirectories, _) => 0,
         },
         listener: listener.clone(),
     };
@@ -111,42 +111,42 @@ pub(crate) fn deliver(
 }
 
 /// A request in a version that both sides support; `None` if that version cannot express it.
-pub(crate) fn said(request: Request, age: Age) -> Option<Request> {
+pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> {
     let nameless = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
-    Some(match (age, request) {
-        (Age::New | Age::Kafkas, request) => request,
+    Some(match (release, request) {
+        (Release::New | Release::Kafka, request) => request,
         (_, Request::Vote(vote)) if vote.is_pre_vote => return None,
         (_, Request::Fetch(mut fetch)) => {
             fetch.high_watermark = KnownHighWatermark::Unsupported;
-            if age == Age::WithoutDirectories {
+            if release == Release::WithoutDirectories {
                 fetch.replica = nameless(fetch.replica);
             }
             Request::Fetch(fetch)
         }
         // As Kafka's replicas, though the version has the field.
-        (Age::WithoutPreVotes, Request::EndQuorumEpoch(mut end)) => {
+        (Release::WithoutPreVotes, Request::EndQuorumEpoch(mut end)) => {
             end.leader_endpoints = Endpoints::empty();
             Request::EndQuorumEpoch(end)
         }
-        (Age::WithoutPreVotes, request) => request,
-        (Age::WithoutDirectories, Request::Vote(mut vote)) => {
+        (Release::WithoutPreVotes, request) => request,
+        (Release::WithoutDirectories, Request::Vote(mut vote)) => {
             (vote.voter, vote.candidate) = (None, nameless(vote.candidate));
             Request::Vote(vote)
         }
-        (Age::WithoutDirectories, Request::BeginQuorumEpoch(mut begin)) => {
+        (Release::WithoutDirectories, Request::BeginQuorumEpoch(mut begin)) => {
             (begin.voter, begin.leader_endpoints) = (None, Endpoints::empty());
             Request::BeginQuorumEpoch(begin)
         }
-        (Age::WithoutDirectories, Request::EndQuorumEpoch(mut end)) => {
+        (Release::WithoutDirectories, Request::EndQuorumEpoch(mut end)) => {
             end.leader_endpoints = Endpoints::empty();
             end.preferred_candidates.iter_mut().for_each(|key| *key = nameless(*key));
             Request::EndQuorumEpoch(end)
         }
-        (Age::WithoutDirectories, Request::FetchSnapshot(mut fetch)) => {
+        (Release::WithoutDirectories, Request::FetchSnapshot(mut fetch)) => {
             fetch.replica = nameless(fetch.replica);
             Request::FetchSnapshot(fetch)
         }
-        (Age::WithoutDirectories, _) => return None,
+        (Release::WithoutDirectories, _) => return None,
     })
 }
 

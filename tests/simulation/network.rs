@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::event::Event;
-use crate::message::{said, summary};
+use crate::message::{downgraded, summary};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::message::{Request, Response};
@@ -16,16 +16,16 @@ impl Cluster {
         request: Request,
     ) {
         self.note(|_| format!("send    {from} -> {to}: {}", summary(&request)));
-        let life = self.nodes[from].life;
-        let age = self.nodes[from].age.min(self.nodes[to].age);
-        let Some(request) = said(request, age) else {
+        let incarnation = self.nodes[from].incarnation;
+        let release = self.nodes[from].release.min(self.nodes[to].release);
+        let Some(request) = downgraded(request, release) else {
             // The connection reports the versions of the other side.
             let failed = Response::Failed(ErrorCode::UnsupportedVersion);
-            return self.respond(to, from, life, correlation, &failed);
+            return self.respond(to, from, incarnation, correlation, &failed);
         };
         for at in self.arrivals(from, to) {
             let request = request.clone();
-            self.events.push(at, Event::Request { from, to, life, correlation, request });
+            self.events.push(at, Event::Request { from, to, incarnation, correlation, request });
         }
     }
 
@@ -33,13 +33,13 @@ impl Cluster {
         &mut self,
         from: usize,
         to: usize,
-        life: u64,
+        incarnation: u64,
         correlation: Correlation,
         response: &Response,
     ) {
         for at in self.arrivals(from, to) {
             let response = response.clone();
-            self.events.push(at, Event::Response { from, to, life, correlation, response });
+            self.events.push(at, Event::Response { from, to, incarnation, correlation, response });
         }
     }
 

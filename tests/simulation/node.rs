@@ -1,7 +1,7 @@
 //! A node: a replica, its disk, its clock and its state machine.
 
 use crate::disk::Disk;
-use crate::in_flight::Flights;
+use crate::in_flight::InFlightRequests;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
@@ -19,7 +19,7 @@ pub(crate) const LISTENER: &str = "CONTROLLER";
 
 /// A request that awaits a replica's response.
 #[derive(Clone, Debug)]
-pub(crate) struct Owed {
+pub(crate) struct PendingRequest {
     /// The sender, its incarnation and the correlation id; `None` for the administrator.
     pub(crate) sender: Option<(usize, u64, Correlation)>,
     /// The request; `None` for a change of voters.
@@ -41,7 +41,7 @@ pub(crate) struct Machine {
 
 /// The replica's state at its last check, in this incarnation.
 #[derive(Clone, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct Observed {
     pub(crate) state: State,
     /// Counts transitions.
     pub(crate) generation: u64,
@@ -52,41 +52,41 @@ pub(crate) struct Shown {
     pub(crate) log_high_watermark: i64,
     pub(crate) is_observer: bool,
     /// The deadline of a follower's fetch timeout.
-    pub(crate) gives_up: Option<Monotonic>,
+    pub(crate) fetch_deadline: Option<Monotonic>,
 }
 
 /// The protocol versions that a node supports, and whether it behaves like Kafka where the crate
 /// deviates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Age {
+pub(crate) enum Release {
     /// Versions without directory ids and endpoints (before KIP-853).
     WithoutDirectories,
     /// Versions without pre-votes (KIP-996) and without high watermarks in fetches (KIP-1166).
     WithoutPreVotes,
     /// The latest versions, with Kafka's behaviour, which older versions have too.
-    Kafkas,
+    Kafka,
     /// The latest versions, with the crate's behaviour.
     New,
 }
 
 pub(crate) struct Node {
-    pub(crate) place: usize,
-    pub(crate) age: Age,
+    pub(crate) node_index: usize,
+    pub(crate) release: Release,
     pub(crate) config: ReplicaConfig,
     pub(crate) disk: Disk,
     /// The key under which it has lost a disk, and how far that was durable.
     pub(crate) lost: Option<(ReplicaKey, i64)>,
     pub(crate) replica: Option<Replica>,
     /// Counts its starts.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) random: Pcg64Mcg,
     /// The drift of its clock in parts per million, and its origin.
     pub(crate) skew: i64,
     pub(crate) origin: i64,
     /// Nothing reaches it before that.
     pub(crate) paused_until: i64,
-    pub(crate) owed: BTreeMap<RequestId, Owed>,
-    pub(crate) flights: Flights,
+    pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
+    pub(crate) in_flight: InFlightRequests,
     pub(crate) machine: Machine,
     /// Offsets that were handed out together: from the first one to the last.
     pub(crate) prepared: Vec<(i64, i64)>,
@@ -98,7 +98,7 @@ pub(crate) struct Node {
     pub(crate) state: State,
     pub(crate) generation: u64,
     /// `None` before the first check of this incarnation.
-    pub(crate) shown: Option<Shown>,
+    pub(crate) observed: Option<Observed>,
     /// For a faulty node: the batches that are partly hidden from its replica, and the offset up to
     /// which they are.
     pub(crate) unread: BTreeMap<i64, LogBatch>,
@@ -144,7 +144,7 @@ pub(crate) fn static_voter(index: usize) -> VoterNode {
 }
 
 /// The node at an address.
-pub(crate) fn place_of(address: &Address) -> usize {
+pub(crate) fn index_of(address: &Address) -> usize {
     address.host.as_str()[1..].parse().expect("addresses are made here")
 }
 
@@ -182,12 +182,12 @@ impl Node {
     }
 
     pub(crate) fn id(&self) -> i32 {
-        id(self.place)
+        id(self.node_index)
     }
 
     /// Whether it has Kafka's rules.
     pub(crate) fn is_kafkas(&self) -> bool {
-        self.age != Age::New
+        self.release != Release::New
     }
 
     /// Whether it refuses pre-votes of its epoch, whatever has become of the leader: one of Kafka's

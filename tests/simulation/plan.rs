@@ -4,7 +4,7 @@ use crate::rng::Rng;
 
 /// Where the voters are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Home {
+pub(crate) enum VoterSource {
     /// In the log, at level 1 of `kraft.version`.
     Log,
     /// In the configuration, at level 0.
@@ -13,7 +13,7 @@ pub(crate) enum Home {
     ConfigurationAtFirst,
 }
 
-impl Home {
+impl VoterSource {
     /// Whether they are those of the configuration at first.
     pub(crate) fn is_static(self) -> bool {
         self != Self::Log
@@ -25,7 +25,7 @@ impl Home {
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) voters: usize,
-    pub(crate) home: Home,
+    pub(crate) home: VoterSource,
     /// Endpoints of a node, and how many of them the first voters are known by.
     pub(crate) listeners: usize,
     pub(crate) listeners_known: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Plan {
     pub(crate) unknown_voters: bool,
     /// Whether nodes that are no voters add themselves.
     pub(crate) auto_join: bool,
-    /// Whether a node loses its disk and comes back with another one.
+    /// Whether a node loses its disk and restarts with another one.
     pub(crate) wipes: bool,
     /// Nodes with older versions of the protocol, per 1,000.
     pub(crate) old: u32,
@@ -76,9 +76,9 @@ impl Plan {
             nodes,
             voters,
             home: match is_static {
-                true if up_to(2) > 0 => Home::ConfigurationAtFirst,
-                true => Home::Configuration,
-                false => Home::Log,
+                true if up_to(2) > 0 => VoterSource::ConfigurationAtFirst,
+                true => VoterSource::Configuration,
+                false => VoterSource::Log,
             },
             listeners,
             listeners_known,
@@ -107,7 +107,7 @@ impl Plan {
         Self {
             nodes: 4,
             voters: 3,
-            home: Home::Log,
+            home: VoterSource::Log,
             listeners: 1,
             listeners_known: 1,
             unknown_voters: false,

@@ -4,7 +4,7 @@
 //! This is a second implementation of the table of common response handling. Its cases count for
 //! coverage, and the replica's transitions are checked against it.
 
-use crate::cases::{Maybe, Row, Sender};
+use crate::cases::{MessageEffect, Row, Sender};
 use crate::node::{LISTENER, Node};
 use crate::transitions::State;
 use kafka_coordination::ErrorCode;
@@ -56,22 +56,27 @@ impl<'a> Known<'a> {
     }
 
     /// The transition for a message whose epoch is not older than the state.
-    fn maybe(&self, leader: Option<i32>, epoch: i32, endpoints: usize) -> (Maybe, Forecast) {
+    fn maybe(
+        &self,
+        leader: Option<i32>,
+        epoch: i32,
+        endpoints: usize,
+    ) -> (MessageEffect, Forecast) {
         let enters = |kind| Forecast::Enters(State { kind, epoch, leader });
         if epoch > self.state.epoch {
             return match leader {
-                Some(_) if endpoints > 0 => (Maybe::NewLeader, enters(Follower)),
-                Some(_) => (Maybe::NewLeaderSomewhere, enters(Unattached)),
-                None => (Maybe::NewEpoch, enters(Unattached)),
+                Some(_) if endpoints > 0 => (MessageEffect::NewLeader, enters(Follower)),
+                Some(_) => (MessageEffect::NewLeaderSomewhere, enters(Unattached)),
+                None => (MessageEffect::NewEpoch, enters(Unattached)),
             };
         }
         match (leader, self.state.leader) {
-            (Some(_), None) if endpoints > 0 => (Maybe::Leader, enters(Follower)),
-            (Some(_), None) => (Maybe::LeaderSomewhere, enters(Unattached)),
+            (Some(_), None) if endpoints > 0 => (MessageEffect::Leader, enters(Follower)),
+            (Some(_), None) => (MessageEffect::LeaderSomewhere, enters(Unattached)),
             (Some(named), Some(known)) if named == known && endpoints > self.endpoints => {
-                (Maybe::Endpoints, enters(Follower))
+                (MessageEffect::Endpoints, enters(Follower))
             }
-            _ => (Maybe::Nothing, Forecast::Stays),
+            _ => (MessageEffect::Nothing, Forecast::Stays),
         }
     }
 
@@ -103,7 +108,7 @@ impl<'a> Known<'a> {
         }
         if epoch > self.state.epoch || of_error.is_some() {
             let (maybe, forecast) = self.maybe(leader, epoch, endpoints);
-            rows.push(Row::Maybe(Sender::Answer, maybe));
+            rows.push(Row::MessageEffect(Sender::Answer, maybe));
             return Prediction { rows, forecast };
         }
         let mut means = |row, forecast| {
@@ -134,9 +139,9 @@ impl<'a> Known<'a> {
         }
     }
 
-    fn answer<T>(&self, response: &Answer<T>) -> Prediction {
+    fn for_response<T>(&self, response: &Answer<T>) -> Prediction {
         if !response.error.is_none() {
-            return Self::unanswered(response.error);
+            return Self::without_partition(response.error);
         }
         let Some(partition) = &response.partition else {
             return Prediction { rows: Vec::new(), forecast: Forecast::Stays };
@@ -148,9 +153,9 @@ impl<'a> Known<'a> {
         self.common(partition.error, partition.leader_id, partition.epoch, sent.len())
     }
 
-    fn unanswered(error: ErrorCode) -> Prediction {
+    fn without_partition(error: ErrorCode) -> Prediction {
         let is_there = error != ErrorCode::BrokerNotAvailable;
-        let row = if is_there { Row::Unanswered } else { Row::Unavailable };
+        let row = if is_there { Row::NoPartition } else { Row::Unavailable };
         Prediction { rows: vec![row], forecast: Forecast::Stays }
     }
 }
@@ -168,13 +173,13 @@ pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -
             let stands = State { kind: Candidate, epoch, leader: None };
             Prediction { rows: vec![Row::NoPreVotes], forecast: Forecast::Enters(stands) }
         }
-        Response::Failed(error) => Known::unanswered(*error),
-        Response::Vote(result) => known.answer(result),
+        Response::Failed(error) => Known::without_partition(*error),
+        Response::Vote(result) => known.for_response(result),
         Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
-            known.answer(result)
+            known.for_response(result)
         }
-        Response::Fetch(result) => known.answer(result),
-        Response::FetchSnapshot(result) => known.answer(result),
+        Response::Fetch(result) => known.for_response(result),
+        Response::FetchSnapshot(result) => known.for_response(result),
         Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
             known.common(*error, *leader_id, *epoch, leader_endpoints.len())
         }
@@ -200,7 +205,7 @@ pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
     }
     let endpoints = if sent == 0 { known.of_voters(leader) } else { sent };
     let (maybe, forecast) = known.maybe(Some(leader), epoch, endpoints);
-    Prediction { rows: vec![Row::Maybe(Sender::Request, maybe)], forecast }
+    Prediction { rows: vec![Row::MessageEffect(Sender::Request, maybe)], forecast }
 }
 
 impl Forecast {

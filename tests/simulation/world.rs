@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::event::Event;
-use crate::local::check_books;
+use crate::local::check_log_view;
 use std::collections::BTreeSet;
 
 /// Milliseconds by which a host may be late.
@@ -10,7 +10,7 @@ const LATE: u32 = 5;
 
 impl Cluster {
     /// Injects or heals a fault.
-    pub(crate) fn misfortune(&mut self) -> Result<(), String> {
+    pub(crate) fn inject_fault(&mut self) -> Result<(), String> {
         if self.is_healed {
             return Ok(());
         }
@@ -39,7 +39,7 @@ impl Cluster {
             _ => self.leave(index),
         }
         if self.fault.is_none() && self.rng.happens(200) {
-            self.nodes.iter().try_for_each(check_books)?;
+            self.nodes.iter().try_for_each(check_log_view)?;
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Cluster {
         let epoch = replica.epoch();
         replica.resign(epoch, clock).map_err(|error| format!("leader {index}: {error}"))?;
         self.note(|_| format!("resign  node {index} from {epoch}"));
-        self.settle(index)
+        self.execute_effects(index)
     }
 
     /// A node shuts down. Its host polls it a little late.
@@ -92,7 +92,7 @@ impl Cluster {
                 self.start(index)?;
             }
             self.nodes[index].wake_at = None;
-            self.settle(index)?;
+            self.execute_effects(index)?;
         }
         Ok(())
     }

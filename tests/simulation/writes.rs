@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::disk::control_records;
 use crate::fault::Fault;
-use crate::local::check_books;
+use crate::local::check_log_view;
 use crate::message::SNAPSHOT_SIZE;
 use crate::safety::digest;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -26,21 +26,21 @@ impl Cluster {
         node.disk.append(batch).map_err(|error| format!("node {index}: {error}"))?;
         self.safety.appended(&self.nodes[index])?;
         if is_control {
-            self.look_into_books(index)?;
+            self.check_voter_history(index)?;
         }
         Ok(())
     }
 
     /// A replica's log index is ahead of its disk while effects are pending, so it is checked after
     /// the last one.
-    fn look_into_books(&self, index: usize) -> Result<(), String> {
-        let has_own = self.fault_of(index).is_some_and(Fault::is_in_the_books);
+    fn check_voter_history(&self, index: usize) -> Result<(), String> {
+        let has_own = self.fault_of(index).is_some_and(Fault::affects_log_view);
         let node = &self.nodes[index];
         let is_ahead = node
             .replica
             .as_ref()
             .is_none_or(|replica| replica.log().end_offset() != node.disk.end_offset());
-        if has_own || is_ahead { Ok(()) } else { check_books(node) }
+        if has_own || is_ahead { Ok(()) } else { check_log_view(node) }
     }
 
     pub(crate) fn truncate(&mut self, index: usize, end_offset: i64) -> Result<(), String> {
@@ -59,7 +59,7 @@ impl Cluster {
         let replica = node.replica.as_mut().expect("it is up");
         replica.truncated(end_offset, &mut node.random, clock);
         self.note(|_| format!("log     node {index} cut off at {end_offset}"));
-        self.look_into_books(index)
+        self.check_voter_history(index)
     }
 
     pub(crate) fn deliver(&mut self, index: usize, from: i64, to: i64) -> Result<(), String> {
@@ -72,7 +72,7 @@ impl Cluster {
         }
         let replica = node.replica.as_ref().expect("it is up");
         if to > replica.log().high_watermark() {
-            return Err(format!("node {index} hands out {to}, which it does not know committed"));
+            return Err(format!("node {index} delivers {to}, which it does not know committed"));
         }
         while node.machine.next_offset < to {
             let offset = node.machine.next_offset;
@@ -123,6 +123,6 @@ impl Cluster {
         let replica = node.replica.as_mut().expect("it is up");
         replica.snapshot_installed(id, control, &mut node.random, clock);
         self.note(|_| format!("log     node {index} starts at snapshot {id}"));
-        self.look_into_books(index)
+        self.check_voter_history(index)
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn storage(voters: &[i32], batches: &[(i64, i32)], election: Election
     let set = VoterSet::new(voters.iter().map(|id| voter(*id)));
     let mut control = ControlLog::new(VoterSet::empty());
     let records = [ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(set)];
-    control.load_snapshot(0, records).expect("it is sound");
+    control.load_snapshot(0, records).expect("it is valid");
     let mut log = LogIndex::new();
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
     for (last_offset, epoch) in batches {

@@ -154,7 +154,7 @@ impl Host {
     }
 
     /// Advances the clock, and runs the timers that are due.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         self.now += ms;
         while self.groups.next_deadline().is_some_and(|due| due.as_millis() <= self.now) {
             self.call(GroupCoordinator::handle_timeout);
@@ -190,13 +190,13 @@ impl Host {
             Thread::join(&mut host, &request)
         });
         let mut threads: Vec<_> = threads.collect();
-        host.pass(3_000);
-        host.settle(&mut threads);
+        host.advance(3_000);
+        host.stabilize(&mut threads);
         (host, threads)
     }
 
     /// Lets all threads send heartbeats until the group is stable.
-    pub(crate) fn settle(&mut self, threads: &mut [Thread]) {
+    pub(crate) fn stabilize(&mut self, threads: &mut [Thread]) {
         let is_settled = (0..10).any(|_| {
             for thread in &mut *threads {
                 thread.heartbeat(self);

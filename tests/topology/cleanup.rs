@@ -67,7 +67,7 @@ fn a_group_may_not_be_removed_until_it_is_written_that_it_was_deleted() {
     manager.delete_ended(&call, Ending::Done, &group, &mut Least, at(0));
     let nothing_stored = One::new(-1, Life::Empty);
     assert!(!manager.may_remove("g", nothing_stored.0.as_ref()), "it is still to be written");
-    assert!(!manager.may_remove("g", None), "what comes in its place waits, too");
+    assert!(!manager.may_remove("g", None), "its replacement waits, too");
     drain(&mut manager, &mut group, at(0));
     assert!(manager.may_remove("g", group.0.as_ref()));
 }

@@ -61,7 +61,7 @@ fn a_second_operation_is_refused_until_the_first_completes() {
     broker.push(0, "g", "m", 3);
     broker.push(1, "g", "m", 3);
     assert_eq!(error(&broker.responses[&1]), FAILED);
-    assert!(broker.manager.push_window("g").is_some(), "it is asked for again, but not at once");
+    assert!(broker.manager.push_window("g").is_some(), "it is requested again, but not at once");
     broker.delete_groups(2, vec![String::from("g")]);
     assert_eq!(error(&broker.responses[&2]), ErrorCode::NonEmptyGroup);
     broker.heartbeat(3, "g", "m", -1, 1, None);
@@ -119,11 +119,11 @@ fn a_plugin_that_lost_a_description_gets_it_again() {
         status
     };
     assert_eq!(response(&mut broker, GetEnding::Failed), DescriptionStatus::Error);
-    assert_eq!(stored(&broker), 3, "a failure says nothing about what is held");
+    assert_eq!(stored(&broker), 3, "a failure proves nothing about what is held");
     assert_eq!(response(&mut broker, GetEnding::Missing), DescriptionStatus::NotStored);
     assert_eq!(broker.log.committed.streams("g").unwrap().belief.stored, StoredEpoch::Uncertain);
     broker.heartbeat(0, "g", "n", 0, 1, None);
-    assert!(matches!(broker.responses[&0], Response::Heartbeat { is_asked: true, .. }));
+    assert!(matches!(broker.responses[&0], Response::Heartbeat { is_requested: true, .. }));
     broker.plugin.on_set = Behaviour::Success;
     broker.push(1, "g", "n", 3);
     assert_eq!((error(&broker.responses[&1]), stored(&broker)), (ErrorCode::None, 3));
@@ -133,22 +133,23 @@ fn a_plugin_that_lost_a_description_gets_it_again() {
 /// Kafka keeps it until the id is used again, and meanwhile requests no description from the new
 /// group.
 #[test]
-fn a_window_goes_with_its_group_and_with_its_shard() {
+fn a_window_is_removed_with_its_group_and_with_its_shard() {
     let mut broker = broker_of(&[("g", group(-1, &[]))]);
-    let asks = |broker: &mut Broker| {
+    let requests_description = |broker: &mut Broker| {
         broker.heartbeat(0, "g", "m", 0, 1, TopologyEpoch::new(3));
-        let is_asked = matches!(broker.responses[&0], Response::Heartbeat { is_asked: true, .. });
+        let is_requested =
+            matches!(broker.responses[&0], Response::Heartbeat { is_requested: true, .. });
         broker.heartbeat(1, "g", "m", -1, 1, None);
-        is_asked
+        is_requested
     };
-    assert!(asks(&mut broker));
-    assert!(!asks(&mut broker), "inside of the window");
+    assert!(requests_description(&mut broker));
+    assert!(!requests_description(&mut broker), "inside of the window");
     broker.sweep(2);
     assert_eq!(broker.manager.push_window("g"), None);
-    assert!(asks(&mut broker), "of a new group");
+    assert!(requests_description(&mut broker), "of a new group");
     broker.unload();
     broker.load();
-    assert!(asks(&mut broker), "of a shard that was away");
+    assert!(requests_description(&mut broker), "of a shard that was away");
 }
 
 /// In Kafka the end of the batch takes the uncertainty away on which the push relies.
@@ -200,7 +201,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     };
     manager.written(operation, Err(ErrorCode::NotEnoughReplicas), &group, &mut Least, at(0));
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::Join { .. })));
-    assert!(!manager.may_remove("g", group.0.as_ref()), "the host answers 27");
+    assert!(!manager.may_remove("g", group.0.as_ref()), "the host responds with 27");
     assert_eq!(manager.classic_join("g", &group, at(23_999)), ClassicJoin::Refused);
     assert!(!manager.has_effects());
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));
@@ -226,7 +227,7 @@ fn a_get_that_found_nothing_long_ago_changes_nothing() {
 
 /// A heartbeat that was written before the description was stored may request it afterwards.
 #[test]
-fn a_push_of_what_is_stored_ends_the_window_in_which_it_was_asked_for() {
+fn a_push_of_what_is_stored_ends_the_window_in_which_it_was_requested() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = One::new(3, Life::Live);
     assert!(manager.heartbeat(&heartbeat(), &group, &mut Least, at(0)));

@@ -111,29 +111,29 @@ pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
 }
 
 /// Takes a step; its requests have this number.
-pub(crate) fn act(broker: &mut Broker, number: u32, step: &Step) {
+pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
     let member = |is_second: bool| if is_second { "n" } else { "m" };
     match step {
         Step::Join((at, second), epoch) => {
             let topology = TopologyEpoch::new(*epoch);
-            broker.heartbeat(number, GROUPS[*at], member(*second), 0, VERSION, topology);
+            broker.heartbeat(step_index, GROUPS[*at], member(*second), 0, VERSION, topology);
         }
         Step::Stay((at, second)) => {
-            broker.heartbeat(number, GROUPS[*at], member(*second), 7, VERSION, None);
+            broker.heartbeat(step_index, GROUPS[*at], member(*second), 7, VERSION, None);
         }
         Step::Leave((at, second)) => {
-            broker.heartbeat(number, GROUPS[*at], member(*second), -1, VERSION, None);
+            broker.heartbeat(step_index, GROUPS[*at], member(*second), -1, VERSION, None);
         }
         Step::Push((at, second), epoch) => {
-            broker.push(number, GROUPS[*at], member(*second), *epoch);
+            broker.push(step_index, GROUPS[*at], member(*second), *epoch);
         }
-        Step::ClassicJoin(at) => broker.classic_join(number, GROUPS[*at], ""),
+        Step::ClassicJoin(at) => broker.classic_join(step_index, GROUPS[*at], ""),
         Step::DeleteGroups(ids) => {
             let ids = ids.iter().map(|at| GROUPS[*at].to_owned()).collect();
-            broker.delete_groups(number, ids);
+            broker.delete_groups(step_index, ids);
         }
-        Step::Cleanup => broker.cleanup(number),
-        Step::ExpireGroups => broker.sweep(number),
+        Step::Cleanup => broker.cleanup(step_index),
+        Step::ExpireGroups => broker.sweep(step_index),
         Step::EndCall(at, ending) => {
             if let Some(&call) = broker.plugin.pending().get(*at) {
                 broker.end_call(call, *ending);
@@ -170,7 +170,7 @@ pub(crate) fn act(broker: &mut Broker, number: u32, step: &Step) {
 }
 
 /// Completes all pending writes and calls successfully.
-pub(crate) fn settle(broker: &mut Broker) {
+pub(crate) fn complete_all(broker: &mut Broker) {
     broker.log.errors.clear();
     broker.log.commits_at_once = true;
     broker.plugin.on_set = Behaviour::Success;

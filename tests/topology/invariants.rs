@@ -29,7 +29,7 @@
 //! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of
 //! a few operations on one group.
 
-use crate::driver::{GROUPS, Step, act, broker, settle, steps};
+use crate::driver::{GROUPS, Step, act, broker, complete_all, steps};
 use crate::operations::follow;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
@@ -44,7 +44,7 @@ use std::num::NonZeroU32;
 
 /// What a broker looked like before a step, and after it.
 struct Snapshot<'a> {
-    number: u32,
+    step_index: u32,
     step: &'a Step,
     before: &'a Broker,
     after: &'a Broker,
@@ -53,15 +53,15 @@ struct Snapshot<'a> {
 }
 
 /// Runs the steps, and checks each.
-fn watch(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
+fn run_checked(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
     let mut after = broker();
-    for (number, step) in (0..).zip(steps) {
+    for (step_index, step) in (0..).zip(steps) {
         let before = after.clone();
-        act(&mut after, number, step);
+        act(&mut after, step_index, step);
         let events = std::mem::take(&mut after.events);
         let responses = std::mem::take(&mut after.responses);
         let (before, events, responses) = (&before, &*events, &responses);
-        look(&Snapshot { number, step, before, after: &after, events, responses });
+        look(&Snapshot { step_index, step, before, after: &after, events, responses });
     }
     after
 }
@@ -75,7 +75,7 @@ fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
 
 /// Checks each group after each step.
 fn each_group(steps: &[Step], look: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
-    watch(steps, |seen| {
+    run_checked(steps, |seen| {
         for group_id in GROUPS {
             for stored in stored(seen.after, group_id) {
                 look(seen.after, group_id, stored);
@@ -135,15 +135,15 @@ proptest! {
     /// The broker of these tests asserts it at each call.
     #[test]
     fn tb_5_calls_come_after_a_committed_barrier(steps in steps()) {
-        watch(&steps, |_| {});
+        run_checked(&steps, |_| {});
     }
 
     #[test]
     fn tb_6_a_group_reported_as_failed_is_uncertain_or_unchanged(steps in steps()) {
         let mut begun = BTreeMap::new();
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             if let Step::Push((at, _), _) = seen.step {
-                begun.insert(seen.number, (GROUPS[*at], stored(seen.before, GROUPS[*at])[0]));
+                begun.insert(seen.step_index, (GROUPS[*at], stored(seen.before, GROUPS[*at])[0]));
             }
             for (request, response) in seen.responses {
                 if let (Response::Push { error, .. }, Some((group_id, before))) =
@@ -167,7 +167,7 @@ proptest! {
 
     #[test]
     fn tb_7_only_what_the_plugin_took_is_held(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             for event in seen.events {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
                 for (group_id, record) in records {
@@ -181,7 +181,7 @@ proptest! {
 
     #[test]
     fn tb_8_a_held_epoch_becomes_uncertain_first_and_refusals_do_not_go_back(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             if matches!(seen.step, Step::Restart(_) | Step::Load) {
                 return;
             }
@@ -204,12 +204,12 @@ proptest! {
     }
 
     #[test]
-    fn tb_9_one_member_is_asked_in_a_window(steps in steps()) {
+    fn tb_9_the_description_is_requested_of_one_member_in_a_window(steps in steps()) {
         let mut windows = BTreeMap::new();
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             for group_id in GROUPS {
-                let was_asked = seen.responses.values().any(|response| {
-                    matches!(response, Response::Heartbeat { is_asked: true, .. })
+                let was_requested = seen.responses.values().any(|response| {
+                    matches!(response, Response::Heartbeat { is_requested: true, .. })
                 });
                 let window = seen.after.manager.push_window(group_id).copied();
                 let before: Option<BackoffWindow> =
@@ -220,7 +220,7 @@ proptest! {
                     }
                     _ => false,
                 };
-                if was_asked && touches(seen.step) && seen.responses.len() == 1 {
+                if was_requested && touches(seen.step) && seen.responses.len() == 1 {
                     let window = window.expect("a request for the description opens a window");
                     assert!(!before.is_some_and(|it| it.is_active(window.epoch, seen.before.now)));
                     assert!(window.is_active(window.epoch, seen.after.now));
@@ -240,10 +240,10 @@ proptest! {
             let before = backoff.get("g").copied();
             match op {
                 0 => {
-                    let armed = backoff.arm_if_not_active("g", epoch, &mut Unasked, now);
+                    let armed = backoff.arm_if_not_active("g", epoch, &mut NoRandom, now);
                     prop_assert_eq!(armed, !before.is_some_and(|it| it.is_active(epoch, now)));
                 }
-                1 => backoff.arm_or_extend("g", epoch, &mut Unasked, now),
+                1 => backoff.arm_or_extend("g", epoch, &mut NoRandom, now),
                 2 => backoff.clear("g", epoch),
                 _ => backoff.clear_group("other"),
             }
@@ -264,7 +264,7 @@ proptest! {
 
     #[test]
     fn tb_11_a_failed_delete_removes_no_window(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             if let Step::EndCall(_, ending) = seen.step
                 && ending != &Behaviour::Success
                 && seen.before.plugin.pending().len() == seen.after.plugin.pending().len() + 1
@@ -282,7 +282,7 @@ proptest! {
 
     #[test]
     fn tb_12_no_live_group_is_marked_to_be_deleted_from_the_plugin(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             let (Step::ClassicJoin(_) | Step::DeleteGroups(_) | Step::Cleanup | Step::Tick) = seen.step
             else {
                 return;
@@ -309,8 +309,8 @@ proptest! {
 
     #[test]
     fn tb_13_descriptions_are_eventually_stored_and_deleted(steps in steps()) {
-        let mut broker = watch(&steps, |_| {});
-        settle(&mut broker);
+        let mut broker = run_checked(&steps, |_| {});
+        complete_all(&mut broker);
         for group_id in GROUPS {
             let Some(group) = broker.log.latest.0.get(group_id).filter(|it| it.is_streams()) else {
                 continue;
@@ -326,10 +326,10 @@ proptest! {
                 broker.heartbeat(1_001, group_id, &member, -1, 1, None);
             }
         }
-        settle(&mut broker);
+        complete_all(&mut broker);
         broker.cleanup(1_002);
         broker.sweep(1_003);
-        settle(&mut broker);
+        complete_all(&mut broker);
         for group_id in GROUPS {
             prop_assert_eq!(stored(&broker, group_id), [None, None]);
             prop_assert_eq!(broker.plugin.held(group_id), None);
@@ -339,7 +339,7 @@ proptest! {
 
     #[test]
     fn tb_14_a_group_has_one_operation_at_a_time(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             let state = seen.after.manager.export().expect("effects are carried out");
             // The import counts them.
             TopologyManager::import(seen.after.manager.config().clone(), &state).unwrap();
@@ -348,7 +348,7 @@ proptest! {
 
     #[test]
     fn tb_15_nothing_is_kept_of_groups_that_left(steps in steps()) {
-        watch(&steps, |seen| {
+        run_checked(&steps, |seen| {
             for group_id in GROUPS {
                 if seen.after.log.latest.streams(group_id).is_none() || !seen.after.is_loaded() {
                     assert_eq!(seen.after.manager.push_window(group_id), None);
@@ -364,14 +364,14 @@ proptest! {
     fn tb_16_an_imported_manager_continues_as_before(steps in steps(), at in 0..60_usize) {
         let mut straight = broker();
         let mut moved = broker();
-        for (number, step) in (0..).zip(&steps) {
-            if number as usize == at {
+        for (step_index, step) in (0..).zip(&steps) {
+            if step_index as usize == at {
                 let state = moved.manager.export().expect("effects are carried out");
                 let config = moved.manager.config().clone();
                 moved.manager = TopologyManager::import(config, &state).unwrap();
             }
-            act(&mut straight, number, step);
-            act(&mut moved, number, step);
+            act(&mut straight, step_index, step);
+            act(&mut moved, step_index, step);
             prop_assert_eq!(straight.manager.export(), moved.manager.export());
         }
         prop_assert_eq!(&straight.events, &moved.events);
@@ -386,9 +386,9 @@ proptest! {
 }
 
 /// Without jitter nothing is drawn.
-struct Unasked;
+struct NoRandom;
 
-impl Random for Unasked {
+impl Random for NoRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         panic!("without jitter nothing is drawn")
     }

@@ -253,7 +253,7 @@ fn a_clock_that_goes_back_makes_windows_longer_and_does_no_harm() {
 }
 
 #[test]
-fn what_a_broker_without_plugin_is_asked_has_no_effect() {
+fn requests_to_a_broker_without_plugin_have_no_effect() {
     let mut manager = TopologyManager::new(TopologyConfig::default());
     manager.loaded(0, at(0)).unwrap();
     let mut group = One::new(3, Life::Empty);

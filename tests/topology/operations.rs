@@ -101,7 +101,7 @@ struct Host<'a> {
     writes: Vec<OperationId>,
     calls: Vec<Call>,
     /// The tokens of all calls that there were.
-    given: BTreeSet<Token>,
+    issued: BTreeSet<Token>,
     /// Requests that wait for their response.
     waiting: BTreeSet<OperationId>,
 }
@@ -125,14 +125,14 @@ pub(crate) fn follow(bytes: &[u8]) {
         now: Monotonic::from_millis(0),
         writes: Vec::new(),
         calls: Vec::new(),
-        given: BTreeSet::new(),
+        issued: BTreeSet::new(),
         waiting: BTreeSet::new(),
     };
     while !host.input.0.is_empty() {
         host.step();
         host.check();
     }
-    host.settle();
+    host.complete_all();
 }
 
 impl Host<'_> {
@@ -172,7 +172,7 @@ impl Host<'_> {
             }
             17 => self.manager.unloaded(),
             18 => drop(self.manager.loaded(self.input.short(), self.now)),
-            _ => self.move_on(),
+            _ => self.export_and_import(),
         }
     }
 
@@ -260,11 +260,11 @@ impl Host<'_> {
             }
             Some(TopologyEffect::AwaitCommit { operation }) => return self.writes.push(operation),
             Some(TopologyEffect::Set { call, .. }) => {
-                self.given.insert(call.token());
+                self.issued.insert(call.token());
                 return self.calls.push(Call::Set(call));
             }
             Some(TopologyEffect::Delete(call)) => {
-                self.given.insert(call.token());
+                self.issued.insert(call.token());
                 return self.calls.push(Call::Delete(call));
             }
             // Cycles may have begun by a timer.
@@ -337,7 +337,7 @@ impl Host<'_> {
     }
 
     /// The manager is exported and imported, perhaps with a changed state.
-    fn move_on(&mut self) {
+    fn export_and_import(&mut self) {
         let Some(mut state) = self.manager.export() else { return };
         change(&mut state, &mut self.input);
         let config = self.manager.config().clone();
@@ -346,7 +346,7 @@ impl Host<'_> {
             // No operation waits for what was left out.
             let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             self.waiting.retain(is_there);
-            self.given.extend(state.calls.iter().map(|call| call.token));
+            self.issued.extend(state.calls.iter().map(|call| call.token));
         }
     }
 
@@ -354,8 +354,8 @@ impl Host<'_> {
         if let Some(state) = self.manager.export() {
             let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             assert!(self.waiting.iter().all(is_there), "{:?} is forgotten", self.waiting);
-            let is_given = state.calls.iter().all(|call| self.given.contains(&call.token));
-            assert!(is_given, "a call is awaited that is never made: {:?}", state.calls);
+            let is_issued = state.calls.iter().all(|call| self.issued.contains(&call.token));
+            assert!(is_issued, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
             let entered = TopologyManager::import(config, &state).expect("it is its own");
             assert_eq!(entered.export(), Some(state));
@@ -363,7 +363,7 @@ impl Host<'_> {
     }
 
     /// Everything that was begun comes to its end.
-    fn settle(&mut self) {
+    fn complete_all(&mut self) {
         self.now = END;
         for _ in 0..100 {
             while self.manager.has_effects() {
@@ -383,7 +383,7 @@ impl Host<'_> {
                 return;
             }
         }
-        panic!("it goes on for ever");
+        panic!("it never ends");
     }
 }
 

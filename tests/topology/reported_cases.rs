@@ -1,6 +1,6 @@
 //! Public bug reports of brokers, as transcripts named after their tickets.
 
-use crate::driver::{broker_of, settle};
+use crate::driver::{broker_of, complete_all};
 use crate::streams_broker::{Behaviour, Broker, Event, Group, Response};
 use core::num::NonZeroU32;
 use kafka_coordination::topology::{
@@ -27,10 +27,10 @@ fn stored(broker: &Broker, group_id: &str) -> i32 {
 }
 
 /// Whether the description is requested from a new member.
-fn asks(broker: &mut Broker, member_id: &str) -> bool {
+fn requests_description(broker: &mut Broker, member_id: &str) -> bool {
     broker.heartbeat(99, "g", member_id, 0, 1, None);
     broker.commit();
-    matches!(broker.responses.remove(&99), Some(Response::Heartbeat { is_asked: true, .. }))
+    matches!(broker.responses.remove(&99), Some(Response::Heartbeat { is_requested: true, .. }))
 }
 
 fn describes(broker: &Broker) -> Describe {
@@ -47,7 +47,7 @@ fn describes(broker: &Broker) -> Describe {
 #[test]
 fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
     const NOT_STORED: Describe = Describe::Answer(DescriptionStatus::NotStored);
-    for (steps, expected_stored, held, is_asked, is_deletable, described) in [
+    for (steps, expected_stored, held, is_requested, is_deletable, described) in [
         (0, -1, None, true, false, NOT_STORED),
         (1, -2, None, true, true, NOT_STORED),
         (2, -2, Some(3), true, true, NOT_STORED),
@@ -68,7 +68,7 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
         assert_eq!(stored(&broker, "g"), expected_stored, "{steps} steps");
         assert_eq!(broker.plugin.held("g"), held, "{steps} steps");
         assert_eq!(describes(&broker), described, "{steps} steps");
-        assert_eq!(asks(&mut broker, "n"), is_asked, "{steps} steps");
+        assert_eq!(requests_description(&mut broker, "n"), is_requested, "{steps} steps");
         for member in ["m", "n"] {
             broker.heartbeat(1, "g", member, -1, 1, None);
         }
@@ -83,7 +83,7 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
 
 /// KAFKA-20621 and KAFKA-20817, too: when a heartbeat response requests a push.
 #[test]
-fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
+fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let now = Monotonic::from_millis(0);
     let groups = broker_of(&[("g", group(-1, &["m"]))]).log.groups();
     let belief = |stored, failed| Belief::from_record(stored, failed).unwrap();
@@ -101,13 +101,13 @@ fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
         manager.loaded(0, now).unwrap();
         manager
     };
-    let ask = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
+    let gate = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
         manager.heartbeat(heartbeat, &groups, &mut Middle, now)
     };
     let present = Plugin::Present(Fencing::Tokens);
 
     let mut absent = manager(Plugin::Absent);
-    assert!(!ask(&mut absent, &base));
+    assert!(!gate(&mut absent, &base));
     assert_eq!(absent.push_window("g"), None);
     for refused in [
         Heartbeat { version: 0, ..base },
@@ -120,7 +120,7 @@ fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
         Heartbeat { statuses: &[1, 0], ..base },
     ] {
         let mut manager = manager(present);
-        assert!(!ask(&mut manager, &refused), "{refused:?}");
+        assert!(!gate(&mut manager, &refused), "{refused:?}");
         assert_eq!(manager.push_window("g"), None, "{refused:?}");
     }
     for requested in [
@@ -133,13 +133,13 @@ fn kafka_20623_a_heartbeat_asks_if_all_of_it_fits() {
         Heartbeat { current: Some(epoch(4)), belief: belief(3, -1), ..base },
     ] {
         let mut manager = manager(present);
-        assert!(ask(&mut manager, &requested), "{requested:?}");
+        assert!(gate(&mut manager, &requested), "{requested:?}");
         assert_eq!(manager.push_window("g").unwrap().epoch, requested.current.unwrap().get());
-        assert!(!ask(&mut manager, &requested), "the second member in the same instant");
+        assert!(!gate(&mut manager, &requested), "the second member in the same instant");
     }
     let mut manager = manager(present);
-    assert!(ask(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
-    assert!(ask(&mut manager, &base), "the window is for another epoch");
+    assert!(gate(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
+    assert!(gate(&mut manager, &base), "the window is for another epoch");
 }
 
 /// Draws what makes the factor of the jitter 1.
@@ -210,7 +210,7 @@ fn kafka_20623_only_the_plugins_result_moves_a_window() {
         (Behaviour::Success, false),
     ] {
         let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
-        assert!(asks(&mut broker, "n"));
+        assert!(requests_description(&mut broker, "n"));
         broker.plugin.on_set = behaviour;
         broker.push(0, "g", "m", 3);
         assert_eq!(broker.manager.push_window("g").is_some(), keeps, "{behaviour:?}");
@@ -226,7 +226,7 @@ fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
     broker.classic_join(1, "g", "");
     let error = ErrorCode::RebalanceInProgress;
     assert_eq!(broker.responses[&1], Response::Other { error });
-    assert!(asks(&mut broker, "n"));
+    assert!(requests_description(&mut broker, "n"));
     let (pushes, conversions) = (
         *broker.manager.push_window("g").unwrap(),
         *broker.manager.conversion_window("g").unwrap(),
@@ -253,10 +253,10 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     let with = |plugin| TopologyManager::new(TopologyConfig::default().with_plugin(plugin));
     let (absent, present) = (with(Plugin::Absent), with(Plugin::Present(Fencing::Tokens)));
     let response = |status| Describe::Answer(status);
-    let not_asked = Described { is_requested: false, ..described(Some(3), 3) };
+    let not_requested = Described { is_requested: false, ..described(Some(3), 3) };
     let in_error = Described { error: ErrorCode::GroupIdNotFound, ..described(Some(3), 3) };
     for manager in [&absent, &present] {
-        assert_eq!(manager.describe(&not_asked), response(DescriptionStatus::NotRequested));
+        assert_eq!(manager.describe(&not_requested), response(DescriptionStatus::NotRequested));
         assert_eq!(manager.describe(&in_error), response(DescriptionStatus::NotRequested));
     }
     let not_stored = response(DescriptionStatus::NotStored);
@@ -336,7 +336,7 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
 fn kafka_20748_a_set_that_overlaps_a_delete_waits_its_turn() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
     broker.cleanup(0);
-    assert!(asks(&mut broker, "m"));
+    assert!(requests_description(&mut broker, "m"));
     broker.push(1, "g", "m", 3);
     let error = ErrorCode::StreamsTopologyDescriptionUpdateFailed;
     assert!(matches!(broker.responses[&1], Response::Push { error: it, .. } if it == error));
@@ -344,8 +344,11 @@ fn kafka_20748_a_set_that_overlaps_a_delete_waits_its_turn() {
     broker.end_call(0, Behaviour::Success);
     assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (-1, None));
 
-    assert!(asks(&mut broker, "n"), "as long as the group lives, a heartbeat asks again");
+    assert!(
+        requests_description(&mut broker, "n"),
+        "as long as the group lives, a heartbeat asks again"
+    );
     broker.push(2, "g", "n", 3);
-    settle(&mut broker);
+    complete_all(&mut broker);
     assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (3, Some(3)));
 }

@@ -90,12 +90,12 @@ fn each_broken_invariant_is_named() {
     assert_eq!(refused(|it| it.cycle = Some(push)), Error::Cycle(push));
     assert_eq!(refused(|it| it.calls.truncate(2)), Error::Calls(cycle));
     assert_eq!(refused(|it| it.calls[2].index = 0), Error::Calls(cycle));
-    let stranger = refused(|it| {
+    let unknown = refused(|it| {
         it.next_operation = 9;
         let call = CallState { operation: push, index: 1, ..it.calls[0] };
         it.calls[0] = call;
     });
-    assert_eq!(stranger, Error::Calls(push));
+    assert_eq!(unknown, Error::Calls(push));
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
         broker.cleanup(0);
         broker.commit();
         request(&mut broker);
-        assert_eq!(broker.log.latest.0["g"].kind, "streams", "the plugin has not answered");
+        assert_eq!(broker.log.latest.0["g"].kind, "streams", "the plugin has not responded");
         broker.end_call(0, Behaviour::Success);
         request(&mut broker);
         assert!(!broker.responses.contains_key(&0), "the cleanup waits for its commit");

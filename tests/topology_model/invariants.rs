@@ -5,16 +5,16 @@ use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
 /// An invariant, and whether a state satisfies it.
-pub(crate) type Promise<C> = (&'static str, fn(&World<C>) -> bool);
+pub(crate) type Invariant<C> = (&'static str, fn(&World<C>) -> bool);
 
 /// What Kafka promises as well: once all is over, a stored epoch is what the plugin holds, and what
 /// it holds is known to the group.
-pub(crate) fn safety<C: Coordinator>() -> [Promise<C>; 2] {
+pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
     [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
 }
 
 /// What holds in every state of the manager, by the latest and by the committed state.
-pub(crate) fn always<C: Coordinator>() -> [Promise<C>; 6] {
+pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
         ("TB-1: calls under way are covered", calls_are_covered),
         ("TB-2: a held epoch is what the plugin holds", held_is_held),
@@ -96,11 +96,11 @@ fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
     }
     let mut world = world.clone();
     world.allow_all();
-    settle(&mut world, Action::Wait);
+    run_until_idle(&mut world, Action::Wait);
     if let Some(group) = world.latest.streams()
         && group.life == Life::Live
     {
-        settle(&mut world, Action::Push);
+        run_until_idle(&mut world, Action::Push);
         let Some(group) = world.latest.streams() else { return false };
         let is_stored = group.current.is_some_and(|current| {
             group.belief.stored == StoredEpoch::Held(current) && world.held == Some(current)
@@ -108,11 +108,11 @@ fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
         if !is_stored {
             return false;
         }
-        settle(&mut world, Action::Leave);
+        run_until_idle(&mut world, Action::Leave);
     }
     if world.latest.is_empty_streams() {
-        settle(&mut world, Action::Cleanup);
-        settle(&mut world, Action::Expire);
+        run_until_idle(&mut world, Action::Cleanup);
+        run_until_idle(&mut world, Action::Expire);
         if world.latest != Group::Absent {
             return false;
         }
@@ -121,7 +121,7 @@ fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
 }
 
 /// Takes a step, if it is possible, and lets everything go well until nothing is in progress.
-fn settle<C: Coordinator>(world: &mut World<C>, first: Action) {
+fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
     let mut actions = Vec::new();
     world.actions(&mut actions);
     if !actions.contains(&first) {
@@ -130,7 +130,7 @@ fn settle<C: Coordinator>(world: &mut World<C>, first: Action) {
     world.act(first);
     while !world.is_quiet() {
         if let Some(&operation) = world.coordinator.scheduled().first() {
-            world.act(Action::Turn(operation));
+            world.act(Action::RunScheduled(operation));
         } else if !world.pending.is_empty() {
             world.act(Action::Commit);
         } else {

@@ -39,7 +39,7 @@ pub(crate) struct Kafka {
     begun: u64,
     called: u64,
     leader_epoch: i32,
-    wishes: VecDeque<Intent>,
+    intents: VecDeque<Intent>,
 }
 
 impl Kafka {
@@ -60,11 +60,11 @@ impl Kafka {
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
                 self.put(operation, kind, At::Marking);
-                self.wishes.push_back(Intent::Await { operation });
+                self.intents.push_back(Intent::Await { operation });
             }
             (Mark::Write(belief), _) => {
                 self.put(operation, kind, At::Marking);
-                self.wishes.push_back(Intent::Write { operation, belief });
+                self.intents.push_back(Intent::Write { operation, belief });
             }
         }
     }
@@ -80,7 +80,7 @@ impl Kafka {
             (None, _, _) => None,
         };
         self.put(operation, kind, At::Finishing);
-        self.wishes.push_back(match belief {
+        self.intents.push_back(match belief {
             Some(belief) => Intent::Write { operation, belief },
             None => Intent::Await { operation },
         });
@@ -120,7 +120,7 @@ impl Coordinator for Kafka {
             Group::Streams(group) if group.wants_cleanup() => {
                 self.begin(Kind::Conversion, At::ToMark);
             }
-            _ => self.wishes.push_back(Intent::Convert),
+            _ => self.intents.push_back(Intent::Convert),
         }
     }
 
@@ -136,10 +136,10 @@ impl Coordinator for Kafka {
             At::ToMark => self.mark(operation, kind, view),
             At::ToFinish(end) => self.finish(operation, kind, end, view),
             At::ToRemove if kind == Kind::Conversion => {
-                self.wishes.push_back(Intent::Convert);
+                self.intents.push_back(Intent::Convert);
                 self.put(operation, kind, At::ToFinalizeLast);
             }
-            At::ToRemove => self.wishes.push_back(Intent::Tombstone),
+            At::ToRemove => self.intents.push_back(Intent::Tombstone),
             At::ToFinalizeLast => self.finish(operation, kind, End::Done, view),
             At::Marking | At::Calling | At::Finishing => self.put(operation, kind, at),
         }
@@ -154,7 +154,7 @@ impl Coordinator for Kafka {
                 self.calls.insert(token, operation);
                 let sets = if let Kind::Push(epoch) = kind { Some(epoch) } else { None };
                 self.put(operation, kind, At::Calling);
-                self.wishes.push_back(Intent::Call(Call { token, sets }));
+                self.intents.push_back(Intent::Call(Call { token, sets }));
             }
             // Whether it was finalized or not.
             (At::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, At::ToRemove),
@@ -177,7 +177,7 @@ impl Coordinator for Kafka {
     fn observe(&mut self, _: View) {}
 
     fn poll(&mut self) -> Option<Intent> {
-        self.wishes.pop_front()
+        self.intents.pop_front()
     }
 
     fn may_remove(&self, _: View) -> bool {

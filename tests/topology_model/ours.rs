@@ -25,7 +25,7 @@ impl Random for Least {
 }
 
 #[derive(Clone, Debug)]
-enum Made {
+enum PluginCall {
     Set(SetCall),
     Delete(DeleteCall),
 }
@@ -77,12 +77,12 @@ pub(crate) struct Own<const BESIDE: bool, const FENCES: bool> {
     now: Monotonic,
     /// What the world calls by number and token.
     operations: BTreeMap<u64, OperationId>,
-    calls: BTreeMap<Token, Made>,
+    calls: BTreeMap<Token, PluginCall>,
     /// Calls about the other group, each as the turn that ends it.
     others: BTreeMap<u64, DeleteCall>,
     turns: u64,
     /// Joins that were let in at once.
-    wishes: VecDeque<Intent>,
+    intents: VecDeque<Intent>,
 }
 
 impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES> {
@@ -101,7 +101,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             calls: BTreeMap::new(),
             others: BTreeMap::new(),
             turns: 0,
-            wishes: VecDeque::new(),
+            intents: VecDeque::new(),
         };
         ours.manager.loaded(leader_epoch, ours.now).expect("it is new");
         ours.observe(view);
@@ -140,7 +140,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
         if self.manager.classic_join(GROUP, &Snapshot::<BESIDE>(view), self.now)
             == ClassicJoin::Admitted
         {
-            self.wishes.push_back(Intent::Convert);
+            self.intents.push_back(Intent::Convert);
         }
     }
 
@@ -176,10 +176,10 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
         };
         let groups = Snapshot::<BESIDE>(view);
         match self.calls.remove(&call.token) {
-            Some(Made::Set(call)) => {
+            Some(PluginCall::Set(call)) => {
                 self.manager.set_ended(&call, ending, &groups, &mut Least, self.now);
             }
-            Some(Made::Delete(call)) => {
+            Some(PluginCall::Delete(call)) => {
                 self.manager.delete_ended(&call, ending, &groups, &mut Least, self.now);
             }
             None => {}
@@ -194,7 +194,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
     }
 
     fn poll(&mut self) -> Option<Intent> {
-        if let Some(builder) = self.wishes.pop_front() {
+        if let Some(builder) = self.intents.pop_front() {
             return Some(builder);
         }
         loop {
@@ -210,7 +210,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
                 }
                 TopologyEffect::Set { call, .. } => {
                     let (token, sets) = (call.token(), Some(call.epoch()));
-                    self.calls.insert(token, Made::Set(call));
+                    self.calls.insert(token, PluginCall::Set(call));
                     Intent::Call(Call { token, sets })
                 }
                 TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
@@ -220,7 +220,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
                 }
                 TopologyEffect::Delete(call) => {
                     let token = call.token();
-                    self.calls.insert(token, Made::Delete(call));
+                    self.calls.insert(token, PluginCall::Delete(call));
                     Intent::Call(Call { token, sets: None })
                 }
                 TopologyEffect::DeleteGroups { remaining, .. } if !remaining.is_empty() => {

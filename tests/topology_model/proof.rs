@@ -1,17 +1,17 @@
 //! The manager, in every order of steps.
 
 use crate::coordinator::Coordinator;
-use crate::invariants::{Promise, always, safety};
+use crate::invariants::{Invariant, always, safety};
 use crate::ours::{Beside, Ours, Unfenced};
 use crate::search::explore;
 use crate::world::Budget;
 
 /// A group that is created, left and revived; one of each failure.
-const LIFE: Budget =
+const RECREATION: Budget =
     Budget { joins: 2, leaves: 2, failed_calls: 1, failed_writes: 1, crashes: 1, ..Budget::NONE };
 
 /// All that is promised of the manager.
-pub(crate) fn promises<C: Coordinator>() -> Vec<Promise<C>> {
+pub(crate) fn invariants<C: Coordinator>() -> Vec<Invariant<C>> {
     safety().into_iter().chain(always()).collect()
 }
 
@@ -20,42 +20,49 @@ fn nothing_breaks(budget: Budget) {
 }
 
 fn nothing_breaks_of<C: Coordinator + Send + Sync + 'static>(budget: Budget) {
-    let found = explore::<C>(budget, None, &promises());
+    let found = explore::<C>(budget, None, &invariants());
     assert_eq!(found.broken, None, "of {budget:?}");
     assert!(found.states > 1_000, "{} states of {budget:?}", found.states);
 }
 
 #[test]
 fn two_pushes_and_a_cleanup() {
-    nothing_breaks(Budget { pushes: 2, cleanups: 1, ..LIFE });
+    nothing_breaks(Budget { pushes: 2, cleanups: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_delete_groups() {
-    nothing_breaks(Budget { pushes: 2, deletes: 1, ..LIFE });
+    nothing_breaks(Budget { pushes: 2, deletes: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_a_conversion() {
-    nothing_breaks(Budget { pushes: 2, joins_classic: 1, ..LIFE });
+    nothing_breaks(Budget { pushes: 2, joins_classic: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_a_get_that_finds_nothing() {
-    nothing_breaks(Budget { pushes: 2, cleanups: 1, misses: 1, failed_calls: 0, ..LIFE });
+    nothing_breaks(Budget { pushes: 2, cleanups: 1, misses: 1, failed_calls: 0, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_of_two_epochs_and_two_deletions() {
-    nothing_breaks(Budget { pushes: 2, cleanups: 1, deletes: 1, advances: 1, crashes: 0, ..LIFE });
+    nothing_breaks(Budget {
+        pushes: 2,
+        cleanups: 1,
+        deletes: 1,
+        advances: 1,
+        crashes: 0,
+        ..RECREATION
+    });
 }
 
 #[test]
 fn calls_of_an_old_coordinator_that_land_late() {
     for deletions in [
-        Budget { cleanups: 1, ..LIFE },
-        Budget { deletes: 1, ..LIFE },
-        Budget { joins_classic: 1, ..LIFE },
+        Budget { cleanups: 1, ..RECREATION },
+        Budget { deletes: 1, ..RECREATION },
+        Budget { joins_classic: 1, ..RECREATION },
     ] {
         nothing_breaks(Budget { pushes: 2, failed_writes: 0, has_zombies: true, ..deletions });
     }
@@ -63,7 +70,7 @@ fn calls_of_an_old_coordinator_that_land_late() {
 
 #[test]
 fn everything_at_once() {
-    let all = Budget { pushes: 2, cleanups: 1, deletes: 1, joins_classic: 1, ..LIFE };
+    let all = Budget { pushes: 2, cleanups: 1, deletes: 1, joins_classic: 1, ..RECREATION };
     nothing_breaks(Budget { failed_writes: 0, failed_calls: 0, has_zombies: true, ..all });
     nothing_breaks(Budget { crashes: 0, ..all });
 }
@@ -77,14 +84,14 @@ fn two_coordinators_after_the_first() {
         failed_writes: 0,
         crashes: 2,
         has_zombies: true,
-        ..LIFE
+        ..RECREATION
     });
 }
 
 /// A batch waits for its slowest group; meanwhile the other is free.
 #[test]
 fn deletions_that_wait_for_another_group() {
-    for deletion in [Budget { cleanups: 1, ..LIFE }, Budget { deletes: 1, ..LIFE }] {
+    for deletion in [Budget { cleanups: 1, ..RECREATION }, Budget { deletes: 1, ..RECREATION }] {
         let budget = Budget { pushes: 2, failed_calls: 0, failed_writes: 0, ..deletion };
         nothing_breaks_of::<Beside>(budget);
     }
@@ -95,9 +102,9 @@ fn deletions_that_wait_for_another_group() {
 #[test]
 fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [
-        Budget { cleanups: 1, ..LIFE },
-        Budget { deletes: 1, ..LIFE },
-        Budget { joins_classic: 1, ..LIFE },
+        Budget { cleanups: 1, ..RECREATION },
+        Budget { deletes: 1, ..RECREATION },
+        Budget { joins_classic: 1, ..RECREATION },
     ] {
         let budget = Budget { pushes: 2, failed_writes: 0, has_zombies: true, ..deletions };
         nothing_breaks_of::<Unfenced>(budget);
@@ -113,6 +120,6 @@ fn two_coordinators_after_the_first_that_do_not_fence() {
         failed_writes: 0,
         crashes: 2,
         has_zombies: true,
-        ..LIFE
+        ..RECREATION
     });
 }

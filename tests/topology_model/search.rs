@@ -1,7 +1,7 @@
 //! The world as a model for `stateright`.
 
 use crate::coordinator::Coordinator;
-use crate::invariants::Promise;
+use crate::invariants::Invariant;
 use crate::world::{Action, Budget, Fault, World};
 use stateright::{Checker, Model, Property};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -12,7 +12,7 @@ const PROMISES: &str = "promises";
 struct Search<C> {
     budget: Budget,
     fault: Option<Fault>,
-    promises: Vec<Promise<C>>,
+    invariants: Vec<Invariant<C>>,
 }
 
 /// What a search found.
@@ -27,13 +27,13 @@ pub(crate) struct Found {
 pub(crate) fn explore<C: Coordinator + Send + Sync + 'static>(
     budget: Budget,
     fault: Option<Fault>,
-    promises: &[Promise<C>],
+    invariants: &[Invariant<C>],
 ) -> Found {
-    let search = Search { budget, fault, promises: promises.to_vec() };
+    let search = Search { budget, fault, invariants: invariants.to_vec() };
     let checker = search.checker().spawn_bfs().join();
     let broken = checker.discovery(PROMISES).map(|path| {
         let last = path.last_state();
-        let broken = promises.iter().filter(|(_, keeps)| !keeps(last)).map(|(name, _)| *name);
+        let broken = invariants.iter().filter(|(_, keeps)| !keeps(last)).map(|(name, _)| *name);
         (broken.collect(), path.clone().into_actions())
     });
     Found { states: checker.unique_state_count(), broken }
@@ -65,8 +65,9 @@ impl<C: Coordinator> Model for Search<C> {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let keep_all =
-            |search: &Self, world: &World<C>| search.promises.iter().all(|(_, keeps)| keeps(world));
+        let keep_all = |search: &Self, world: &World<C>| {
+            search.invariants.iter().all(|(_, keeps)| keeps(world))
+        };
         vec![Property::always(PROMISES, keep_all)]
     }
 }

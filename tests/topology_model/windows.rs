@@ -5,7 +5,8 @@ use crate::invariants::safety;
 use crate::kafka::Kafka;
 use crate::search::explore;
 use crate::world::Action::{
-    self, ClassicJoin, Cleanup, Commit, DeleteGroups, Expire, Join, Land, Leave, Push, Report, Turn,
+    self, ClassicJoin, Cleanup, Commit, DeleteGroups, Expire, Join, Land, Leave, Push, Report,
+    RunScheduled,
 };
 use crate::world::{Budget, Fault, World};
 use kafka_coordination::topology::{StoredEpoch, TopologyEpoch};
@@ -17,7 +18,7 @@ const NO_FENCING: Option<Fault> = Some(Fault::TokensIgnored);
 
 /// What is wrong in the end, with nothing outstanding.
 #[derive(Debug, PartialEq, Eq)]
-enum Harm {
+enum Violation {
     /// The plugin holds what no group knows of.
     HardLeak,
     /// The plugin holds a description of a group whose record has no stored epoch.
@@ -26,21 +27,21 @@ enum Harm {
     Loss,
 }
 
-fn harm(world: &World<Kafka>) -> Option<Harm> {
+fn violation(world: &World<Kafka>) -> Option<Violation> {
     assert_eq!(world.outstanding().count(), 0, "a call may still take effect");
     let stored = world.latest.streams().map(|group| group.belief.stored);
     match (stored, world.held) {
-        (None, Some(_)) => Some(Harm::HardLeak),
-        (Some(StoredEpoch::None), Some(_)) => Some(Harm::SoftLeak),
-        (Some(StoredEpoch::Held(epoch)), held) if held != Some(epoch) => Some(Harm::Loss),
+        (None, Some(_)) => Some(Violation::HardLeak),
+        (Some(StoredEpoch::None), Some(_)) => Some(Violation::SoftLeak),
+        (Some(StoredEpoch::Held(epoch)), held) if held != Some(epoch) => Some(Violation::Loss),
         _ => None,
     }
 }
 
 /// Takes these steps, and returns the violated invariant.
-fn play(world: &mut World<Kafka>, steps: &[Action]) -> Option<Harm> {
+fn run_steps(world: &mut World<Kafka>, steps: &[Action]) -> Option<Violation> {
     take(world, steps);
-    harm(world)
+    violation(world)
 }
 
 /// Takes these steps, each of which must be possible.
@@ -66,14 +67,14 @@ fn pushing() -> World<Kafka> {
         ..Budget::NONE
     };
     let mut world = World::new(budget, NO_FENCING);
-    take(&mut world, &[Join, Commit, Push, Turn(0), Commit]);
+    take(&mut world, &[Join, Commit, Push, RunScheduled(0), Commit]);
     world
 }
 
 /// As before, and the push is through.
 fn pushed() -> World<Kafka> {
     let mut world = pushing();
-    assert_eq!(play(&mut world, &[Land(0), Report(0, DONE), Turn(0), Commit]), None);
+    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
     assert_eq!(world.held, TopologyEpoch::new(1));
     world
 }
@@ -81,19 +82,34 @@ fn pushed() -> World<Kafka> {
 #[test]
 fn w1_a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
     let mut world = pushing();
-    let steps = [Leave, Commit, Cleanup, Turn(1), Land(1), Land(0), Report(0, End::Failed)];
+    let steps = [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, End::Failed)];
     take(&mut world, &steps);
-    let finalized = play(&mut world, &[Report(0, DONE), Turn(1), Commit]);
-    assert_eq!(finalized, Some(Harm::SoftLeak));
-    assert_eq!(play(&mut world, &[Expire, Commit]), Some(Harm::HardLeak));
+    let finalized = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
+    assert_eq!(finalized, Some(Violation::SoftLeak));
+    assert_eq!(run_steps(&mut world, &[Expire, Commit]), Some(Violation::HardLeak));
 }
 
 #[test]
 fn w2_a_set_lands_after_the_group_expired() {
     let mut world = pushing();
-    take(&mut world, &[Leave, Commit, Cleanup, Turn(1), Land(1), Report(1, DONE), Turn(1), Commit]);
+    take(
+        &mut world,
+        &[
+            Leave,
+            Commit,
+            Cleanup,
+            RunScheduled(1),
+            Land(1),
+            Report(1, DONE),
+            RunScheduled(1),
+            Commit,
+        ],
+    );
     take(&mut world, &[Expire, Commit]);
-    assert_eq!(play(&mut world, &[Land(0), Report(0, DONE), Turn(0)]), Some(Harm::HardLeak));
+    assert_eq!(
+        run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0)]),
+        Some(Violation::HardLeak)
+    );
 }
 
 #[test]
@@ -102,55 +118,79 @@ fn w3_a_push_is_stored_between_the_first_look_of_delete_groups_and_its_last() {
         Budget { pushes: 1, deletes: 1, joins: 1, leaves: 1, ..Budget::NONE },
         NO_FENCING,
     );
-    take(&mut world, &[Join, Commit, DeleteGroups, Push, Turn(1), Commit]);
-    let stored = play(&mut world, &[Land(0), Report(0, DONE), Turn(1), Commit]);
+    take(&mut world, &[Join, Commit, DeleteGroups, Push, RunScheduled(1), Commit]);
+    let stored = run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!(stored, None);
-    assert_eq!(play(&mut world, &[Leave, Commit, Turn(0), Commit]), Some(Harm::HardLeak));
+    assert_eq!(
+        run_steps(&mut world, &[Leave, Commit, RunScheduled(0), Commit]),
+        Some(Violation::HardLeak)
+    );
 }
 
 #[test]
 fn w4_the_member_leaves_after_delete_groups_passed_the_group_over() {
     let mut world = pushed();
-    assert_eq!(play(&mut world, &[DeleteGroups, Turn(1)]), None);
-    assert_eq!(play(&mut world, &[Leave, Commit, Turn(1), Commit]), Some(Harm::HardLeak));
+    assert_eq!(run_steps(&mut world, &[DeleteGroups, RunScheduled(1)]), None);
+    assert_eq!(
+        run_steps(&mut world, &[Leave, Commit, RunScheduled(1), Commit]),
+        Some(Violation::HardLeak)
+    );
 }
 
 #[test]
 fn w5_delete_groups_ignores_that_a_push_was_stored_meanwhile() {
     let mut world = pushing();
-    take(&mut world, &[Leave, Commit, DeleteGroups, Turn(1), Land(1)]);
-    assert_eq!(play(&mut world, &[Land(0), Report(0, DONE), Turn(0), Commit]), None);
-    assert_eq!(play(&mut world, &[Report(0, DONE), Turn(1), Commit]), None, "uncertain again");
-    assert_eq!(play(&mut world, &[Turn(1), Commit]), Some(Harm::HardLeak));
+    take(&mut world, &[Leave, Commit, DeleteGroups, RunScheduled(1), Land(1)]);
+    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
+    assert_eq!(
+        run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]),
+        None,
+        "uncertain again"
+    );
+    assert_eq!(run_steps(&mut world, &[RunScheduled(1), Commit]), Some(Violation::HardLeak));
 }
 
 #[test]
 fn w6_a_conversion_ignores_that_a_push_was_stored_meanwhile() {
     let mut world = pushing();
-    take(&mut world, &[Leave, Commit, ClassicJoin, Turn(1), Land(1)]);
-    assert_eq!(play(&mut world, &[Land(0), Report(0, DONE), Turn(0), Commit]), None);
-    let converted = play(&mut world, &[Report(0, DONE), Turn(1), Commit]);
-    assert_eq!((converted, world.latest), (Some(Harm::HardLeak), Group::Classic));
+    take(&mut world, &[Leave, Commit, ClassicJoin, RunScheduled(1), Land(1)]);
+    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
+    let converted = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
+    assert_eq!((converted, world.latest), (Some(Violation::HardLeak), Group::Classic));
 }
 
 #[test]
 fn w7_the_second_of_two_pushes_takes_the_uncertainty_away_that_a_delete_left() {
     let mut world = pushing();
-    take(&mut world, &[Push, Turn(1), Land(0), Land(1), Leave, Commit, Cleanup, Turn(2)]);
     take(
         &mut world,
-        &[Report(0, DONE), Turn(0), Commit, Land(1), Report(1, DONE), Turn(2), Commit],
+        &[Push, RunScheduled(1), Land(0), Land(1), Leave, Commit, Cleanup, RunScheduled(2)],
     );
-    assert_eq!(harm(&world), None, "the finalize noticed the first push");
-    assert_eq!(play(&mut world, &[Report(0, DONE), Turn(1), Commit]), Some(Harm::Loss));
+    take(
+        &mut world,
+        &[
+            Report(0, DONE),
+            RunScheduled(0),
+            Commit,
+            Land(1),
+            Report(1, DONE),
+            RunScheduled(2),
+            Commit,
+        ],
+    );
+    assert_eq!(violation(&world), None, "the finalize noticed the first push");
+    assert_eq!(
+        run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]),
+        Some(Violation::Loss)
+    );
 }
 
 #[test]
 fn w8_a_delete_that_took_effect_reports_a_failure() {
     let mut world = pushing();
-    take(&mut world, &[Land(0), Leave, Commit, Cleanup, Turn(1)]);
-    take(&mut world, &[Report(0, DONE), Turn(0), Commit]);
-    assert_eq!(play(&mut world, &[Land(0), Report(0, End::Failed)]), Some(Harm::Loss));
+    take(&mut world, &[Land(0), Leave, Commit, Cleanup, RunScheduled(1)]);
+    take(&mut world, &[Report(0, DONE), RunScheduled(0), Commit]);
+    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, End::Failed)]), Some(Violation::Loss));
 }
 
 /// Without any failure, as with the manager nothing can break, Kafka's rules break both promises.

@@ -73,7 +73,7 @@ pub(crate) enum Action {
     ClassicJoin,
     Expire,
     /// A scheduled operation has its turn.
-    Turn(u64),
+    RunScheduled(u64),
     /// The oldest batch of the log is committed.
     Commit,
     /// The next append will be refused.
@@ -90,7 +90,7 @@ pub(crate) enum Action {
     ZombieDies(usize),
     /// The process dies; of the batches that are not committed, this many are kept.
     Crash(usize),
-    /// The shard leaves and comes back, with all of its log.
+    /// The shard is unloaded and loaded again, with all of its log.
     Move,
     /// So much time has gone by since the coordinator began that no call of an earlier one can
     /// land.
@@ -205,7 +205,7 @@ impl<C: Coordinator> World<C> {
         allow(!self.pending.is_empty(), Action::Commit);
         allow(left.failed_writes > 0 && !self.refuses_next, Action::RefuseNext);
         for operation in self.coordinator.scheduled() {
-            allow(true, Action::Turn(operation));
+            allow(true, Action::RunScheduled(operation));
         }
         for operation in self.pending.iter().flat_map(|batch| &batch.waiting) {
             allow(left.failed_writes > 0, Action::TimeOut(*operation));
@@ -276,7 +276,7 @@ impl<C: Coordinator> World<C> {
                 self.coordinator.classic_join(view);
             }
             Action::Expire => self.append(Group::Absent, None),
-            Action::Turn(operation) => self.coordinator.step(operation, view),
+            Action::RunScheduled(operation) => self.coordinator.step(operation, view),
             Action::Commit => self.commit(),
             Action::RefuseNext => {
                 self.left.failed_writes -= 1;

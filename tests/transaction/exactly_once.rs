@@ -5,7 +5,7 @@ use crate::world::{Fault, World};
 use kafka_coordination::TransactionVersion;
 use std::panic::catch_unwind;
 
-/// The environment variable that says how many random runs there are.
+/// The environment variable with the number of random runs.
 const RUNS: &str = "TRANSACTION_SEEDS";
 
 fn runs() -> u64 {

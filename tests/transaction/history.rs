@@ -25,7 +25,7 @@ const LOG: u32 = 0;
 
 /// A client's request.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Asked {
+pub(crate) enum ClientRequest {
     Init(Option<ProducerKey>),
     /// A partition.
     Add(ProducerKey, i32),
@@ -33,7 +33,7 @@ pub(crate) enum Asked {
     End(ProducerKey, bool),
 }
 
-impl Asked {
+impl ClientRequest {
     /// The producer that the client presents.
     pub(crate) const fn producer(self) -> Option<ProducerKey> {
         match self {
@@ -45,10 +45,10 @@ impl Asked {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {
-    Asked {
+    ClientRequest {
         request: u64,
         id: Id,
-        asked: Asked,
+        client_request: ClientRequest,
     },
     /// A write has completed. `is_written` is whether the records are in the log.
     Appended {
@@ -87,7 +87,7 @@ pub(crate) struct Known {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) event: Event,
-    pub(crate) answers: Vec<(u64, TransactionAnswer)>,
+    pub(crate) sent_responses: Vec<(u64, TransactionAnswer)>,
     pub(crate) writes: Vec<Vec<Record>>,
     pub(crate) marks: Vec<(Id, TransactionMarker, i32)>,
     pub(crate) ids: BTreeMap<Id, Known>,
@@ -191,10 +191,10 @@ impl Run {
         if let Some(coordinator) = coordinator {
             call(coordinator, &mut env);
         }
-        self.write_down(event);
+        self.record_step(event);
     }
 
-    fn write_down(&mut self, event: Event) {
+    fn record_step(&mut self, event: Event) {
         let epoch = self.epoch;
         let coordinator = self.coordinators.at(LOG, epoch).unwrap();
         let inspect = coordinator.inspect();
@@ -230,7 +230,7 @@ impl Run {
         }
         self.remember(&responses);
         let time = self.clock.timestamp().as_millis();
-        self.steps.push(Step { event, answers: responses, writes, marks, ids, time });
+        self.steps.push(Step { event, sent_responses: responses, writes, marks, ids, time });
     }
 
     fn remember(&mut self, responses: &[(u64, TransactionAnswer)]) {
@@ -246,7 +246,7 @@ impl Run {
 
     fn step(&mut self) {
         match self.below(100) {
-            0..55 => self.ask(),
+            0..55 => self.send_request(),
             55..94 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
                 let task = self.tasks.swap_remove(task);
@@ -254,7 +254,7 @@ impl Run {
             }
             94..98 => {
                 let ms = self.below(40_000);
-                self.pass(ms as i64);
+                self.advance_time(ms as i64);
             }
             98 => self.move_coordinator(),
             _ => {}
@@ -262,7 +262,7 @@ impl Run {
     }
 
     /// A client sends a request, mostly with the current producer of its id.
-    fn ask(&mut self) {
+    fn send_request(&mut self) {
         let id = IDS[self.below(IDS.len())];
         let known = self.producers[id].len();
         let which = if self.below(5) == 0 { self.below(known) } else { known - 1 };
@@ -276,17 +276,17 @@ impl Run {
         };
         let what = self.below(8);
         let requested = match what {
-            0 => Asked::Init(None),
-            1 => Asked::Init(Some(producer)),
-            2..6 => Asked::Add(producer, self.below(PARTITIONS) as i32),
-            _ => Asked::End(producer, self.below(3) > 0),
+            0 => ClientRequest::Init(None),
+            1 => ClientRequest::Init(Some(producer)),
+            2..6 => ClientRequest::Add(producer, self.below(PARTITIONS) as i32),
+            _ => ClientRequest::End(producer, self.below(3) > 0),
         };
         let name = RequestId(request);
         self.call(
             self.epoch,
-            Event::Asked { request, id, asked: requested },
+            Event::ClientRequest { request, id, client_request: requested },
             |coordinator, env| match requested {
-                Asked::Init(expected) => {
+                ClientRequest::Init(expected) => {
                     let init = InitProducerId {
                         transactional_id: id,
                         timeout_ms: 30_000,
@@ -296,7 +296,7 @@ impl Run {
                     };
                     coordinator.init_producer_id(name, &init, env);
                 }
-                Asked::Add(producer, partition) => {
+                ClientRequest::Add(producer, partition) => {
                     let (topic, numbers) = (&TopicName::from(TOPIC), &[partition]);
                     let partitions = &[TopicPartitions { topic, partitions: numbers }];
                     let add = AddPartitions {
@@ -307,7 +307,7 @@ impl Run {
                     };
                     coordinator.add_partitions(name, &add, env);
                 }
-                Asked::End(producer, commit) => {
+                ClientRequest::End(producer, commit) => {
                     let end =
                         EndTransaction { transactional_id: id, producer, commit, client_version };
                     coordinator.end_transaction(name, &end, env);
@@ -349,7 +349,7 @@ impl Run {
         }
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance_time(&mut self, ms: i64) {
         self.clock.advance(ms);
         let now = self.clock.monotonic();
         let is_due =
@@ -396,7 +396,7 @@ impl Run {
         }
         assert!(self.coordinators.loaded(LOG, self.epoch));
         self.call(self.epoch, Event::Moved, TransactionCoordinator::loaded);
-        self.steps.last_mut().unwrap().answers.extend(responses);
+        self.steps.last_mut().unwrap().sent_responses.extend(responses);
     }
 
     /// Nothing fails any more, and clients stop.
@@ -406,7 +406,7 @@ impl Run {
             while let Some(task) = self.tasks.pop() {
                 self.carry_out(task);
             }
-            self.pass(2_000);
+            self.advance_time(2_000);
         }
     }
 }

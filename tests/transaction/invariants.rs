@@ -25,7 +25,7 @@
 //!
 //! What a reader of the partitions sees is in [`exactly_once`](crate::exactly_once).
 
-use crate::history::{Asked, Event, History, Id, Known, Record, Step};
+use crate::history::{ClientRequest, Event, History, Id, Known, Record, Step};
 use kafka_coordination::transaction::{
     EntryChange, MarkOutcome, PartitionChange, ProducerKey, TransactionAnswer, TransactionEntry,
     TransactionState, TransactionValues, decode_transaction_value, encode_transaction_value,
@@ -56,9 +56,11 @@ impl History {
     }
 
     /// The requests, with their transactional ids.
-    fn requests(&self) -> BTreeMap<u64, (Id, Asked)> {
+    fn requests(&self) -> BTreeMap<u64, (Id, ClientRequest)> {
         let requested = self.steps.iter().filter_map(|step| match step.event {
-            Event::Asked { request, id, asked: requested } => Some((request, (id, requested))),
+            Event::ClientRequest { request, id, client_request: requested } => {
+                Some((request, (id, requested)))
+            }
             _ => None,
         });
         requested.collect()
@@ -66,7 +68,7 @@ impl History {
 }
 
 /// The producer that a response gives to a client.
-const fn given(response: &TransactionAnswer) -> Option<ProducerKey> {
+const fn producer_of(response: &TransactionAnswer) -> Option<ProducerKey> {
     match *response {
         TransactionAnswer::InitProducerId(Ok(producer))
         | TransactionAnswer::EndTransaction(Ok(Some(producer))) => Some(producer),
@@ -170,7 +172,7 @@ fn the_log_gives_the_live_entries() {
 }
 
 /// The ids with a write in flight after each step.
-fn under_way(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
+fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
     let mut ids = Vec::new();
     history.steps.iter().map(move |step| {
         match &step.event {
@@ -189,7 +191,7 @@ fn under_way(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
 #[test]
 fn one_record_of_an_id_is_in_flight() {
     hold(|history| {
-        for (_, ids) in under_way(history) {
+        for (_, ids) in in_flight(history) {
             assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
         }
     });
@@ -199,7 +201,7 @@ fn one_record_of_an_id_is_in_flight() {
 #[test]
 fn an_id_is_pending_while_something_is_under_way() {
     hold(|history| {
-        for (step, ids) in under_way(history) {
+        for (step, ids) in in_flight(history) {
             for (id, known) in &step.ids {
                 let is_busy = ids.contains(id) || known.entry.values.state.is_prepared();
                 assert_eq!(known.pending.is_some(), is_busy, "{id}: {known:?}");
@@ -214,12 +216,12 @@ fn init_returns_a_producer_that_was_never_returned_before() {
     hold(|history| {
         let requests = history.requests();
         let mut answered = BTreeSet::new();
-        for (request, response) in history.steps.iter().flat_map(|step| &step.answers) {
-            let Some(producer) = given(response) else { continue };
+        for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
+            let Some(producer) = producer_of(response) else { continue };
             let is_new = answered.insert(producer);
             match requests[request].1 {
-                Asked::Init(None) => assert!(is_new, "{producer:?} again"),
-                Asked::Init(Some(expected)) if !is_new => {
+                ClientRequest::Init(None) => assert!(is_new, "{producer:?} again"),
+                ClientRequest::Init(Some(expected)) if !is_new => {
                     assert!(follows(producer, expected), "{producer:?} again, after {expected:?}");
                 }
                 _ => {}
@@ -235,8 +237,8 @@ fn producers_only_grow() {
         let requests = history.requests();
         let mut last: BTreeMap<Id, ProducerKey> = BTreeMap::new();
         let mut answered = BTreeSet::new();
-        for (request, response) in history.steps.iter().flat_map(|step| &step.answers) {
-            let Some(producer) = given(response) else { continue };
+        for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
+            let Some(producer) = producer_of(response) else { continue };
             let is_known = !answered.insert(producer.id);
             let former = last.insert(requests[request].0, producer);
             if let Some(former) = former.filter(|former| former.id == producer.id) {
@@ -253,8 +255,8 @@ fn producers_only_grow() {
 #[test]
 fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
     hold(|history| {
-        let responses = history.steps.iter().flat_map(|step| &step.answers);
-        for producer in responses.filter_map(|(_, response)| given(response)) {
+        let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
+        for producer in responses.filter_map(|(_, response)| producer_of(response)) {
             assert!((0..i16::MAX).contains(&producer.epoch), "{producer:?}");
         }
     });
@@ -303,8 +305,8 @@ fn every_partition_that_was_added_gets_the_marker() {
         let mut added: BTreeSet<(Id, i32)> = BTreeSet::new();
         let mut missing: BTreeSet<(Id, i32)> = BTreeSet::new();
         for step in &history.steps {
-            for (request, response) in &step.answers {
-                if let (id, Asked::Add(_, partition)) = requests[request]
+            for (request, response) in &step.sent_responses {
+                if let (id, ClientRequest::Add(_, partition)) = requests[request]
                     && !is_error(response)
                 {
                     added.insert((id, partition));
@@ -321,7 +323,8 @@ fn every_partition_that_was_added_gets_the_marker() {
                 Event::Appended { records, result: Ok(()), .. } => {
                     records.iter().filter_map(|it| Some((it.id, it.entry.as_ref()?))).collect()
                 }
-                // The new coordinator goes on with what is in the log, and sends all markers again.
+                // The new coordinator continues with what is in the log, and sends all markers
+                // again.
                 Event::Moved => step.ids.iter().map(|(&id, known)| (id, &known.entry)).collect(),
                 _ => Vec::new(),
             };
@@ -357,8 +360,8 @@ fn an_acknowledged_commit_stays() {
     hold(|history| {
         let requests = history.requests();
         for (number, step) in history.steps.iter().enumerate() {
-            for (request, response) in &step.answers {
-                let (id, Asked::End(_, true)) = requests[request] else { continue };
+            for (request, response) in &step.sent_responses {
+                let (id, ClientRequest::End(_, true)) = requests[request] else { continue };
                 if is_error(response) {
                     continue;
                 }
@@ -403,23 +406,23 @@ fn a_fenced_producer_stays_fenced() {
         let requests = history.requests();
         let mut answered: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
-        let mut fenced_when_asked = BTreeSet::new();
+        let mut fenced_when_sent = BTreeSet::new();
         for (before, step) in history.changes() {
-            if let Event::Asked { request, id, asked: requested } = step.event {
+            if let Event::ClientRequest { request, id, client_request: requested } = step.event {
                 let is_fenced =
                     |producer| fenced.get(id).is_some_and(|all| all.contains(&producer));
                 let is_new = before.get(id).is_none_or(|it| it.entry.values.producer_epoch == -1);
                 if requested.producer().is_some_and(is_fenced) && !is_new {
-                    fenced_when_asked.insert(request);
+                    fenced_when_sent.insert(request);
                 }
             }
-            for (request, response) in &step.answers {
-                let is_allowed = is_error(response) || !fenced_when_asked.contains(request);
+            for (request, response) in &step.sent_responses {
+                let is_allowed = is_error(response) || !fenced_when_sent.contains(request);
                 assert!(is_allowed, "{:?}: {response:?}", requests[request]);
                 let (id, requested) = requests[request];
-                let Some(producer) = given(response) else { continue };
+                let Some(producer) = producer_of(response) else { continue };
                 let all = answered.entry(id).or_default();
-                if requested == Asked::Init(None) {
+                if requested == ClientRequest::Init(None) {
                     fenced.entry(id).or_default().extend(all.iter());
                 }
                 all.insert(producer);
@@ -433,9 +436,9 @@ fn a_fenced_producer_stays_fenced() {
 fn a_refused_request_changes_nothing() {
     hold(|history| {
         for (before, step) in history.changes() {
-            let is_refused = step.answers.iter().any(|(_, response)| is_error(response));
+            let is_refused = step.sent_responses.iter().any(|(_, response)| is_error(response));
             let id = match &step.event {
-                Event::Asked { id, .. } if is_refused => id,
+                Event::ClientRequest { id, .. } if is_refused => id,
                 Event::Appended { records, result: Err(_), .. } => &records[0].id,
                 _ => continue,
             };
@@ -457,7 +460,9 @@ fn late_results_change_nothing() {
     hold(|history| {
         for (before, step) in history.changes().filter(|(_, step)| step.event == Event::Late) {
             assert_eq!(*before, step.ids);
-            assert!(step.answers.is_empty() && step.writes.is_empty() && step.marks.is_empty());
+            assert!(
+                step.sent_responses.is_empty() && step.writes.is_empty() && step.marks.is_empty()
+            );
         }
     });
 }
@@ -466,7 +471,7 @@ fn late_results_change_nothing() {
 #[test]
 fn every_request_gets_one_response() {
     hold(|history| {
-        let responses = history.steps.iter().flat_map(|step| &step.answers);
+        let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
         let mut answered: Vec<u64> = responses.map(|(request, _)| *request).collect();
         answered.sort_unstable();
         let requests: Vec<u64> = history.requests().into_keys().collect();
@@ -562,8 +567,10 @@ fn a_record_has_the_producer_id_before_it() {
             for Record { id, entry } in step.writes.iter().flatten() {
                 if let Some(entry) = entry {
                     let now = step.ids[id].entry.values.producer_id;
-                    let is_successor =
-                        matches!(step.event, Event::Asked { asked: Asked::Init(None), .. });
+                    let is_successor = matches!(
+                        step.event,
+                        Event::ClientRequest { client_request: ClientRequest::Init(None), .. }
+                    );
                     let previous = if is_successor { entry.values.producer_id } else { now };
                     assert_eq!(entry.values.previous_producer_id, previous);
                 }

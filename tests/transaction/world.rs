@@ -59,7 +59,7 @@ pub(crate) struct Attempt {
     promised: Option<bool>,
 }
 
-enum Asked {
+enum ClientRequest {
     Init,
     /// The client adds a partition.
     Add(usize),
@@ -92,7 +92,7 @@ pub(crate) struct World {
     pub(crate) partitions: Vec<Partition>,
     clients: Vec<Client>,
     tasks: Vec<Task>,
-    asked: BTreeMap<u64, (usize, Asked)>,
+    client_request: BTreeMap<u64, (usize, ClientRequest)>,
     requests: u64,
     pub(crate) attempts: Vec<Attempt>,
     /// The producers that `InitProducerId` has returned, by id.
@@ -120,7 +120,7 @@ impl World {
             partitions,
             clients: Vec::new(),
             tasks: Vec::new(),
-            asked: BTreeMap::new(),
+            client_request: BTreeMap::new(),
             requests: 0,
             attempts: Vec::new(),
             initialised: BTreeMap::new(),
@@ -185,14 +185,14 @@ impl World {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
                 TransactionEffect::Answer { request, answer: response } => {
-                    let requested = self.asked.remove(&request.0).expect("one response");
-                    self.answered(requested.0, &requested.1, response);
+                    let requested = self.client_request.remove(&request.0).expect("one response");
+                    self.handle_response(requested.0, &requested.1, response);
                 }
             }
         }
     }
 
-    /// Lets one thing happen.
+    /// Applies one event.
     pub(crate) fn step(&mut self) {
         match self.below(100) {
             0..45 => {
@@ -206,7 +206,7 @@ impl World {
             }
             90..94 => {
                 let ms = self.below(20_000);
-                self.pass(ms as i64);
+                self.advance_time(ms as i64);
             }
             94 => self.move_coordinator(),
             95..97 => {
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance_time(&mut self, ms: i64) {
         self.clock.advance(ms);
         while self.coordinator.next_deadline().is_some_and(|due| due <= self.clock.monotonic()) {
             self.call(TransactionCoordinator::handle_timeout);
@@ -254,7 +254,7 @@ impl World {
                 keep_prepared: false,
                 expected: None,
             };
-            let request = self.ask(client, Asked::Init);
+            let request = self.send_request(client, ClientRequest::Init);
             self.call(|coordinator, env| coordinator.init_producer_id(request, &init, env));
             return;
         };
@@ -263,7 +263,7 @@ impl World {
             self.clients[client].ending = Some(commit);
             let client_version = self.client_version();
             let end = EndTransaction { transactional_id: id, producer, commit, client_version };
-            let request = self.ask(client, Asked::End(commit));
+            let request = self.send_request(client, ClientRequest::End(commit));
             self.call(|coordinator, env| coordinator.end_transaction(request, &end, env));
             return;
         }
@@ -280,9 +280,9 @@ impl World {
         if self.version.raises_epoch() { TransactionVersion::V2 } else { TransactionVersion::V0 }
     }
 
-    fn ask(&mut self, client: usize, requested: Asked) -> RequestId {
+    fn send_request(&mut self, client: usize, requested: ClientRequest) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, (client, requested));
+        self.client_request.insert(self.requests, (client, requested));
         self.clients[client].is_waiting = true;
         RequestId(self.requests)
     }
@@ -297,7 +297,7 @@ impl World {
         let client_version = self.client_version();
         let add = AddPartitions { transactional_id: id, producer, partitions, client_version };
         if !is_new && !self.clients[client].added.contains(&partition) {
-            let request = self.ask(client, Asked::Add(partition));
+            let request = self.send_request(client, ClientRequest::Add(partition));
             self.call(|coordinator, env| coordinator.add_partitions(request, &add, env));
             return;
         }
@@ -306,7 +306,10 @@ impl World {
         match self.partitions[partition].guard(producer, sequence, bump, now) {
             Ok(None) => self.write(client, producer, partition, None, sequence),
             Ok(Some(guard)) if is_new => {
-                let request = self.ask(client, Asked::AddAndWrite { partition, guard, sequence });
+                let request = self.send_request(
+                    client,
+                    ClientRequest::AddAndWrite { partition, guard, sequence },
+                );
                 self.call(|coordinator, env| coordinator.add_partitions(request, &add, env));
             }
             Ok(Some(guard)) => {
@@ -346,52 +349,57 @@ impl World {
         (client.producer, client.transaction, client.ending) = (None, None, None);
     }
 
-    fn answered(&mut self, number: usize, requested: &Asked, response: TransactionAnswer) {
-        self.clients[number].is_waiting = false;
+    fn handle_response(
+        &mut self,
+        client_index: usize,
+        requested: &ClientRequest,
+        response: TransactionAnswer,
+    ) {
+        self.clients[client_index].is_waiting = false;
         let error = match (requested, response) {
-            (Asked::Init, TransactionAnswer::InitProducerId(Ok(producer))) => {
-                self.initialised(number, producer);
+            (ClientRequest::Init, TransactionAnswer::InitProducerId(Ok(producer))) => {
+                self.initialised(client_index, producer);
                 return;
             }
-            (Asked::Add(partition), TransactionAnswer::AddPartitions(Ok(()))) => {
-                self.clients[number].added.insert(*partition);
+            (ClientRequest::Add(partition), TransactionAnswer::AddPartitions(Ok(()))) => {
+                self.clients[client_index].added.insert(*partition);
                 return;
             }
             (
-                &Asked::AddAndWrite { partition, guard, sequence },
+                &ClientRequest::AddAndWrite { partition, guard, sequence },
                 TransactionAnswer::AddPartitions(Ok(())),
             ) => {
-                if let Some(producer) = self.clients[number].producer {
-                    self.write(number, producer, partition, Some(guard), sequence);
+                if let Some(producer) = self.clients[client_index].producer {
+                    self.write(client_index, producer, partition, Some(guard), sequence);
                 }
                 return;
             }
-            (&Asked::End(commit), TransactionAnswer::EndTransaction(Ok(producer))) => {
-                let client = &mut self.clients[number];
+            (&ClientRequest::End(commit), TransactionAnswer::EndTransaction(Ok(producer))) => {
+                let client = &mut self.clients[client_index];
                 let transaction = client.transaction.take().expect("it was open");
                 client.ending = None;
                 client.producer = producer.or(client.producer);
                 self.attempts[transaction].promised = Some(commit);
                 return;
             }
-            (Asked::Init, TransactionAnswer::InitProducerId(Err(error)))
+            (ClientRequest::Init, TransactionAnswer::InitProducerId(Err(error)))
             | (
-                Asked::Add(_) | Asked::AddAndWrite { .. },
+                ClientRequest::Add(_) | ClientRequest::AddAndWrite { .. },
                 TransactionAnswer::AddPartitions(Err(error)),
             )
-            | (Asked::End(_), TransactionAnswer::EndTransaction(Err(error))) => error,
+            | (ClientRequest::End(_), TransactionAnswer::EndTransaction(Err(error))) => error,
             (_, response) => panic!("a response of another API: {response:?}"),
         };
         if !(error.code().is_retriable() || matches!(error, TransactionError::Concurrent)) {
-            self.restart(number);
+            self.restart(client_index);
         }
     }
 
     /// TX-4 to TX-6: a client that starts gets a producer that no other had, and that fences all
     /// before it.
-    fn initialised(&mut self, number: usize, producer: ProducerKey) {
+    fn initialised(&mut self, client_index: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
-        let id = self.clients[number].id;
+        let id = self.clients[client_index].id;
         let former = self.initialised.entry(id).or_default();
         if let Some(last) = former.last() {
             let is_later = producer.id == last.id && producer.epoch > last.epoch;
@@ -399,7 +407,7 @@ impl World {
             assert!(is_later || is_new, "{producer:?} after {last:?}");
         }
         former.push(producer);
-        let client = &mut self.clients[number];
+        let client = &mut self.clients[client_index];
         client.producer = Some(producer);
         client.sequences.clear();
     }
@@ -467,7 +475,7 @@ impl World {
             while let Some(task) = self.tasks.pop() {
                 self.carry_out(task);
             }
-            self.pass(5_000);
+            self.advance_time(5_000);
         }
         for id in IDS {
             if let Ok(entry) = self.coordinator.describe(id) {
@@ -475,7 +483,7 @@ impl World {
                 assert!(state.may_expire(), "the transaction of {id} stays in {state}");
             }
         }
-        assert!(self.asked.is_empty(), "every request has a response");
+        assert!(self.client_request.is_empty(), "every request has a response");
     }
 
     /// A `read_committed` consumer sees each transaction whole or not at all, matching the outcome
@@ -485,15 +493,24 @@ impl World {
         for (transaction, outcome) in self.partitions.iter().flat_map(Partition::read) {
             *seen.entry(transaction).or_default().entry(outcome).or_default() += 1;
         }
-        for (number, attempt) in self.attempts.iter().enumerate() {
-            let outcomes = seen.remove(&number).unwrap_or_default();
+        for (client_index, attempt) in self.attempts.iter().enumerate() {
+            let outcomes = seen.remove(&client_index).unwrap_or_default();
             let written: usize = attempt.records.values().sum();
-            assert_eq!(outcomes.values().sum::<usize>(), written, "records of {number}");
-            assert!(outcomes.len() <= 1, "transaction {number} is torn: {outcomes:?}, {attempt:?}");
+            assert_eq!(outcomes.values().sum::<usize>(), written, "records of {client_index}");
+            assert!(
+                outcomes.len() <= 1,
+                "transaction {client_index} is torn: {outcomes:?}, {attempt:?}"
+            );
             if let Some(outcome) = outcomes.into_keys().next() {
-                assert!(outcome.is_some(), "transaction {number} stays undecided: {attempt:?}");
+                assert!(
+                    outcome.is_some(),
+                    "transaction {client_index} stays undecided: {attempt:?}"
+                );
                 if attempt.promised.is_some() {
-                    assert_eq!(outcome, attempt.promised, "transaction {number}: {attempt:?}");
+                    assert_eq!(
+                        outcome, attempt.promised,
+                        "transaction {client_index}: {attempt:?}"
+                    );
                 }
             }
         }

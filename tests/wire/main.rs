@@ -11,7 +11,7 @@ mod dispatch;
 mod fields;
 mod filled;
 mod groups;
-mod hostile;
+mod malformed;
 mod quorum;
 mod raft;
 mod replication;

@@ -41,7 +41,7 @@ public class ConsumerGroups {
         for (int group = 0; group < size; group++) {
             String id = String.format("consumer-group-%08d", group);
             String member = String.format("consumer-0000-0a1b2c3d-4e5f-4a6b-8c7d-%012d", group);
-            ConsumerGroupHeartbeatResponseData joined = beat(new ConsumerGroupHeartbeatRequestData()
+            ConsumerGroupHeartbeatResponseData joined = send(new ConsumerGroupHeartbeatRequestData()
                 .setGroupId(id)
                 .setMemberId(member)
                 .setMemberEpoch(0)
@@ -58,12 +58,12 @@ public class ConsumerGroups {
         }
     }
 
-    private ConsumerGroupHeartbeatResponseData beat(ConsumerGroupHeartbeatRequestData heartbeat) {
+    private ConsumerGroupHeartbeatResponseData send(ConsumerGroupHeartbeatRequestData heartbeat) {
         return host.write(host.groups.consumerGroupHeartbeat(CLIENT, heartbeat));
     }
 
     @Benchmark
     public ConsumerGroupHeartbeatResponseData heartbeat() {
-        return beat(heartbeats[visits.next(size)]);
+        return send(heartbeats[visits.next(size)]);
     }
 }

@@ -29,21 +29,21 @@ public class Fetcher {
     public int size;
 
     private final FetchSessionHandler handler = new FetchSessionHandler(new LogContext(), 1);
-    private final Map<TopicPartition, FetchRequest.PartitionData> wanted = new LinkedHashMap<>();
+    private final Map<TopicPartition, FetchRequest.PartitionData> requested = new LinkedHashMap<>();
 
     @Setup
     public void open() {
-        LinkedHashMap<TopicIdPartition, FetchResponseData.PartitionData> answered = new LinkedHashMap<>();
+        LinkedHashMap<TopicIdPartition, FetchResponseData.PartitionData> returned = new LinkedHashMap<>();
         for (int partition = 0; partition < size; partition++) {
             int topic = partition / 10;
             TopicIdPartition name =
                 new TopicIdPartition(new Uuid((topic + 1) * 0x9e3779b97f4a7c15L, topic), partition % 10, "topic-" + topic);
-            wanted.put(name.topicPartition(),
+            requested.put(name.topicPartition(),
                 new FetchRequest.PartitionData(name.topicId(), 0, 0, 200, Optional.empty()));
-            answered.put(name, FetchResponse.partitionResponse(name, Errors.NONE));
+            returned.put(name, FetchResponse.partitionResponse(name, Errors.NONE));
         }
         build();
-        if (!handler.handleResponse(FetchResponse.of(Errors.NONE, 0, 1, answered, List.of()), VERSION)) {
+        if (!handler.handleResponse(FetchResponse.of(Errors.NONE, 0, 1, returned, List.of()), VERSION)) {
             throw new IllegalStateException("no session");
         }
     }
@@ -51,7 +51,7 @@ public class Fetcher {
     @Benchmark
     public FetchSessionHandler.FetchRequestData build() {
         FetchSessionHandler.Builder request = handler.newBuilder();
-        wanted.forEach(request::add);
+        requested.forEach(request::add);
         return request.build();
     }
 }

@@ -79,7 +79,7 @@ public class ProducerStates {
 
     @Benchmark
     public int fromSnapshot() throws IOException {
-        // A log that goes on behind the snapshot has it read again.
+        // A log that continues after the snapshot has it read again.
         states.truncateAndReload(0, BATCHES + 1, NOW);
         states.updateMapEndOffset(BATCHES);
         return states.producerIdCount();

@@ -48,13 +48,13 @@ public class StreamsGroups {
                 .setRebalanceTimeoutMs(300_000)
                 .setTopology(topology)
                 .setProcessId(String.format("process-%05d", member / 2));
-            follow(heartbeats[member], beat(join));
+            follow(heartbeats[member], send(join));
         }
         // Each member reports its tasks, until a round writes nothing.
         for (long bytes = -1; bytes != host.bytes;) {
             bytes = host.bytes;
             for (StreamsGroupHeartbeatRequestData heartbeat : heartbeats) {
-                follow(heartbeat, beat(heartbeat));
+                follow(heartbeat, send(heartbeat));
             }
         }
         for (int member = 0; member < size; member++) {
@@ -107,12 +107,12 @@ public class StreamsGroups {
             .toList();
     }
 
-    private StreamsGroupHeartbeatResponseData beat(StreamsGroupHeartbeatRequestData heartbeat) {
+    private StreamsGroupHeartbeatResponseData send(StreamsGroupHeartbeatRequestData heartbeat) {
         return host.write(host.groups.streamsGroupHeartbeat(CLIENT, heartbeat)).data();
     }
 
     @Benchmark
     public StreamsGroupHeartbeatResponseData heartbeat() {
-        return beat(heartbeats[visits.next(size)]);
+        return send(heartbeats[visits.next(size)]);
     }
 }

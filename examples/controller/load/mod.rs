@@ -4,8 +4,8 @@ pub(crate) mod check;
 pub(crate) mod writer;
 
 use crate::client::{Client, Failure};
+use crate::print_line;
 use crate::random::HostRandom;
-use crate::say;
 use kafka_coordination::kraft::format::{Address, BootstrapServers};
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::time::{Duration, Instant};
@@ -41,21 +41,21 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     let logs = run.stop().await;
     let acknowledged: usize = logs.iter().map(|log| log.acknowledged.len()).sum();
     let seconds = start.elapsed().as_secs_f64();
-    say(&format!("{acknowledged} records acknowledged in {seconds:.1} s"));
+    print_line(&format!("{acknowledged} records acknowledged in {seconds:.1} s"));
     if last < records {
-        say(&format!("FAILED  nothing was acknowledged for {} s", STALLED.as_secs()));
+        print_line(&format!("FAILED  nothing was acknowledged for {} s", STALLED.as_secs()));
         return Ok(false);
     }
     match check_nodes(&nodes, &logs, CATCH_UP).await {
         Ok(found) => {
             let nodes = nodes.len();
-            say(&format!(
+            print_line(&format!(
                 "each of them is on each of {nodes} nodes, once and in order ({found} records)"
             ));
             Ok(true)
         }
         Err(error) => {
-            say(&format!("FAILED  {error}"));
+            print_line(&format!("FAILED  {error}"));
             Ok(false)
         }
     }

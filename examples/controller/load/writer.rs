@@ -73,7 +73,7 @@ impl Run {
     }
 
     /// Replaces the bootstrap servers.
-    pub(crate) fn ask(&self, nodes: Vec<Address>) {
+    pub(crate) fn set_bootstrap(&self, nodes: Vec<Address>) {
         *self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 

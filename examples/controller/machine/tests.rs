@@ -17,7 +17,7 @@ const HEADER: SnapshotHeader = SnapshotHeader {
 };
 
 /// A machine that was fed these records, after a control record.
-fn fed(records: &[Vec<u8>]) -> Machine {
+fn with_records(records: &[Vec<u8>]) -> Machine {
     let mut log = Vec::new();
     let change = ControlRecord::LeaderChange(LeaderChange::default());
     encode_control_batch(0, 1, NOW, &[change], &mut log).unwrap();
@@ -33,14 +33,14 @@ fn fed(records: &[Vec<u8>]) -> Machine {
 
 #[test]
 fn control_records_are_skipped() {
-    let machine = fed(&[b"one".to_vec(), b"two".to_vec()]);
+    let machine = with_records(&[b"one".to_vec(), b"two".to_vec()]);
     assert_eq!(machine.records(), ["one", "two"]);
     assert_eq!(machine.next_offset(), 3);
 }
 
 #[test]
 fn a_repeated_batch_is_skipped() {
-    let mut machine = fed(&[b"one".to_vec()]);
+    let mut machine = with_records(&[b"one".to_vec()]);
     let mut again = Vec::new();
     encode_data_batch(1, 1, NOW, ["one"], &mut again).unwrap();
     machine.apply(&MetadataBatches::new(&again).next().unwrap().unwrap()).unwrap();
@@ -53,9 +53,9 @@ fn a_snapshot_restores_all_records() {
     let many: Vec<_> = (0..=BATCH * 2).map(small).collect();
     let large = vec![vec![7; BATCH_BYTES + 1], vec![8; 10], vec![9; BATCH_BYTES]];
     for records in [Vec::new(), many, large] {
-        let machine = fed(&records);
+        let machine = with_records(&records);
         let bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();
-        let mut loaded = fed(&[b"of another past".to_vec()]);
+        let mut loaded = with_records(&[b"of another past".to_vec()]);
         loaded.load(OffsetAndEpoch::new(70_000, 4), &bytes).unwrap();
         assert!(loaded.records() == machine.records());
         assert_eq!(loaded.next_offset(), 70_000);
@@ -64,7 +64,7 @@ fn a_snapshot_restores_all_records() {
 
 #[test]
 fn an_invalid_snapshot_changes_nothing() {
-    let mut machine = fed(&[b"one".to_vec()]);
+    let mut machine = with_records(&[b"one".to_vec()]);
     let mut bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();
     for byte in bytes.iter_mut().rev().take(70) {
         *byte ^= 1;

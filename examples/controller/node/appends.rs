@@ -5,7 +5,7 @@
 //! leadership may or may not be committed later. It gets `NOT_LEADER_OR_FOLLOWER` either way, and
 //! the client has to check.
 
-use super::requests::answer;
+use super::requests::send_response;
 use super::{METADATA_ID, METADATA_TOPIC, Node};
 use bytes::Bytes;
 
@@ -49,7 +49,7 @@ impl Node {
                 let epoch = self.replica.epoch();
                 self.appends.0.push_back(Append { epoch, base_offset, last_offset, to, reply });
             }
-            Err(error) => answer(reply, to.encode(&response(&self.replica, error, -1))),
+            Err(error) => send_response(reply, to.encode(&response(&self.replica, error, -1))),
         }
     }
 
@@ -87,7 +87,7 @@ impl Node {
 impl Appends {
     /// Responds to those that are committed, or to all of them if the leadership in which they were
     /// accepted is over.
-    pub(super) fn settle(&mut self, replica: &Replica) {
+    pub(super) fn complete_appends(&mut self, replica: &Replica) {
         let leads = (replica.role() == ReplicaRole::Leader).then_some(replica.epoch());
         let committed = replica.log().high_watermark();
         while let Some(first) = self.0.front() {
@@ -99,7 +99,7 @@ impl Appends {
                 return;
             };
             if let Some(append) = self.0.pop_front() {
-                answer(append.reply, append.to.encode(&response));
+                send_response(append.reply, append.to.encode(&response));
             }
         }
     }

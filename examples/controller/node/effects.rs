@@ -4,7 +4,7 @@
 //! is sent.
 
 use super::{Failure, Node};
-use crate::say;
+use crate::print_line;
 use bytes::Bytes;
 use kafka_coordination::Clock;
 use kafka_coordination::kraft::ReplicaEffect;
@@ -38,10 +38,10 @@ impl Node {
             ReplicaEffect::Deliver { from, to } => self.deliver(from, to)?,
             ReplicaEffect::LoadSnapshot(id) => self.load(id)?,
             ReplicaEffect::LeaderChanged { leader_id: Some(leader_id), epoch } => {
-                say(&format!("leader {leader_id} in epoch {epoch}"));
+                print_line(&format!("leader {leader_id} in epoch {epoch}"));
             }
             ReplicaEffect::LeaderChanged { leader_id: None, epoch } => {
-                say(&format!("no leader in epoch {epoch}"));
+                print_line(&format!("no leader in epoch {epoch}"));
             }
             ReplicaEffect::ShutdownCompleted { is_graceful } => self.is_over = Some(is_graceful),
             // The epochs are read from the batches at startup, and the replica tracks the high

@@ -18,8 +18,8 @@ use crate::api::Body;
 pub(crate) use crate::client::Failure;
 use crate::machine::Machine;
 use crate::peers::Peers;
+use crate::print_line;
 use crate::random::HostRandom;
-use crate::say;
 use crate::storage::Disk;
 use appends::Appends;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use kafka_coordination::kraft::message::Response;
 use kafka_coordination::kraft::voters::ListenerName;
 use kafka_coordination::kraft::{Correlation, Replica};
 use kafka_coordination::{Clock, SystemClock};
-use replies::Owed;
+use replies::PendingRequest;
 use std::collections::HashMap;
 use std::future::pending;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Its id.
 const METADATA_ID: Uuid = Uuid::from_u128(1);
 
-/// How long a leader may take to hand over at a shutdown, in milliseconds.
+/// How long a leader may take to resign at a shutdown, in milliseconds.
 const SHUTDOWN_MS: u32 = 5_000;
 
 /// The inputs of the node.
@@ -54,7 +54,7 @@ pub(crate) enum Input {
     Response(Correlation, Response),
     /// Print the state.
     Report,
-    /// Hand over and end.
+    /// Resign and exit.
     ShutDown,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Node {
     snapshot_records: u64,
     next_request: u64,
     /// Requests that await the replica's response; at most one per connection.
-    owed: HashMap<RequestId, Owed>,
+    pending_requests: HashMap<RequestId, PendingRequest>,
     appends: Appends,
     /// The node has shut down, and whether it handed over in time.
     is_over: Option<bool>,
@@ -98,16 +98,16 @@ impl Node {
     }
 
     async fn drive(&mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
-        self.settle()?;
+        self.execute_effects()?;
         loop {
             // First the timeout, then one input, so that neither starves the other.
             let now = self.clock.monotonic();
             if self.replica.next_deadline().is_some_and(|deadline| deadline <= now) {
                 self.replica.handle_timeout(&mut self.random, now);
-                self.settle()?;
+                self.execute_effects()?;
             }
             if let Some(is_graceful) = self.is_over {
-                say(if is_graceful { "ended" } else { "ended, and nobody leads" });
+                print_line(if is_graceful { "ended" } else { "ended, and nobody leads" });
                 return Ok(());
             }
             tokio::select! {
@@ -117,7 +117,7 @@ impl Node {
                 },
                 () = self.wait() => {}
             }
-            self.settle()?;
+            self.execute_effects()?;
         }
     }
 
@@ -139,20 +139,20 @@ impl Node {
             Input::Response(correlation, response) => {
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
-            Input::Report => say(&format!("state {}", self.report())),
+            Input::Report => print_line(&format!("state {}", self.report())),
             Input::ShutDown => self.replica.shut_down(SHUTDOWN_MS, now),
         }
     }
 
     /// Executes the replica's effects until there are none.
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn execute_effects(&mut self) -> Result<(), Failure> {
         while let Some(effect) = self.replica.poll_effect() {
             self.carry_out(effect)?;
         }
         if let Some(fatal) = self.replica.fatal() {
             return Err(fatal.to_string().into());
         }
-        self.appends.settle(&self.replica);
+        self.appends.complete_appends(&self.replica);
         self.maybe_snapshot()
     }
 }

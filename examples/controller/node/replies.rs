@@ -1,6 +1,6 @@
 //! Encodes the replica's responses, with their records read from the disk.
 
-use super::requests::answer;
+use super::requests::send_response;
 use super::{Failure, Node};
 use bytes::Bytes;
 use kafka_coordination::RequestId;
@@ -14,14 +14,14 @@ const MAX_READ: usize = 8 << 20;
 
 /// A request that awaits the replica's response.
 #[derive(Debug)]
-pub(super) struct Owed {
+pub(super) struct PendingRequest {
     pub(super) to: ReplyTo,
     pub(super) reply: oneshot::Sender<Bytes>,
 }
 
 impl Node {
     pub(super) fn reply(&mut self, request: RequestId, reply: &Reply) -> Result<(), Failure> {
-        let Some(owed) = self.owed.remove(&request) else { return Ok(()) };
+        let Some(pending_requests) = self.pending_requests.remove(&request) else { return Ok(()) };
         let bytes = match reply {
             Reply::Fetch(response) => {
                 let partition = response.partition.as_ref();
@@ -46,7 +46,7 @@ impl Node {
             }
             _ => Bytes::new(),
         };
-        answer(owed.reply, owed.to.encode_reply(reply, bytes));
+        send_response(pending_requests.reply, pending_requests.to.encode_reply(reply, bytes));
         Ok(())
     }
 }

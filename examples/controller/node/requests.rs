@@ -1,6 +1,6 @@
 //! Passes requests to the replica.
 
-use super::replies::Owed;
+use super::replies::PendingRequest;
 use super::{Node, Request};
 use crate::api::Body;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ impl Node {
             Body::Quorum(received) => self.take_received(&received, reply),
             Body::Other(to, request) => match &*request {
                 RequestKind::Produce(request) => self.take_append(to, request, reply),
-                request => answer(reply, self.handle_other(&to, request)),
+                request => send_response(reply, self.handle_other(&to, request)),
             },
         }
     }
@@ -31,18 +31,18 @@ impl Node {
         let to = received.reply_to();
         let listener = self.listener.clone();
         let Ok(requested) = received.asked(&listener) else {
-            return answer(reply, to.encode_error(ErrorCode::InvalidRequest));
+            return send_response(reply, to.encode_error(ErrorCode::InvalidRequest));
         };
         let now = self.clock.monotonic();
         let id = RequestId(self.next_request);
         match requested {
             Asked::ApiVersions => {
-                return answer(reply, to.encode(&self.api_versions(to.version())));
+                return send_response(reply, to.encode(&self.api_versions(to.version())));
             }
             Asked::DescribeQuorum(request) => {
                 let description = self.describe_quorum(to.version());
                 let response = describe_quorum_response(request, description.as_ref());
-                return answer(reply, to.encode(&response));
+                return send_response(reply, to.encode(&response));
             }
             Asked::Vote(header, request) => {
                 self.replica.handle_vote(id, &header, &request, &mut self.random, now);
@@ -80,7 +80,7 @@ impl Node {
             _ => return,
         }
         self.next_request = self.next_request.wrapping_add(1);
-        self.owed.insert(id, Owed { to: to.clone(), reply });
+        self.pending_requests.insert(id, PendingRequest { to: to.clone(), reply });
     }
 
     fn handle_other(&mut self, to: &ReplyTo, request: &RequestKind) -> Result<Bytes, WireError> {
@@ -99,7 +99,7 @@ impl Node {
 }
 
 /// Passes a response to the waiting connection; without a response the connection is closed.
-pub(super) fn answer(reply: oneshot::Sender<Bytes>, response: Result<Bytes, WireError>) {
+pub(super) fn send_response(reply: oneshot::Sender<Bytes>, response: Result<Bytes, WireError>) {
     if let Ok(response) = response {
         // A closed connection needs none.
         drop(reply.send(response));

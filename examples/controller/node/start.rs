@@ -4,8 +4,8 @@ use super::{Failure, Input, Node};
 use crate::args::Args;
 use crate::machine::Machine;
 use crate::peers::{Context, Peers};
+use crate::print_line;
 use crate::random::HostRandom;
-use crate::say;
 use crate::storage::{Disk, First, Identity, Meta, Recovered};
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
@@ -62,9 +62,9 @@ impl Node {
         let recovered = Disk::open(root, &identity, &first, voters, now, &mut random)?;
         let Recovered { meta, disk, storage, bytes_cut } = recovered;
         let Meta { cluster_id, directory_id, .. } = meta;
-        say(&format!("node {node_id} of cluster {cluster_id}, directory {directory_id}"));
+        print_line(&format!("node {node_id} of cluster {cluster_id}, directory {directory_id}"));
         if bytes_cut > 0 {
-            say(&format!("cut {bytes_cut} bytes off the log that were no whole batch"));
+            print_line(&format!("cut {bytes_cut} bytes off the log that were no whole batch"));
         }
 
         let quorum = QuorumConfig {
@@ -98,7 +98,7 @@ impl Node {
             listener,
             snapshot_records: args.snapshot_records,
             next_request: 0,
-            owed: HashMap::new(),
+            pending_requests: HashMap::new(),
             appends: super::Appends::default(),
             is_over: None,
         })

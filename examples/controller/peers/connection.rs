@@ -5,7 +5,7 @@ use super::{BROKEN, Context};
 use crate::client::Failure;
 use crate::frame;
 use crate::node::Input;
-use crate::say;
+use crate::print_line;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::Correlation;
@@ -103,7 +103,10 @@ impl Connection {
     fn report(&mut self, error: Option<String>) {
         if error != self.last_error {
             let Node { host, port, .. } = &self.peer;
-            say(&format!("{host}:{port}: {}", error.as_deref().unwrap_or("reachable again")));
+            print_line(&format!(
+                "{host}:{port}: {}",
+                error.as_deref().unwrap_or("reachable again")
+            ));
             self.last_error = error;
         }
     }
@@ -179,6 +182,6 @@ impl Open {
     async fn exchange(&mut self, bytes: &[u8]) -> Result<Bytes, Failure> {
         frame::write(&mut self.stream, bytes).await?;
         let response = frame::read(&mut self.stream, MAX_RESPONSE).await?;
-        Ok(response.ok_or("the peer has hung up")?)
+        Ok(response.ok_or("the peer has closed the connection")?)
     }
 }

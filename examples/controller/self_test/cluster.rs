@@ -236,7 +236,7 @@ impl Cluster {
         .await
     }
 
-    /// Kills a node, appends half a batch to its log, and starts it again: it comes back with what
+    /// Kills a node, appends half a batch to its log, and restarts it: it recovers what
     /// it had.
     pub(super) async fn tear(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;

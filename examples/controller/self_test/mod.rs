@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Records that have to be acknowledged after something has gone wrong.
 const PROGRESS: u64 = 400;
@@ -51,14 +51,14 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let run = Run::start(cluster.addresses(), HostRandom::new().draw(), WRITERS);
     progress(&run).await?;
     ok("records are written");
-    kill_in_turn(cluster, &run, &first).await?;
+    kill_each(cluster, &run, &first).await?;
     for id in [4, 5] {
         cluster.start_observer(id)?;
         cluster.caught_up(id).await?;
         voters::add(cluster, id).await?;
     }
     cluster.has_voters(&all).await?;
-    run.ask(cluster.addresses());
+    run.set_bootstrap(cluster.addresses());
     ok("two more are voters");
     kill_together(cluster, &run, &all).await?;
     let old = cluster.directory_id(4)?;
@@ -68,7 +68,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let left = shrink(cluster, &run, &all).await?;
 
     let logs = run.stop().await;
-    let found = check_nodes(&cluster.addresses(), &logs, PATIENCE).await?;
+    let found = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("all that was acknowledged is on all five, once and in order");
     cluster.tear(left.first().copied().unwrap_or(1)).await?;
     ok("a torn batch is cut off");
@@ -77,41 +77,41 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
         cluster.restart(id)?;
     }
     cluster.has_voters(&left).await?;
-    check_nodes(&cluster.addresses(), &logs, PATIENCE).await?;
+    check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("all of it is there after all have ended and started again");
     let run = Run::start(cluster.addresses(), HostRandom::new().draw(), WRITERS);
     progress(&run).await?;
     let logs = run.stop().await;
-    let more = check_nodes(&cluster.addresses(), &logs, PATIENCE).await?;
+    let more = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("and more is written");
     Ok(found + more)
 }
 
 /// Kills each node while records are written, and then the leader; at last a leader is shut down.
-async fn kill_in_turn(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
+async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
     for id in ids {
         let (leader, _) = cluster.leader().await?;
         let role = if *id == leader { "the leader" } else { "a follower" };
         cluster.kill(*id)?;
-        come_back(cluster, run, &[*id]).await?;
+        restart_and_catch_up(cluster, run, &[*id]).await?;
         ok(format_args!("kill -9 of {id}, {role}"));
     }
     let (leader, _) = cluster.leader().await?;
     cluster.kill(leader)?;
-    come_back(cluster, run, &[leader]).await?;
+    restart_and_catch_up(cluster, run, &[leader]).await?;
     ok(format_args!("kill -9 of {leader}, the leader"));
     let (leader, _) = cluster.leader().await?;
     cluster.terminate(&[leader]).await?;
-    come_back(cluster, run, &[leader]).await?;
+    restart_and_catch_up(cluster, run, &[leader]).await?;
     ok(format_args!("{leader} has led and handed over"));
     if cfg!(unix) {
         let (leader, _) = cluster.leader().await?;
         cluster.pause(leader, true)?;
         let others: Vec<_> = ids.iter().copied().filter(|id| *id != leader).collect();
-        run.ask(cluster.addresses_of(&others)?);
+        run.set_bootstrap(cluster.addresses_of(&others)?);
         progress(run).await?;
         cluster.pause(leader, false)?;
-        run.ask(cluster.addresses());
+        run.set_bootstrap(cluster.addresses());
         cluster.caught_up(leader).await?;
         ok(format_args!("{leader} has led, was held up and sees that another leads"));
     }
@@ -124,7 +124,7 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
     let other = all.iter().copied().find(|id| *id != leader).unwrap_or(leader);
     cluster.kill(leader)?;
     cluster.kill(other)?;
-    come_back(cluster, run, &[leader, other]).await?;
+    restart_and_catch_up(cluster, run, &[leader, other]).await?;
     ok(format_args!("kill -9 of {leader}, the leader, and {other} of five"));
     for id in all {
         cluster.kill(*id)?;
@@ -139,7 +139,11 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
 
 /// Records are written without these nodes, which then are started again and get what they have
 /// missed.
-async fn come_back(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
+async fn restart_and_catch_up(
+    cluster: &mut Cluster,
+    run: &Run,
+    ids: &[i32],
+) -> Result<(), Failure> {
     progress(run).await?;
     for id in ids {
         cluster.restart(*id)?;
@@ -183,9 +187,9 @@ async fn until(
         if matches!(outcome, Ok(true)) {
             return Ok(());
         }
-        if start.elapsed() >= PATIENCE {
+        if start.elapsed() >= WAIT_TIMEOUT {
             let why = outcome.err().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(format!("{what}: not within {} s{why}", PATIENCE.as_secs()).into());
+            return Err(format!("{what}: not within {} s{why}", WAIT_TIMEOUT.as_secs()).into());
         }
         sleep(Duration::from_millis(50)).await;
     }

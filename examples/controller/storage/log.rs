@@ -169,18 +169,18 @@ impl Log {
 
     /// The batch that holds an offset.
     pub(crate) fn batch_at(&self, offset: i64) -> Option<&Stored> {
-        let index = self.place(offset);
+        let index = self.batch_index(offset);
         self.batches.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
     /// The batch that ends at an offset, exclusive.
     pub(crate) fn batch_before(&self, end_offset: i64) -> Option<&Stored> {
-        let index = self.place(end_offset).checked_sub(1)?;
+        let index = self.batch_index(end_offset).checked_sub(1)?;
         self.batches.get(index).filter(|batch| batch.end_offset() == end_offset)
     }
 
     /// The index of the first batch that ends after an offset.
-    fn place(&self, offset: i64) -> usize {
+    fn batch_index(&self, offset: i64) -> usize {
         self.batches.partition_point(|batch| batch.last_offset < offset)
     }
 
@@ -214,7 +214,7 @@ impl Log {
 
     /// Whole batches, from the one on that holds `from`: up to `max_bytes`, but at least one.
     pub(crate) fn read(&mut self, from: i64, max_bytes: usize) -> io::Result<Bytes> {
-        let first = self.place(from);
+        let first = self.batch_index(from);
         let Some(start) = self.batches.get(first).map(|batch| batch.position) else {
             return Ok(Bytes::new());
         };
@@ -236,7 +236,7 @@ impl Log {
     /// Truncates the log to an offset, or to the start of the batch that contains it. Returns the
     /// new end offset.
     pub(crate) fn truncate(&mut self, end_offset: i64) -> io::Result<i64> {
-        let kept = self.place(end_offset);
+        let kept = self.batch_index(end_offset);
         if let Some(first) = self.batches.get(kept) {
             self.bytes = first.position;
             self.batches.truncate(kept);
@@ -257,7 +257,7 @@ impl Log {
 
     /// Drops the records before an offset at which a batch starts, or the log ends.
     pub(crate) fn delete_before(&mut self, start_offset: i64) -> io::Result<()> {
-        let first = self.place(start_offset);
+        let first = self.batch_index(start_offset);
         let position = self.batches.get(first).map_or(self.bytes, |batch| batch.position);
         let path = segment(&self.directory, start_offset);
         let new = self.directory.join(format!("{start_offset:020}{NEW}"));

@@ -71,8 +71,8 @@ use topics::{KnownIds, Topics};
 /// // The broker opens session 7.
 /// let error = ErrorCode::None;
 /// let head = ResponseHead { version: 13, error, session_id: 7, throttle_time_ms: 0 };
-/// let answer = AnsweredTopic { id, name: "", partitions: [0] };
-/// assert_eq!(session.handle_response(head, [answer]), ResponseVerdict::Opened);
+/// let response = AnsweredTopic { id, name: "", partitions: [0] };
+/// assert_eq!(session.handle_response(head, [response]), ResponseVerdict::Opened);
 ///
 /// // Nothing changed: the next request names no partition at all.
 /// let mut wish = session.wish();

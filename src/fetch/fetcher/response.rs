@@ -80,7 +80,7 @@ impl fmt::Display for Mismatch {
 /// What a response means for the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-#[must_use = "the partitions of a response may be processed only if the verdict says so"]
+#[must_use = "the partitions of a response may be processed only if the verdict allows it"]
 pub enum ResponseVerdict {
     /// A full response; the broker opened a session.
     Opened,

@@ -108,7 +108,8 @@ impl Topics {
     }
 }
 
-/// Whether two names are equal. Most are short, and are compared in two words, without a call.
+/// Whether two names are equal. Most are short, and are compared as two machine words, without a
+/// call.
 #[inline]
 fn is_same(one: &str, other: &str) -> bool {
     const WORD: usize = size_of::<u64>();

@@ -50,7 +50,7 @@ pub enum RecordError {
     },
     /// A string is not UTF-8.
     ///
-    /// `Deviation:` Kafka puts U+FFFD into its place, and so cannot write the record back as it
+    /// `Deviation:` Kafka replaces it by U+FFFD, and so cannot write the record back as it
     /// was.
     #[error("{field} is not UTF-8")]
     NotUtf8 {

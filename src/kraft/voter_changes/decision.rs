@@ -180,7 +180,7 @@ impl<'a> LogVoters<'a> {
     }
 }
 
-/// Checks whether a voter may be added, before it is asked what it supports.
+/// Checks whether a voter may be added, before it is probed with `ApiVersions`.
 ///
 /// # Errors
 /// In this order:

@@ -64,7 +64,7 @@ pub enum ChangeError {
         /// The listener.
         listener: ListenerName,
     },
-    /// The leader is asked to update its own entry.
+    /// The request updates the leader's own entry.
     #[error("replica {id} is the leader, and writes its own entry when it is elected")]
     VoterIsLeader {
         /// The id.
@@ -218,7 +218,7 @@ pub enum UpgradeError {
     Downgrade {
         /// The level in the log.
         current: KRaftVersion,
-        /// What is asked for.
+        /// The requested level.
         requested: KRaftVersion,
     },
     /// The epoch did not start at level 0, so that no voters were collected in it.

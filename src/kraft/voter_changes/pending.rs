@@ -147,7 +147,7 @@ impl Changes {
         }
     }
 
-    /// Adds a voter: unless [`check_add`] refuses, it is asked at `endpoint` what it supports.
+    /// Adds a voter: unless [`check_add`] refuses, it is probed at `endpoint` with `ApiVersions`.
     pub(in crate::kraft) fn add(
         &mut self,
         request: RequestId,

@@ -257,7 +257,7 @@ impl EffectSink for Queue {
 /// };
 /// changes.add_voter(RequestId(1), &add, &leader, log, now);
 ///
-/// // It is asked which levels of `kraft.version` it supports.
+/// // It is probed for the levels of `kraft.version` that it supports.
 /// let Some(ChangeEffect::Probe { id, .. }) = changes.poll_effect() else { panic!() };
 /// let supports = ProbeOutcome::Supports(Some(SupportedVersions::ALL));
 /// let _ = changes.probed(id, supports, &mut leader, log, now);
@@ -274,8 +274,8 @@ impl EffectSink for Queue {
 /// assert_eq!(leader.fetched(voter(2).key, 5, now)?, Some(5));
 /// let log = LogVoters { voters: two, offset: Some(4), kraft_version: KRaftVersion::V1 };
 /// changes.high_watermark_moved(&mut leader, log);
-/// let answer = ChangeEffect::Answer { request: RequestId(1), result: Ok(()), leader: None };
-/// assert_eq!(changes.poll_effect(), Some(answer));
+/// let response = ChangeEffect::Answer { request: RequestId(1), result: Ok(()), leader: None };
+/// assert_eq!(changes.poll_effect(), Some(response));
 /// # Ok::<(), LeaderError>(())
 /// ```
 ///
@@ -311,7 +311,8 @@ impl VoterChanges {
         self.queue.effects.pop_front()
     }
 
-    /// Handles a request to add a voter. Unless it is refused, the voter is asked what it supports.
+    /// Handles a request to add a voter. Unless it is refused, the voter is probed with
+    /// `ApiVersions`.
     ///
     /// It is refused with the first of these that applies: [`ChangeError::InconsistentClusterId`],
     /// [`ShuttingDown`](ChangeError::ShuttingDown), [`InvalidVoter`](ChangeError::InvalidVoter),
@@ -359,8 +360,8 @@ impl VoterChanges {
         }
     }
 
-    /// Handles a voter's update of its own entry. Unless it is refused, the voter is asked at its
-    /// new endpoint what it supports, as in the release after 4.4 (KAFKA-20661).
+    /// Handles a voter's update of its own entry. Unless it is refused, the voter is probed at its
+    /// new endpoint with `ApiVersions`, as in the release after 4.4 (KAFKA-20661).
     ///
     /// `Deviation:` the leader's own id is refused as an invalid request. It terminates Kafka.
     pub fn update_voter(

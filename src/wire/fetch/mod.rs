@@ -29,7 +29,7 @@
 //! const ORDERS: TopicId = TopicId::from_u128(7);
 //!
 //! /// Takes a request and returns its response, both from the header on, behind the length prefix.
-//! fn answer(request: Bytes, cache: &mut FetchCache) -> Result<Bytes, Box<dyn Error>> {
+//! fn respond(request: Bytes, cache: &mut FetchCache) -> Result<Bytes, Box<dyn Error>> {
 //!     let preamble = Preamble::read(&request)?;
 //!     let version = preamble.api_version;
 //!     let (_header, RequestKind::Fetch(request)) = decode_request(request)? else {
@@ -86,7 +86,7 @@
 //! encode_request(&header, &RequestKind::Fetch(request.finish()), &mut bytes)?;
 //!
 //! let mut cache = FetchCache::new(CacheConfig::default());
-//! let response = answer(bytes.freeze(), &mut cache)?;
+//! let response = respond(bytes.freeze(), &mut cache)?;
 //! let (header, response) = decode_fetch_response(response, 18)?;
 //! assert_eq!(header.correlation_id, 5);
 //! assert_eq!(response.responses[0].partitions[0].high_watermark, 1);

@@ -152,7 +152,7 @@ impl PendingCommit {
     /// The response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetCommitResponse {
         let result = result.map_err(|error| error.code());
-        committed(self.topics, |place| code(&result, place))
+        committed(self.topics, |position| code(&result, position))
     }
 }
 
@@ -168,10 +168,10 @@ fn offsets(topics: &RequestedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
     offsets.collect()
 }
 
-/// The code for a partition, by its place among those that have reached the coordinator.
-fn code(result: &Result<RefusedPartitions, ErrorCode>, place: usize) -> ErrorCode {
+/// The code for a partition, by its position among those that have reached the coordinator.
+fn code(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> ErrorCode {
     match result {
-        Ok(refused) => refused.code(place),
+        Ok(refused) => refused.code(position),
         Err(error) => *error,
     }
 }
@@ -288,7 +288,7 @@ impl PendingTxnCommit {
         // The coordinator translates the errors of its own writes, but never sees those of a
         // verification.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
-        staged(self.topics, self.version, |place| code(&result, place))
+        staged(self.topics, self.version, |position| code(&result, position))
     }
 }
 
@@ -371,16 +371,17 @@ impl PendingDelete {
             Ok(refused) => refused,
             Err(error) => return Self::refused(error.code()),
         };
-        let topics = self.topics.results(|place| refused.code(place)).into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|(partition, code)| {
-                OffsetDeleteResponsePartition::default()
-                    .with_partition_index(partition)
-                    .with_error_code(code)
+        let topics =
+            self.topics.results(|position| refused.code(position)).into_iter().map(|topic| {
+                let partitions = topic.partitions.into_iter().map(|(partition, code)| {
+                    OffsetDeleteResponsePartition::default()
+                        .with_partition_index(partition)
+                        .with_error_code(code)
+                });
+                OffsetDeleteResponseTopic::default()
+                    .with_name(topic.name)
+                    .with_partitions(partitions.collect())
             });
-            OffsetDeleteResponseTopic::default()
-                .with_name(topic.name)
-                .with_partitions(partitions.collect())
-        });
         OffsetDeleteResponse::default().with_topics(topics.collect())
     }
 }

@@ -1,4 +1,4 @@
-//! `ConsumerGroupHeartbeat` and `ConsumerGroupDescribe`: groups of the next generation (KIP-848).
+//! `ConsumerGroupHeartbeat` and `ConsumerGroupDescribe`: consumer groups (KIP-848).
 
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

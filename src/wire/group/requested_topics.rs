@@ -100,15 +100,15 @@ impl<P> RequestedTopics<P> {
     /// request. Otherwise those that were refused before stand first, and each topic once.
     pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<TopicResult> {
         let (mut refused, mut results) = (Vec::new(), Vec::new());
-        let mut place = 0;
+        let mut position = 0;
         for topic in self.topics {
             let (mut first, mut others) = (Vec::new(), Vec::new());
             for partition in topic.partitions {
                 if let Some(error) = partition.refused {
                     first.push((partition.index, error.code()));
                 } else {
-                    others.push((partition.index, code(place).code()));
-                    place += 1;
+                    others.push((partition.index, code(position).code()));
+                    position += 1;
                 }
             }
             let (name, id) = if self.by_id {
@@ -130,10 +130,10 @@ impl<P> RequestedTopics<P> {
 /// Puts the partitions of each topic together, at its first place.
 fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
     let mut merged: Vec<TopicResult> = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for topic in topics {
-        let place = *places.entry((topic.id, topic.name.clone())).or_insert(merged.len());
-        match merged.get_mut(place) {
+        let position = *positions.entry((topic.id, topic.name.clone())).or_insert(merged.len());
+        match merged.get_mut(position) {
             Some(first) => first.partitions.extend(topic.partitions),
             None => merged.push(topic),
         }

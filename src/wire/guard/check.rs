@@ -71,12 +71,12 @@ impl Check<'_, '_> {
     fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let Layout { version, version_of_type, .. } = *self.layout;
         for field in fields {
-            let is_placed = field.is_placed(version);
-            if is_placed {
+            let is_untagged = field.is_untagged(version);
+            if is_untagged {
                 self.value(field)?;
             }
             if version != version_of_type {
-                self.is_plain &= is_placed == field.is_placed(version_of_type);
+                self.is_plain &= is_untagged == field.is_untagged(version_of_type);
             }
         }
         if self.cursor.is_flexible() {

@@ -127,7 +127,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// A field at its place, at every version, never null.
+    /// An untagged field, at every version, never null.
     pub(super) const fn new(name: &'static str, kind: Kind) -> Self {
         Self { name, kind, since: 0, until: i16::MAX, nullable_since: NEVER, tag: None, kept: None }
     }
@@ -162,8 +162,8 @@ impl Field {
         Self { kept: Some(kept), ..self }
     }
 
-    /// Whether the field stands at its place at this version.
-    pub(super) const fn is_placed(&self, version: i16) -> bool {
+    /// Whether the field is present and untagged at this version.
+    pub(super) const fn is_untagged(&self, version: i16) -> bool {
         self.tag.is_none() && self.exists(version)
     }
 
@@ -175,7 +175,7 @@ impl Field {
         self.kept.is_some() || self.kind.fields().iter().any(Self::keeps)
     }
 
-    /// Whether the field is there at this version, at its place or among the tagged ones.
+    /// Whether the field is there at this version, untagged or tagged.
     pub(super) const fn exists(&self, version: i16) -> bool {
         self.since <= version && version <= self.until
     }
@@ -231,8 +231,8 @@ impl Kind {
             Self::String | Self::ShortString => 2,
             Self::Bytes | Self::Array(_) => 4,
             Self::Struct(fields) => {
-                let placed = fields.iter().filter(|field| field.is_placed(version));
-                let own: usize = placed.map(|field| field.kind.min_size(version, flexible)).sum();
+                let untagged = fields.iter().filter(|field| field.is_untagged(version));
+                let own: usize = untagged.map(|field| field.kind.min_size(version, flexible)).sum();
                 own + usize::from(flexible)
             }
         }

@@ -87,7 +87,7 @@ impl Sparse {
         let mut tagged = Vec::new();
         for field in fields {
             let first = self.next;
-            if field.is_placed(self.version) {
+            if field.is_untagged(self.version) {
                 self.value(&field.kind);
             } else if (0..8).any(|tag| self.has_tag(fields, tag, field)) && self.aims_at(field) {
                 let outer = core::mem::take(&mut self.bytes);

@@ -54,7 +54,7 @@ struct Translation<'a> {
     out: Vec<u8>,
 }
 
-/// A field that stands at its place in `out` and among the tagged fields in the input.
+/// A field that is untagged in `out` and tagged in the input.
 struct Gap {
     at: usize,
     kind: &'static Kind,
@@ -66,7 +66,7 @@ impl<'a> Translation<'a> {
         let mut moved = Vec::new();
         let mut gaps = Vec::new();
         for field in fields {
-            match (field.is_placed(self.from), field.is_placed(self.to)) {
+            match (field.is_untagged(self.from), field.is_untagged(self.to)) {
                 (true, true) => self.value(field)?,
                 (true, false) => moved.extend(self.moved(field)?),
                 (false, true) => match field.kept {
@@ -137,7 +137,8 @@ impl<'a> Translation<'a> {
     }
 
     /// The tagged field that a field becomes; none if it has its default. Of a string it has the
-    /// bytes alone. That may be too short to pay for its place, so it counts as an unknown one.
+    /// bytes alone. That may be too short to pay for its untagged form, so it counts as an unknown
+    /// one.
     fn moved(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
             let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());

@@ -32,8 +32,8 @@
 //! };
 //!
 //! // The peer's response to `ApiVersions`.
-//! let answer = api_versions_response(served_versions(), SupportedVersions::ALL, 3);
-//! let peer = PeerVersions::of(&answer);
+//! let response = api_versions_response(served_versions(), SupportedVersions::ALL, 3);
+//! let peer = PeerVersions::of(&response);
 //! let request = Request::Vote(VoteRequest {
 //!     voter: Some(ReplicaKey::without_directory(2)),
 //!     candidate: ReplicaKey::without_directory(1),

@@ -170,8 +170,8 @@ impl PeerVersions {
 
     /// The version at which a request of this API is sent, if there is one in common.
     pub fn version(&self, api_key: i16) -> Option<i16> {
-        let place = SENT.iter().position(|(key, ..)| *key as i16 == api_key)?;
-        self.latest.get(place).copied().flatten()
+        let position = SENT.iter().position(|(key, ..)| *key as i16 == api_key)?;
+        self.latest.get(position).copied().flatten()
     }
 }
 

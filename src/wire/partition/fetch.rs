@@ -80,7 +80,7 @@ pub fn replica_fetch_request(
     Some((fetch, request.finish()))
 }
 
-/// Passes a response to [`Replication::handle_fetch_response`]. Returns whether to go on with its
+/// Passes a response to [`Replication::handle_fetch_response`]. Returns whether to process its
 /// [`fetched_partitions`].
 #[must_use = "the partitions of a response that does not match its request are not used"]
 pub fn replica_fetch_response(

@@ -102,7 +102,7 @@ impl<'m> ListFilters<'m> {
         self.pattern
     }
 
-    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` says
+    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` decides
     /// whether an id matches the [pattern](Self::pattern).
     pub fn filter<'a>(&'a self, matches: &'a dyn Fn(&str) -> bool) -> TransactionFilter<'a> {
         TransactionFilter {

@@ -17,7 +17,7 @@
 //! | `AllocateProducerIds` | 0 | [`allocate_producer_ids`] | [`allocated_producer_ids`] |
 //!
 //! Old clients do not know `PRODUCER_FENCED`. The functions that make responses take the version of
-//! the request, and put `INVALID_PRODUCER_EPOCH` in its place where Kafka does.
+//! the request, and replace it by `INVALID_PRODUCER_EPOCH` where Kafka does.
 //!
 //! # A request, from bytes to bytes
 //!

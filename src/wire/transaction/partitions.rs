@@ -34,7 +34,7 @@ const INTERNAL_TOPICS: [&str; 3] =
 /// use kafka_coordination::wire::transaction::{AddPartitionsReply, AddedPartitions};
 /// use kafka_coordination::{ErrorCode, TopicName};
 ///
-/// /// Answers a partition's leader that wants to know what is in a transaction.
+/// /// Responds to a partition's leader that verifies the partitions of a transaction.
 /// fn verify(
 ///     number: usize,
 ///     added: &AddedPartitions<'_>,

@@ -204,7 +204,7 @@ impl Host {
         self.commit() || self.report() || self.apply()
     }
 
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         while self.step() {}
     }
 
@@ -252,7 +252,7 @@ impl Host {
 
     /// Runs until nothing is in progress, and returns the response.
     pub(super) fn response(&mut self, request: RequestId) -> GroupResponse {
-        self.settle();
+        self.run_until_idle();
         self.responses.remove(&request).unwrap()
     }
 

@@ -77,7 +77,7 @@ fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) ->
             if zombies_come_first {
                 host.apply_zombies();
             }
-            host.settle();
+            host.run_until_idle();
             recover(&mut host);
             host.apply_zombies();
         }
@@ -113,7 +113,7 @@ fn an_interrupted_push_is_cleaned_up_if_its_member_never_returns() {
         |host| {
             for _ in 0..3 {
                 host.wait(CLEANUP_MS);
-                host.settle();
+                host.run_until_idle();
             }
             assert_eq!(host.stored(), [None]);
         },
@@ -137,7 +137,7 @@ fn a_conversion_survives_a_crash_at_every_step() {
     let start = || begun(abandoned(), |host| host.classic_join(""));
     let steps = crash_at_every_step(start, |host| {
         let join = host.classic_join("");
-        host.settle();
+        host.run_until_idle();
         host.wait(1);
         assert_eq!((code(host, join), host.stored()), (ErrorCode::None, vec![None]));
     });
@@ -151,7 +151,7 @@ fn a_member_that_returns_during_an_interrupted_deletion_pushes_again() {
         |host| {
             if host.heartbeat_response(0, 1).is_description_required {
                 host.push(description());
-                host.settle();
+                host.run_until_idle();
             }
             assert_eq!(described(host), available());
         },
@@ -172,14 +172,15 @@ fn the_invariants_find_a_plugin_that_ignores_tokens() {
 }
 
 #[test]
-fn one_heartbeat_of_version_1_is_asked_in_each_backoff_period() {
+fn the_description_is_requested_of_one_heartbeat_of_version_1_in_each_backoff_period() {
     let mut host = Host::new();
-    let mut is_asked = |version, ms| {
+    let mut is_requested = |version, ms| {
         host.wait(ms);
         host.heartbeat_response(0, version).is_description_required
     };
-    let asked = [is_asked(0, 0), is_asked(1, 0), is_asked(1, 23_000), is_asked(1, 14_000)];
-    assert_eq!(asked, [false, true, false, true]);
+    let requested =
+        [is_requested(0, 0), is_requested(1, 0), is_requested(1, 23_000), is_requested(1, 14_000)];
+    assert_eq!(requested, [false, true, false, true]);
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
     );
 
     host.push(pushed);
-    host.settle();
+    host.run_until_idle();
     let mut expected = description();
     expected.subtopologies[0].1[0].successors = vec!["b".into(), "a".into()];
     assert_eq!(described(&mut host).1, Some(expected));
@@ -207,7 +208,7 @@ fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
 #[test]
 fn a_description_that_the_plugin_has_lost_is_requested_again() {
     let mut host = begun(joined(), |host| host.push(description()));
-    host.settle();
+    host.run_until_idle();
     let request = host.describe();
     host.fail(Ending::Failed(None));
     let GroupResponse::StreamsGroupDescribe(Ok(group)) = host.response(request) else { panic!() };
@@ -311,10 +312,10 @@ fn the_invariants_hold_whatever_overlaps_and_fails() {
         // Left alone, the group expires, and with it the description.
         host.replica.disk.is_refusing = false;
         for _ in 0..4 {
-            host.settle();
+            host.run_until_idle();
             host.wait(CLEANUP_MS);
         }
-        host.settle();
+        host.run_until_idle();
         host.apply_zombies();
         assert_eq!((host.stored(), host.pending.len()), (vec![None], 0));
     }

@@ -21,11 +21,11 @@ import tools
 import transform
 from broker import Broker, Elsewhere
 from client import Failed
+from client_report import ClientReport
 from kafka import KafkaNode
 from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, OLD_KINDS, WORK
 from process import Died, kill_all
 from programs import Missing, build, limit
-from seen import SeenReport
 from stage import Stage
 
 # The whole run, installation included, is over by then.
@@ -33,13 +33,13 @@ RUN_SECONDS = 1800
 LOGS, DATA = WORK / "logs", WORK / "data"
 # Flags of the example broker: drop Produce responses, and assign groups without delay.
 LOSSES = "--drop-responses=0.05"
-PROMPT = "--heartbeat=500", "--rebalance-delay=0"
+SHORT_INTERVALS = "--heartbeat=500", "--rebalance-delay=0"
 
 
 def main():
     options = arguments()
     limit(RUN_SECONDS)
-    report = SeenReport()
+    report = ClientReport()
     shutil.rmtree(LOGS, ignore_errors=True)
     LOGS.mkdir(parents=True, exist_ok=True)
     is_example = not (options.against or options.kafka)
@@ -55,14 +55,14 @@ def main():
             return KafkaNode(WORK / "kafka", log, *switches)
         return Broker(program, log, *switches)
 
-    def play(name, steps, *cast, switches=(), start=example):
+    def run_scenario(name, steps, *parameters, switches=(), start=example):
         """Runs the steps with a broker of their own. An exception is one failure of the scenario."""
         if not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
         try:
             broker = start(LOGS / f"{name}.broker.log", *switches)
-            steps(report, broker, Stage(name, commands, broker.address, LOGS), *cast)
+            steps(report, broker, Stage(name, commands, broker.address, LOGS), *parameters)
             if stats := broker.stop():
                 report.saw(stats)
         except (Died, Failed, Missing) as error:
@@ -71,54 +71,56 @@ def main():
             kill_all()
 
     for kind in kinds:
-        play(f"life-{kind.name}", scenarios.life, kind)
+        run_scenario(f"life-{kind.name}", scenarios.life, kind)
     for kind in (JAVA, CONFLUENT, *OLD_KINDS):
         if kind in commands:
-            play(f"compatibility-{kind.name}", compatibility.compatibility, kind, switches=PROMPT)
+            run_scenario(f"compatibility-{kind.name}", compatibility.compatibility, kind, switches=SHORT_INTERVALS)
     if len(kinds) > 1:
-        play("together", scenarios.together, kinds)
+        run_scenario("together", scenarios.together, kinds)
     for kind in kinds:
-        play(f"group-{kind.name}", groups.classic, kind)
+        run_scenario(f"group-{kind.name}", groups.classic, kind)
         if kind.name in groups.NEXT_GENERATION:
-            play(f"next-generation-{kind.name}", groups.next_generation, kind, switches=PROMPT[:1])
-            play(f"rolling-{kind.name}", rolling.rolling, kind, switches=PROMPT)
+            run_scenario(f"next-generation-{kind.name}", groups.consumer_protocol, kind, switches=SHORT_INTERVALS[:1])
+            run_scenario(f"rolling-{kind.name}", rolling.rolling, kind, switches=SHORT_INTERVALS)
     if CONFLUENT in kinds:
-        play("pattern", pattern.pattern, CONFLUENT, switches=PROMPT)
+        run_scenario("pattern", pattern.pattern, CONFLUENT, switches=SHORT_INTERVALS)
     if FRANZ_GO in kinds:
-        play("own-tests", own_tests.franz_go, switches=PROMPT[1:])
+        run_scenario("own-tests", own_tests.franz_go, switches=SHORT_INTERVALS[1:])
     if JAVA in kinds:
-        play("tools", tools.tools, options.record, switches=PROMPT)
+        run_scenario("tools", tools.tools, options.record, switches=SHORT_INTERVALS)
     if kinds and not options.against:
-        play("transactions", exactly_once.transactions, kinds, switches=(*stored(), LOSSES))
+        run_scenario("transactions", exactly_once.transactions, kinds, switches=(*stored(), LOSSES))
         if JAVA in kinds:
-            play("killed", killed.killed, kinds, switches=(*stored(), *PROMPT))
-            play("streams", streams.streams, switches=(*stored(), *PROMPT))
-            play("streams-group", streams_groups.group, switches=(*stored(), *streams_groups.PROMPT))
+            run_scenario("killed", killed.killed, kinds, switches=(*stored(), *SHORT_INTERVALS))
+            run_scenario("streams", streams.streams, switches=(*stored(), *SHORT_INTERVALS))
+            run_scenario("streams-group", streams_groups.group, switches=(*stored(), *streams_groups.SHORT_INTERVALS))
     if JAVA in kinds and is_example:
-        play("streams-barrier", streams_groups.barrier, DATA, switches=(*stored(), *streams_groups.PROMPT))
+        run_scenario(
+            "streams-barrier", streams_groups.barrier, DATA, switches=(*stored(), *streams_groups.SHORT_INTERVALS)
+        )
     if is_example:
-        play("command-line", command_line.command_line, program, switches=(*stored(), "--topic=demo:3"))
+        run_scenario("command-line", command_line.command_line, program, switches=(*stored(), "--topic=demo:3"))
     if kinds and is_example:
         for code in (71, 70):
-            play(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])
-        play("idempotent", exactly_once.idempotent, kinds, options.records, switches=(*stored(), LOSSES))
+            run_scenario(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])
+        run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, switches=(*stored(), LOSSES))
     # They auto-create topics, which franz-go leaves to the application.
-    guests = [kind for kind in kinds if kind != FRANZ_GO]
+    host_clients = [kind for kind in kinds if kind != FRANZ_GO]
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
-        if guests and is_example:
+        if host_clients and is_example:
 
             def host(log, name=name, directory=directory):
                 return hosts.Host(build(name), log, *directory)
 
-            play(f"host-{name}", hosts.exactly_once, guests, bool(directory), start=host)
+            run_scenario(f"host-{name}", hosts.exactly_once, host_clients, bool(directory), start=host)
     if transformers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]:
-        play("transform", transform.transform, transformers, switches=PROMPT)
+        run_scenario("transform", transform.transform, transformers, switches=SHORT_INTERVALS)
         if is_example:
 
             def one_file(log):
                 return hosts.Host(build("exactly_once"), log)
 
-            play("host-exactly-once", transform.transform, transformers, start=one_file)
+            run_scenario("host-exactly-once", transform.transform, transformers, start=one_file)
     report.close(options.outcomes)
     return 1 if report.failed else 0
 
@@ -128,7 +130,7 @@ def arguments():
     names = [kind.name for kind in KINDS + OLD_KINDS]
     parser.add_argument("clients", nargs="*", default=names, metavar="CLIENT", help=f"of {', '.join(names)} (all)")
     parser.add_argument(
-        "--kafka", action="store_true", help="one node of Apache Kafka in the place of the example broker"
+        "--kafka", action="store_true", help="one node of Apache Kafka instead of the example broker"
     )
     parser.add_argument("--against", metavar="HOST:PORT", help="a broker that runs already, without its counters")
     parser.add_argument("--only", default="", metavar="NAME[,NAME]", help="scenarios whose names start so (all)")

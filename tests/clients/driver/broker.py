@@ -31,7 +31,7 @@ class Broker:
         deadline = time.monotonic() + seconds
         while self._log.read_text(errors="replace").count(text) < count:
             if time.monotonic() > deadline:
-                raise Died(f"the broker did not log {text!r}; {self.process.last_words()}")
+                raise Died(f"the broker did not log {text!r}; {self.process.last_output()}")
             time.sleep(0.05)
 
     def stats(self):
@@ -44,7 +44,7 @@ class Broker:
         self.process.signal(signal.SIGTERM)
         last = self._counters()
         if self.process.ended(10) != 0:
-            raise Died(f"the broker did not end cleanly; {self.process.last_words()}")
+            raise Died(f"the broker did not end cleanly; {self.process.last_output()}")
         return last
 
     def _counters(self):

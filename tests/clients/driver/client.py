@@ -29,7 +29,7 @@ class Client:
 
     def begin(self, *words):
         self._begun = " ".join(map(str, words))
-        self._process.say(self._begun)
+        self._process.send_line(self._begun)
 
     def finish(self):
         records = []
@@ -47,9 +47,9 @@ class Client:
                 raise Failed(f"{self._begun}: {rest}")
 
     def quit(self):
-        self._process.say("quit")
+        self._process.send_line("quit")
         if (code := self._process.ended(20)) != 0:
-            raise Failed(f"quit: exit code {code}; {self._process.last_words()}")
+            raise Failed(f"quit: exit code {code}; {self._process.last_output()}")
 
 
 class Batch(namedtuple("Batch", "topic partitions start count label")):

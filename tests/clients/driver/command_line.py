@@ -50,7 +50,7 @@ def command_line(report: Report, broker: Broker, stage: Stage, program: Path) ->
     again = f"--data-dir={WORK / 'data'}", "--topic=demo:12"
     shown = on_terminal(program, *again)
     check("warns of a partition count that it ignores", "--topic demo:12 is ignored: .* 3 partitions", shown)
-    check("says goodbye on a terminal", "stopped", shown)
+    check("logs its shutdown on a terminal", "stopped", shown)
     check("and prints no counters there", r"stats \{", shown, holds=False)
     check("unless they are requested", r"stats \{", on_terminal(program, "--stats-json"))
     quiet = on_terminal(program, *again, rust_log="warn")

@@ -57,7 +57,7 @@ def differences(kafka, example):
 
 
 def shown(outcome):
-    return {None: "was not come to", "": "holds"}.get(outcome, outcome)
+    return {None: "was not reached", "": "holds"}.get(outcome, outcome)
 
 
 sys.exit(main())

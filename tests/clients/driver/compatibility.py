@@ -11,7 +11,7 @@ from report import Report
 from stage import Stage
 
 RECORDS = 1000
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 def compatibility(report: Report, broker: Broker, stage: Stage, kind: Kind) -> None:
@@ -69,7 +69,7 @@ def transactions(report: Report, broker: Broker, client: Client, topic: str) -> 
 
 def await_log(broker: Broker, topic: str, markers: int, is_open: bool) -> None:
     """Waits until the log has so many markers, and records behind them or none."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < deadline:
         log = [batch.is_marker for batch in stored.batches(broker.address, topic)]
         if log and sum(log) == markers and log[-1] != is_open:

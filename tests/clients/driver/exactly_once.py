@@ -43,7 +43,7 @@ def idempotent(report, broker, connect, kinds, count):
         written = [mine["records_appended"] for mine in seen]
         report.check(f"{kind.name}: {written} records written before and after the kill", all(written), written)
         duplicates, lost = (sum(mine[name] for mine in seen) for name in ("duplicates", "responses_dropped"))
-        what = f"{kind.name}: {duplicates} of its batches came again, {lost} answers were lost"
+        what = f"{kind.name}: {duplicates} of its batches came again, {lost} responses were lost"
         report.check(what, duplicates > 0 and lost > 0, seen)
     recovery = after["recovery"]
     loaded, replayed = recovery["snapshots_loaded"], recovery["batches_replayed"]
@@ -131,11 +131,11 @@ def transactions(report, broker, connect, kinds):
         successor.do("open", f"id-{kind.name}")
         try:
             client.do("commit")
-            answer = "it has committed"
+            outcome = "it has committed"
         except Failed as failed:
-            answer = str(failed)
-        is_fenced = re.search("fenced|producer_?epoch", answer, re.IGNORECASE)
-        report.check(f"{kind.name}: a successor of the same transactional id fences it", is_fenced, answer)
+            outcome = str(failed)
+        is_fenced = re.search("fenced|producer_?epoch", outcome, re.IGNORECASE)
+        report.check(f"{kind.name}: a successor of the same transactional id fences it", is_fenced, outcome)
         last = send(kind, successor)
         successor.do("commit")
         committed[kind].append(last)

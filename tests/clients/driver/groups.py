@@ -37,7 +37,7 @@ def classic(report, broker, stage, kind):
     share(report, name, "the second takes over when the first has left", group, (topic, 12))
     alone = Batch(topic, 12, 1200, 1200, "alone")
     alone.produced_by(client)
-    consume(report, name, "and goes on after what the first has consumed", group, alone)
+    consume(report, name, "and continues after what the first has consumed", group, alone)
     matches = name in MATCHING
     third = group.join(f"{topic}.*" if matches else topic, command="match" if matches else "subscribe")
     share(report, name, "a third takes half of it", group, (topic, 12))
@@ -48,12 +48,12 @@ def classic(report, broker, stage, kind):
     meanwhile = Batch(topic, 12, 2400, 1200, "meanwhile")
     meanwhile.produced_by(client)
     last = group.join(topic)
-    consume(report, name, "who comes later resumes at the committed offsets", group, meanwhile)
+    consume(report, name, "a later member resumes at the committed offsets", group, meanwhile)
     group.leave(last)
     client.quit()
 
 
-def next_generation(report, broker, stage, kind):
+def consumer_protocol(report, broker, stage, kind):
     """The broker assigns (KIP-848), and gives out what is added to a topic and to a subscription."""
     name, client = kind.name, stage(kind)
     first, second = f"next-{name}", f"more-{name}"
@@ -65,11 +65,11 @@ def next_generation(report, broker, stage, kind):
     batch.produced_by(client)
     consume(report, name, "two members consume each record once", group, batch)
 
-    before = settled(broker, group)
+    before = stable_counters(broker, group)
     client.do("create", f"unrelated-{name}", 4)
     for _ in range(REFRESH_ROUNDS):
         group.poll()
-    bumped(report, broker, name, "a topic that nobody subscribes to", before, 0)
+    bumped(report, broker, name, "a topic without subscribers", before, 0)
 
     member.do("grow", first, 6)
     share(report, name, "they get partitions that are added to their topic", group, (first, 6))
@@ -80,16 +80,16 @@ def next_generation(report, broker, stage, kind):
 
     for one in group.members:
         one.do("subscribe", first, second)
-    before = settled(broker, group)
+    before = stable_counters(broker, group)
     client.do("create", second, 4)
     share(report, name, "they get a topic that they subscribed to before it was there", group, (first, 6), (second, 4))
     bumped(report, broker, name, "the topic", before, 1)
 
     group.leave(other)
-    share(report, name, "who stays takes over", group, (first, 6), (second, 4))
+    share(report, name, "the remaining member takes over", group, (first, 6), (second, 4))
     late = Batch(second, 4, 0, 400, "late")
     late.produced_by(client)
-    consume(report, name, "and goes on where the other was", group, late)
+    consume(report, name, "and resumes where the other was", group, late)
     group.leave(member)
     empty(report, broker, name, 10)
 
@@ -100,7 +100,7 @@ def next_generation(report, broker, stage, kind):
     client.quit()
 
 
-def settled(broker, group):
+def stable_counters(broker, group):
     """The counters of the groups, once the members know what has happened."""
     for _ in range(REFRESH_ROUNDS):
         group.poll()

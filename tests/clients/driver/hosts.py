@@ -45,7 +45,7 @@ class Lossy:
     """A proxy between clients and a host. In place of some Produce responses it closes the connection."""
 
     def __init__(self, port):
-        self.lost = self.incremental = self.full = self._answers = 0
+        self.lost = self.incremental = self.full = self._responses = 0
         self._port, self._lock = port, threading.Lock()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
@@ -62,10 +62,10 @@ class Lossy:
                 while request := frame(client):
                     host.sendall(request)
                     # The host handles one request at a time.
-                    answer = frame(host)
-                    if not answer or self._loses(request):
+                    response = frame(host)
+                    if not response or self._loses(request):
                         return
-                    client.sendall(answer)
+                    client.sendall(response)
         except OSError:
             pass
 
@@ -75,8 +75,8 @@ class Lossy:
         with self._lock:
             if api == FETCH:
                 self._count(request, version)
-            self._answers += api == PRODUCE
-            is_lost = api == PRODUCE and self._answers % LOST == 0
+            self._responses += api == PRODUCE
+            is_lost = api == PRODUCE and self._responses % LOST == 0
             self.lost += is_lost
             return is_lost
 
@@ -122,7 +122,7 @@ def exactly_once(report, host, connect, kinds, restarts):
             fetches = proxy.incremental - incremental
             report.check(f"{kind.name}: {fetches} incremental fetches", fetches > 10 and not idle, idle)
         client.quit()
-    report.check(f"{proxy.lost} answers were lost", proxy.lost > 0)
+    report.check(f"{proxy.lost} responses were lost", proxy.lost > 0)
 
 
 def directory(work):

@@ -28,7 +28,7 @@ class KafkaNode:
         port, controller = free_ports(2)
         self.address = f"127.0.0.1:{port}"
         properties = directory / "server.properties"
-        lines = (f"{name}={value}\n" for name, value in settings(self.address, controller, directory, switches).items())
+        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, switches).items())
         properties.write_text("".join(lines))
         # One replica has no others that are eligible to lead, and the example broker does without this feature.
         words = "--standalone", "--cluster-id=clients", "--feature=eligible.leader.replicas.version=0"
@@ -44,7 +44,7 @@ class KafkaNode:
         deadline = time.monotonic() + START_SECONDS
         while self._starts() == before:
             if time.monotonic() > deadline or not self.process.running():
-                raise Died(f"Kafka did not start; {self.process.last_words()}")
+                raise Died(f"Kafka did not start; {self.process.last_output()}")
             time.sleep(0.1)
 
     def _starts(self):
@@ -62,8 +62,8 @@ class KafkaNode:
         self.process.signal(signal.SIGKILL)
 
 
-def settings(address, controller, directory, switches):
-    """One node that serves clients at once, with internal topics of one partition and the example broker's settings."""
+def configs(address, controller, directory, switches):
+    """One node that serves clients at once, with internal topics of one partition and the example broker's configs."""
     properties = {
         "process.roles": "broker,controller",
         "node.id": 1,

@@ -7,7 +7,7 @@ from groups import NEXT_GENERATION
 from kinds import JAVA
 
 CONSOLE = "org.apache.kafka.tools.consumer.ConsoleConsumer"
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 class Console:
@@ -23,7 +23,7 @@ class Console:
     def prints(self, batch):
         """Waits until all records of a batch are printed, and fails if they are not."""
         missing = {f"{batch.label}-{n}" for n in range(batch.start, batch.start + batch.count)}
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while missing:
             missing.discard(self._process.until(deadline))
 
@@ -57,10 +57,10 @@ def killed(report, broker, stage, kinds):
     second = Batch(first.topic, 4, first.count, 400, "second")
     second.produced_by(client)
     console.prints(second)
-    report.check("the console consumer goes on after the broker was killed", True)
+    report.check("the console consumer continues after the broker was killed", True)
     for name, group in groups.items():
-        goes_on = group.until(lambda group=group: has(group, second))
-        report.check(f"{name}: goes on after the broker was killed", goes_on, len(group.records))
+        continues = group.until(lambda group=group: has(group, second))
+        report.check(f"{name}: continues after the broker was killed", continues, len(group.records))
         group.leave(group.members[0])
     console.end()
     client.quit()
@@ -68,7 +68,7 @@ def killed(report, broker, stage, kinds):
 
 def await_member(broker):
     """Waits until a member has joined a group."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while (stats := broker.stats()) and stats["groups"]["members"] == 0:
         if time.monotonic() > deadline:
             raise Failed("the console consumer does not join its group")

@@ -9,13 +9,13 @@ from client import Client, difference
 # Polls of a round: a member is left alone for no longer than these take.
 ROUND = 20
 # A rebalance takes a few heartbeats, of three seconds each with the clients' defaults.
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 class Member(Client):
-    def __init__(self, kind, command, group, protocol, address, log, settings):
-        """The settings are the client's own, which only the Java client and confluent-kafka take."""
-        super().__init__(kind, [*_program(command), group, protocol], address, log, *settings)
+    def __init__(self, kind, command, group, protocol, address, log, configs):
+        """The configs are the client's own, which only the Java client and confluent-kafka take."""
+        super().__init__(kind, [*_program(command), group, protocol], address, log, *configs)
 
     def assignment(self):
         """The partitions that the member reports as assigned."""
@@ -70,7 +70,7 @@ class Group:
 
     def until(self, holds):
         """Polls until something holds. Whether it does."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             if holds():
                 return True

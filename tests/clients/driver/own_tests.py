@@ -15,13 +15,13 @@ SECONDS = 180
 
 
 def franz_go(report, broker, stage):
-    settings = {
+    environment = {
         "KGO_SEEDS": stage.address,
         "KGO_TEST_RF": 1,
         "KGO_TEST_RECORDS": RECORDS,
         "KGO_LOG_LEVEL": "none",
     }
-    command = ["env", *(f"{name}={value}" for name, value in settings.items()), str(OWN_TESTS)]
+    command = ["env", *(f"{name}={value}" for name, value in environment.items()), str(OWN_TESTS)]
     command += [f"-test.run=^({'|'.join(TESTS)})$", "-test.v", f"-test.timeout={SECONDS}s"]
     log = stage.log("own-tests")
     process = Process("the tests of franz-go", command, log, logged=True)

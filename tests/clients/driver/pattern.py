@@ -4,8 +4,8 @@ from client import Batch
 from groups import consume, share
 
 # How often the client looks for topics that match, where it is the client that does.
-PROMPT = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
-PROMPT["consumer"] = PROMPT["classic"][:1]
+SHORT_INTERVALS = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
+SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
 
 
 def pattern(report, broker, stage, kind):
@@ -14,7 +14,7 @@ def pattern(report, broker, stage, kind):
     there = {"__consumer_offsets"}
     for protocol in ("classic", "consumer"):
         what = f"{name} ({protocol})"
-        group = stage.group(kind, f"pattern-{protocol}", protocol, settings=PROMPT)
+        group = stage.group(kind, f"pattern-{protocol}", protocol, configs=SHORT_INTERVALS)
         group.join(f"{protocol}-.*", command="match")
         for _ in range(5):
             group.poll()
@@ -30,7 +30,7 @@ def pattern(report, broker, stage, kind):
         share(report, what, "gets one more that matches", group, (first.topic, 2), (second.topic, 2))
         consume(report, what, "and what is in that", group, second)
         client.do("delete", first.topic)
-        share(report, what, "lets go of a topic that is deleted", group, (second.topic, 2))
+        share(report, what, "revokes a topic that is deleted", group, (second.topic, 2))
         group.leave(group.members[0])
 
         there |= {second.topic, other.topic}

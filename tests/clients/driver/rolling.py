@@ -11,7 +11,7 @@ MEMBERS = 3
 ROUND = 30
 ROUNDS_WITHOUT = 5
 # The heartbeat interval: a client config for classic members, set by the broker for the consumer protocol.
-PROMPT = {"classic": ["heartbeat.interval.ms=500"]}
+SHORT_INTERVALS = {"classic": ["heartbeat.interval.ms=500"]}
 
 
 def rolling(report, broker, stage, kind):
@@ -26,7 +26,7 @@ def rolling(report, broker, stage, kind):
         client.do("send", *written._replace(start=written.count, count=ROUND))
         written = written._replace(count=written.count + ROUND)
 
-    group = stage.group(kind, topic, settings=PROMPT)
+    group = stage.group(kind, topic, configs=SHORT_INTERVALS)
     for _ in range(MEMBERS):
         group.join(topic)
     group.meanwhile = write

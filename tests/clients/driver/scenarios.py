@@ -5,12 +5,12 @@ from client import Batch, Failed, difference
 # A fetch that finds nothing completes after the clients' maximum wait of 20 ms, and a poll lasts 5 ms.
 IDLE_POLLS = 1000
 # Polls that a client gets for records that are there: many times what it needs, at the most.
-PATIENCE = 4000
+MAX_POLLS = 4000
 
 
 def consume(report, what, client, *batches):
     """Polls until as many records have come as the batches have, and compares."""
-    records = client.do("poll", PATIENCE, sum(batch.count for batch in batches))
+    records = client.do("poll", MAX_POLLS, sum(batch.count for batch in batches))
     found = difference(records, *batches)
     report.check(f"{client.kind.name}: {what}", not found, found)
 
@@ -45,13 +45,13 @@ def life(report, broker, connect, kind):
     client.do("create", again.topic, again.partitions)
     again.produced_by(client)
     client.do("recreated", again.topic, again.partitions)
-    consume(report, "consumes the topic of the same name that took its place", client, again)
+    consume(report, "consumes the topic of the same name that replaced it", client, again)
 
     more = Batch(orders.topic, 12, orders.count, 120, "order")
     more.produced_by(client)
-    consume(report, "goes on with the first topic", client, more)
+    consume(report, "continues with the first topic", client, more)
     before = broker.stats()
-    end_of_life(report, kind, before)
+    check_final_counters(report, kind, before)
 
     client.quit()
     closed(report, [kind], before, broker.stats())
@@ -87,15 +87,15 @@ def idle(report, kind, before, after):
     report.check(f"{kind.name}: the session holds the 12 partitions", cached == 12, after)
     others = risen["fetches_full"] + risen["fetches_sessionless"] + risen["fetches_error"]
     report.check(f"{kind.name}: idle fetches are incremental", incremental >= 50 and others == 0, risen)
-    # Each partition may come once more, with a high watermark that the client has not been told yet, and is read some
-    # more times while the client tells where it goes on.
+    # Each partition may come once more, with a high watermark that the client has not received yet, and is read some
+    # more times while the client reports its new fetch offset.
     held, returned, read = incremental * cached, risen["partitions_returned"], risen["partitions_read"]
     of = f"of {held} held in idle fetches"
     report.check(f"{kind.name}: {returned} partitions returned {of}", returned <= cached, risen)
     report.check(f"{kind.name}: {read} partitions read {of}", read * 20 <= held, risen)
 
 
-def end_of_life(report, kind, stats):
+def check_final_counters(report, kind, stats):
     """The client has gone through everything and is still connected."""
     if stats is None or not kind.sessions:
         return
@@ -155,11 +155,11 @@ def fault(report, broker, connect, kind, code):
     first.produced_by(client)
     before = broker.stats()
     client.do("assign", f"{first.topic}:12")
-    consume(report, f"consumes though one fetch is answered with {code}", client, first)
+    consume(report, f"consumes though one fetch gets error {code}", client, first)
     client.do("poll", 200, 0)
     more = Batch(first.topic, 12, first.count, 120, "more")
     more.produced_by(client)
-    consume(report, f"goes on after the {code}", client, more)
+    consume(report, f"continues after the {code}", client, more)
     client.do("poll", 100, 0)
     after = broker.stats()
     mine = own(after, kind)

@@ -19,13 +19,13 @@ class Stage:
     def __call__(self, kind):
         return Client(kind, self._commands[kind], self.address, self.log(kind.name))
 
-    def group(self, kind, name, protocol="classic", settings=None):
-        """A group of such clients. Its settings by protocol, each NAME=VALUE, are passed on to the members."""
+    def group(self, kind, name, protocol="classic", configs=None):
+        """A group of such clients. Its configs by protocol, each NAME=VALUE, are passed on to the members."""
 
         def start(protocol):
             log = self.log(f"member-{next(self._numbers)}")
             return Member(
-                kind, self._commands[kind], name, protocol, self.address, log, (settings or {}).get(protocol, ())
+                kind, self._commands[kind], name, protocol, self.address, log, (configs or {}).get(protocol, ())
             )
 
         return Group(start, protocol)

@@ -35,9 +35,9 @@ class Instance:
 
     def close(self):
         """Leaves the groups, and ends."""
-        self.process.say("close")
+        self.process.send_line("close")
         if (code := self.process.ended(SECONDS)) != 0:
-            raise Failed(f"close: exit code {code}; {self.process.last_words()}")
+            raise Failed(f"close: exit code {code}; {self.process.last_output()}")
 
 
 def start(stage, client, count, protocol, guarantees):

@@ -20,7 +20,7 @@ DELETE = f"kafka-streams-groups --delete --group {GROUP}"
 LIST = "kafka-streams-groups --list"
 DELETED = f"Deletion of requested streams groups ('{GROUP}') was successful."
 # The broker assigns tasks at once, and soon removes an instance that was killed.
-PROMPT = [
+SHORT_INTERVALS = [
     f"--config=group.streams.{config}"
     for config in ("heartbeat.interval.ms=500", "initial.rebalance.delay.ms=0", "session.timeout.ms=6000")
 ]

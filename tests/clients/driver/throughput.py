@@ -90,7 +90,7 @@ def tool(stage, program, *arguments):
         while True:
             printed.append(process.until(deadline))
     if process.ended(10) != 0:
-        sys.exit(f"{program}: {process.last_words()}")
+        sys.exit(f"{program}: {process.last_output()}")
     return "\n".join(printed)
 
 

@@ -43,8 +43,8 @@ class Tools:
             self._file.write_text("\n".join(input))
             arguments[arguments.index("FILE")] = str(self._file)
         tool = f"org.apache.kafka.tools.{CLASSES[name]}"
-        self._process.say("\t".join([tool, "--bootstrap-server", self._address, *arguments]))
-        self._process.say("\t".join(input))
+        self._process.send_line("\t".join([tool, "--bootstrap-server", self._address, *arguments]))
+        self._process.send_line("\t".join(input))
 
     def finish(self):
         printed = []

@@ -21,9 +21,9 @@ VARYING = [
     # The same 16 bytes in Base64: two bits are left for the last of 22 characters.
     (r"(?<![\w-])[\w-]{21}[AQgw](?![\w-])", "ID"),
 ]
-# The settings of a topic come in no order. Some values have commas.
-SETTINGS = re.compile(r"(?<= Configs: )\S+")
-BETWEEN_SETTINGS = re.compile(r",(?=[a-z.]+=)")
+# The configs of a topic come in no order. Some values have commas.
+CONFIGS = re.compile(r"(?<= Configs: )\S+")
+BETWEEN_CONFIGS = re.compile(r",(?=[a-z.]+=)")
 # Where in its code a tool was.
 TRACE = re.compile(r"\s+(at |\.\.\. \d+ more)")
 
@@ -65,7 +65,7 @@ def normal(lines, address):
         line = line.replace(address, "BROKER")
         for varying, name in VARYING:
             line = re.sub(varying, name, line)
-        line = SETTINGS.sub(lambda found: ",".join(sorted(BETWEEN_SETTINGS.split(found[0]))), line)
+        line = CONFIGS.sub(lambda found: ",".join(sorted(BETWEEN_CONFIGS.split(found[0]))), line)
         if line := line.strip():
             result.append(line)
     return result

@@ -95,7 +95,7 @@ class Client:
             raise KafkaException(f"not delivered: {failures[:1]}")
 
     def open(self, transactional_id):
-        settings = {
+        configs = {
             **self._broker,
             "enable.idempotence": True,
             "max.in.flight.requests.per.connection": 5,
@@ -104,10 +104,10 @@ class Client:
             "reconnect.backoff.max.ms": 200,
         }
         if transactional_id is not None:
-            settings["transactional.id"] = transactional_id
+            configs["transactional.id"] = transactional_id
             # After it has bootstrapped again, librdkafka 2.16 sends no TxnOffsetCommit to a coordinator that it knew.
-            settings["metadata.recovery.strategy"] = "none"
-        self._producer = Producer(settings)
+            configs["metadata.recovery.strategy"] = "none"
+        self._producer = Producer(configs)
         self._failures = []
         if transactional_id is not None:
             self._producer.init_transactions(30)

@@ -9,7 +9,7 @@ import member
 
 
 class Member:
-    def __init__(self, group, protocol, broker, *settings):
+    def __init__(self, group, protocol, broker, *configs):
         self._broker = {"bootstrap.servers": broker}
         self._consumer = Consumer(
             {
@@ -17,7 +17,7 @@ class Member:
                 "group.id": group,
                 "group.protocol": protocol,
                 "auto.offset.reset": "earliest",
-                **dict(setting.split("=", 1) for setting in settings),
+                **dict(config.split("=", 1) for config in configs),
             }
         )
 

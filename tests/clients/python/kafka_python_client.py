@@ -95,7 +95,7 @@ class Client:
     def recreated(self, topic):
         """This client fetches by name and cannot see a new id: the application has it start over.
 
-        Left alone it takes the shorter log for a truncated one and goes on at that log's end.
+        Left alone it takes the shorter log for a truncated one and continues at that log's end.
         """
         self._consumer.seek_to_beginning(*(p for p in self._consumer.assignment() if p.topic == topic))
 

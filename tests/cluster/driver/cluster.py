@@ -51,7 +51,7 @@ class Cluster:
         for broker in added:
             broker.wait_started()
         self.brokers += added
-        self.settle()
+        self.await_in_sync()
         return added
 
     @property
@@ -86,15 +86,15 @@ class Cluster:
 
         return wait("all brokers have the same metadata", agreed)
 
-    def settle(self) -> wire.Metadata:
+    def await_in_sync(self) -> wire.Metadata:
         """Waits until all brokers are unfenced, and all ISRs are full."""
 
-        def settled() -> wire.Metadata | None:
+        def in_sync() -> wire.Metadata | None:
             metadata = self.metadata()
             is_whole = set(metadata.brokers) == {broker.id for broker in self.brokers}
             return metadata if is_whole and all(it.is_in_sync for it in metadata.partitions.values()) else None
 
-        return wait("all replicas are in sync", settled)
+        return wait("all replicas are in sync", in_sync)
 
     def create(self, topic: str, *configs: str, replicas: list[list[int]] | None = None) -> None:
         """Creates a topic. By default it is on all brokers, and each leads one partition."""
@@ -103,7 +103,7 @@ class Cluster:
         assignment = ",".join(":".join(map(str, it)) for it in replicas)
         options = (word for config in configs for word in ("--config", config))
         self.tool("topics", "--create", "--topic", topic, "--replica-assignment", assignment, *options)
-        wait(f"{topic} exists", lambda: self.settle().of(topic))
+        wait(f"{topic} exists", lambda: self.await_in_sync().of(topic))
 
     def topic_ids(self) -> dict[str, str]:
         return dict(re.findall(r"Topic: (\S+)\s+TopicId: (\S+)", self.tool("topics", "--describe")))
@@ -115,7 +115,7 @@ class Cluster:
         self.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan)
 
         def states() -> list[wire.Partition]:
-            return list(self.settle().of(*topics).values())
+            return list(self.await_in_sync().of(*topics).values())
 
         wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
         if any(it.leader != replicas[0] for it in states()):

@@ -100,7 +100,7 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
             cluster.lead(broker, "numbers", "numbers-copied", *INTERNAL)
         print(f"     {number}: {fault.__name__}{'' if fault is fail_over else f' {broker.id}'}", flush=True)
         fault(cluster, broker, rng)
-        cluster.settle()
+        cluster.await_in_sync()
     cluster.progress("producer", "copier")
     check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
     load("stop", "copier")
@@ -119,10 +119,10 @@ def memory(report: Report, cluster: Cluster) -> None:
     cluster.tool("producer-perf-test", "--topic", "large", *records, "--command-property", "acks=all")
     isr = cluster.metadata().partitions["large", 0].isr
     report.check("a replica that does not fit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
-    report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_words())
+    report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_output())
     offsets = {"version": 1, "partitions": [{"topic": "large", "partition": 0, "offset": 2700}]}
     cluster.tool("delete-records", "--offset-json-file", cluster.json_file(offsets))
-    cluster.settle()
+    cluster.await_in_sync()
     topic_id = cluster.topic_ids()["large"]
     own, leaders = (batches(broker.log_directory("large", topic_id, 0)) for broker in (small, kafka))
     report.check("it catches up once there is room", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
@@ -158,7 +158,7 @@ def checker(report: Report, cluster: Cluster) -> None:
     segment = max(first.log_directory("unreplicated", ids["unreplicated"], 0).glob("*.log"))
     os.truncate(segment, segment.stat().st_size // 2)
     restart(first)
-    cluster.settle()
+    cluster.await_in_sync()
     found = violations(counts[0], load.read("unreplicated"))
     report.check("it finds the records that a sole replica has lost", any("lost" in it for it in found), found)
     cluster.tool("topics", "--delete", "--topic", "unreplicated|twice")

@@ -67,7 +67,7 @@ class Tools:
         self._process = Process("Kafka's tools", command("Tools", level="warn"), directory / "tools.log")
 
     def __call__(self, tool: str, *arguments: object) -> str:
-        self._process.say("\t".join([TOOLS[tool], *map(str, arguments)]) + "\n")
+        self._process.send_line("\t".join([TOOLS[tool], *map(str, arguments)]) + "\n")
         deadline, lines = time.monotonic() + COMMAND_SECONDS, []
         while (line := self._process.until(deadline)).startswith("|"):
             lines.append(line[2:])
@@ -84,7 +84,7 @@ class Load:
         self._process = Process("the clients", command("Load", servers), directory / "clients.log")
 
     def __call__(self, *words: object) -> dict[str, str]:
-        self._process.say("\t".join(map(str, words)))
+        self._process.send_line("\t".join(map(str, words)))
         outcome, _, rest = self._process.until(time.monotonic() + COMMAND_SECONDS).partition(" ")
         if outcome != "ok":
             raise Failed(f"{' '.join(map(str, words))}: {rest}")

@@ -10,63 +10,63 @@ from nodes import WAIT_SECONDS, Broker, ExampleBroker, wait
 from ports import free_ports
 from report import Report
 
-IMPATIENT = "--config=initial.broker.registration.timeout.ms=8000"
+FAIL_FAST = "--config=initial.broker.registration.timeout.ms=8000"
 
 
 def refusals(report: Report, cluster: Cluster) -> None:
     kafka, ours, _ = cluster.brokers
-    guest = ExampleBroker(cluster.site, 30, cluster.program)
-    usual = guest.options
+    added = ExampleBroker(cluster.site, 30, cluster.program)
+    usual = added.options
 
     def check_exit(what: str, *named: str) -> None:
-        code = guest.process.ended(WAIT_SECONDS)
-        message = guest.logged().rpartition("error: ")[2].strip()
+        code = added.process.ended(WAIT_SECONDS)
+        message = added.logged().rpartition("error: ")[2].strip()
         holds = code == 1 and all(part in message for part in named)
         report.check(f"{what}: it exits and names {' and '.join(named)}", holds, f"{code}, {message}")
 
     def refused(what: str, options: list[str], *named: str) -> None:
-        guest.options = options
-        guest.start()
+        added.options = options
+        added.start()
         check_exit(what, *named)
 
     refused("share groups", [], "--ignore-feature share.version", "kafka-features.sh")
     refused("a wrong cluster id", [*usual, f"--cluster-id={new_uuid()}"], "--cluster-id", "kafka-cluster.sh")
     refused("a controller's id", [*usual, "--id=1"], "is a controller", "--id")
     refused("another listener", [*usual, "--listener=inner"], "PLAINTEXT", "--listener")
-    refused("a duplicate id", [*usual, f"--id={ours.id}", IMPATIENT], "another process", "--id")
+    refused("a duplicate id", [*usual, f"--id={ours.id}", FAIL_FAST], "another process", "--id")
     nowhere = f"127.0.0.1:{free_ports(1)[0]}"
-    refused("no controller", [*usual, "--controllers", nowhere, IMPATIENT], nowhere, "--controllers")
-    refused("a broker's port", [*usual, "--controllers", kafka.address, IMPATIENT], "not the listener of a controller")
+    refused("no controller", [*usual, "--controllers", nowhere, FAIL_FAST], nowhere, "--controllers")
+    refused("a broker's port", [*usual, "--controllers", kafka.address, FAIL_FAST], "not the listener of a controller")
     refused("Kafka's directory", [*usual, f"--data-dir={kafka.data}"], "Apache Kafka", "--data-dir")
     registered = cluster.tool("cluster", "list-endpoints", "--include-fenced-brokers")
-    report.check("none of these has registered", guest.address.split(":")[1] not in registered.split(), registered)
+    report.check("none of these has registered", added.address.split(":")[1] not in registered.split(), registered)
 
     # The other example brokers would leave too.
     for broker in cluster.brokers[1:]:
         broker.stop()
         broker.options.append("--ignore-acls")
         broker.start()
-    guest.options = usual
-    guest.start()
-    for broker in [guest, *cluster.brokers[1:]]:
+    added.options = usual
+    added.start()
+    for broker in [added, *cluster.brokers[1:]]:
         broker.wait_started()
     acl = "--allow-principal", "User:reader", "--operation", "Read", "--topic", "secret"
     controllers = "--bootstrap-controller", cluster.site.controllers
     cluster.tools("acls", *controllers, "--add", *acl)
     check_exit("an ACL is added", "--ignore-acls", "kafka-acls.sh")
-    report.check("that shutdown is clean", (guest.data / ".kafka_cleanshutdown").exists())
+    report.check("that shutdown is clean", (added.data / ".kafka_cleanshutdown").exists())
     refused("a cluster with ACLs", usual, "--ignore-acls")
-    report.check("with --ignore-acls a broker stays", len(cluster.settle().brokers) == len(cluster.brokers))
+    report.check("with --ignore-acls a broker stays", len(cluster.await_in_sync().brokers) == len(cluster.brokers))
     cluster.tools("acls", *controllers, "--remove", "--force", *acl)
 
     cluster.tools("features", *controllers, "disable", "--feature", "share.version")
-    guest.options = []
-    guest.start()
-    guest.wait_started()
-    report.check("without share groups it joins", wait("it is listed", lambda: guest.id in cluster.metadata().brokers))
-    cluster.tool("cluster", "unregister", "--id", guest.id)
+    added.options = []
+    added.start()
+    added.wait_started()
+    report.check("without share groups it joins", wait("it is listed", lambda: added.id in cluster.metadata().brokers))
+    cluster.tool("cluster", "unregister", "--id", added.id)
     check_exit("it is unregistered", "was unregistered")
-    cluster.settle()
+    cluster.await_in_sync()
 
 
 def metrics(broker: Broker) -> dict[str, int]:
@@ -90,9 +90,9 @@ def metadata(report: Report, cluster: Cluster) -> None:
     cluster.site.network.administered = None
     report.check("an invalid broker config is not forwarded", "Invalid value soon" in refusal, refusal)
     wire.metadata(second.port, create="automatic")
-    created = wait("a topic is created automatically", lambda: cluster.settle().of("automatic"))
+    created = wait("a topic is created automatically", lambda: cluster.await_in_sync().of("automatic"))
     report.check("Metadata creates a topic with three replicas", len(created["automatic", 0].replicas) == 3)
-    report.check("each broker has the same Metadata", len(cluster.settle().of("described")) == 5)
+    report.check("each broker has the same Metadata", len(cluster.await_in_sync().of("described")) == 5)
 
     def only_via(broker: Broker, tool: str, *arguments: object) -> str:
         cluster.site.network.administered = broker.id
@@ -121,7 +121,7 @@ def metadata(report: Report, cluster: Cluster) -> None:
         outputs = [lines(only_via(broker, "cluster", *arguments)) for broker in (kafka, first)]
         report.check(f"so does kafka-cluster {arguments[0]}", outputs[0] == outputs[1], outputs)
 
-    partitions, measured = cluster.settle().partitions.values(), metrics(first)
+    partitions, measured = cluster.await_in_sync().partitions.values(), metrics(first)
     expected = {
         "partitions": sum(first.id in it.replicas for it in partitions),
         "leader_partitions": sum(first.id == it.leader for it in partitions),

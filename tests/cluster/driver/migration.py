@@ -48,8 +48,8 @@ def migration(report: Report, cluster: Cluster) -> None:
     wait("the transaction is open", lambda: load.done("open"))
     wait("Kafka has compacted its log", lambda: all(value > 0 for _, _, value in load.read("compacted")))
 
-    def check_place(what: str, brokers: list[Broker]) -> None:
-        holders = {broker for it in cluster.settle().partitions.values() for broker in it.replicas}
+    def check_placement(what: str, brokers: list[Broker]) -> None:
+        holders = {broker for it in cluster.await_in_sync().partitions.values() for broker in it.replicas}
         report.check(f"{what}: they hold all replicas", holders <= {broker.id for broker in brokers}, holders)
         cluster.progress(*clients)
         values = [value for _, _, value in load.read("trimmed")]
@@ -59,7 +59,7 @@ def migration(report: Report, cluster: Cluster) -> None:
     ours = cluster.add(ours=(21, 22, 23))
     load("servers", cluster.servers)
     move_everything(cluster, ours)
-    check_place("moved to three example brokers", ours)
+    check_placement("moved to three example brokers", ours)
     kafka.stop()
     cluster.brokers = ours
     cluster.tool("cluster", "unregister", "--id", kafka.id)
@@ -78,7 +78,7 @@ def migration(report: Report, cluster: Cluster) -> None:
     for broker in ours:
         broker.stop()
     cluster.brokers = [kafka]
-    check_place("moved back to Kafka", [kafka])
+    check_placement("moved back to Kafka", [kafka])
 
     load("stop", "open")
     check_records(report, cluster, "pending", OPEN_RECORDS)
@@ -96,5 +96,5 @@ def migration(report: Report, cluster: Cluster) -> None:
     report.check("the compacted topic has the last value of each key", holds, [latest, found])
     offsets = cluster.tool("consumer-groups", "--list").split()
     report.check(
-        "Kafka has all groups", {*members, "copier"} <= set(offsets) and cluster.settle().of(*INTERNAL), offsets
+        "Kafka has all groups", {*members, "copier"} <= set(offsets) and cluster.await_in_sync().of(*INTERNAL), offsets
     )

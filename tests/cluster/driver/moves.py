@@ -1,4 +1,4 @@
-"""Leaders and coordinators move between the two kinds of broker, while clients go on."""
+"""Leaders and coordinators move between the two kinds of broker, while clients keep running."""
 
 from checker import check_records, check_replicas, stop_producer
 from cluster import INTERNAL, Cluster
@@ -29,7 +29,7 @@ def leaders(report: Report, cluster: Cluster) -> None:
     first.start()
     first.wait_started()
     cluster.brokers = [kafka, first, second]
-    cluster.settle()
+    cluster.await_in_sync()
     report.check("after the restart the file is gone", not (first.data / ".kafka_cleanshutdown").exists())
     stop_producer(report, cluster, "producer", "led")
     check_replicas(report, cluster, "led")
@@ -129,7 +129,7 @@ def racks(report: Report, cluster: Cluster) -> None:
     rebalanced = wait("the group rebalances", lambda: int(load("status", topic)["epoch"]) > before)
     report.check("a broker returns with another rack, and a group on its topic rebalances", rebalanced)
     load("stop", topic)
-    cluster.settle()
+    cluster.await_in_sync()
 
 
 def recreation(report: Report, cluster: Cluster) -> None:
@@ -154,7 +154,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     report.check("while its metadata lags, it responds UNKNOWN_TOPIC_ID to Kafka's follower", unresolved)
     network.cut = set()
 
-    wait("the new topic is in sync", lambda: len(cluster.settle().of("recreated")) == 2)
+    wait("the new topic is in sync", lambda: len(cluster.await_in_sync().of("recreated")) == 2)
     load("produce", "recreated", "recreated")
     cluster.progress("steady", "recreated", "reader")
     report.check("the old log is deleted", not old.exists())

@@ -76,7 +76,7 @@ class Node:
     def wait_started(self) -> None:
         def has_started() -> bool:
             if not self.process.running():
-                raise Died(f"node {self.id} did not start; {self.process.last_words()}")
+                raise Died(f"node {self.id} did not start; {self.process.last_output()}")
             return self.logged().count(self.STARTED) > self._starts
 
         wait(f"node {self.id} starts", has_started)
@@ -84,7 +84,7 @@ class Node:
     def stop(self) -> None:
         self.process.signal(signal.SIGTERM)
         if (code := self.process.ended(WAIT_SECONDS)) != self.EXIT_CODE:
-            raise Died(f"node {self.id} exited with {code} after SIGTERM; {self.process.last_words()}")
+            raise Died(f"node {self.id} exited with {code} after SIGTERM; {self.process.last_output()}")
 
     def wipe(self) -> None:
         shutil.rmtree(self.data)

@@ -75,7 +75,7 @@ def measure(options: argparse.Namespace, program: Path, kind: str, peak: float |
     _, p99_ms = produce(cluster, half * options.seconds, half)
 
     cluster.tool("topics", "--create", "--topic", "idle", "--partitions", options.partitions, "--replication-factor", 3)
-    wait("the partitions are in sync", lambda: cluster.settle().of("idle"))
+    wait("the partitions are in sync", lambda: cluster.await_in_sync().of("idle"))
     time.sleep(options.seconds)
     idle = processor_seconds(cluster, lambda: time.sleep(options.seconds))
     kill_all()

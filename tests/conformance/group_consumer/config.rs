@@ -12,15 +12,15 @@ use std::sync::{Arc, Mutex};
 pub(crate) struct StubAssignor {
     name: &'static str,
     /// The calls of all stub assignors of a coordinator.
-    asked: Asked,
+    assignor_calls: AssignorCalls,
 }
 
-pub(super) type Asked = Arc<Mutex<Vec<Value>>>;
+pub(super) type AssignorCalls = Arc<Mutex<Vec<Value>>>;
 
 impl StubAssignor {
     /// The default assignor, whose results are not compared.
     pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
-        Arc::new(Self { name: "block", asked: Asked::default() })
+        Arc::new(Self { name: "block", assignor_calls: AssignorCalls::default() })
     }
 }
 
@@ -35,7 +35,7 @@ impl Assignor for StubAssignor {
         }
         let homogeneous = group.subscriptions == Subscriptions::Same;
         let requested = json!({"assignor": self.name, "homogeneous": homogeneous});
-        self.asked.lock().expect("the lock is not poisoned").push(requested);
+        self.assignor_calls.lock().expect("the lock is not poisoned").push(requested);
         let mut parts = vec![Vec::new(); group.members.len()];
         let mut assigned = 0;
         for (index, topic) in (0..).zip(group.topics) {
@@ -60,7 +60,10 @@ impl Assignor for StubAssignor {
     }
 }
 
-pub(super) fn config_of(configs: &Fields<'_>, requested: &Asked) -> Result<GroupConfig, String> {
+pub(super) fn config_of(
+    configs: &Fields<'_>,
+    requested: &AssignorCalls,
+) -> Result<GroupConfig, String> {
     let config_value = |name: &str| configs.find(&format!("group.consumer.{name}")).map(integer);
     let bounded = |name: &str, value: i32, least: i32, most: i32| -> Result<_, String> {
         let least = config_value(&format!("min.{name}")).transpose()?.unwrap_or(least);
@@ -74,7 +77,7 @@ pub(super) fn config_of(configs: &Fields<'_>, requested: &Asked) -> Result<Group
     configs.all_read()?;
     let stub = |name| {
         let stub: Arc<dyn Assignor + Send + Sync> =
-            Arc::new(StubAssignor { name, asked: requested.clone() });
+            Arc::new(StubAssignor { name, assignor_calls: requested.clone() });
         stub
     };
     Ok(GroupConfig::default()

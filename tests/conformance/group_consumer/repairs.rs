@@ -22,7 +22,7 @@ impl Replay {
     }
 
     /// Pins what a copy of the coordinator makes of such a join. The refusal has changed nothing
-    /// in Kafka, so the comparison goes on with the coordinator that never got the request.
+    /// in Kafka, so the comparison continues with the coordinator that never got the request.
     pub(super) fn step_on_copy(
         &mut self,
         op: &str,

@@ -31,10 +31,10 @@ impl<'a> Step<'a> {
         let was_in_consumer_group = earlier().any(|it| it["members"][self.member_id()].is_object());
         if group["type"] != "classic" {
             None
-        } else if self.is("sync") && self.answers("INCONSISTENT_GROUP_PROTOCOL") {
+        } else if self.is("sync") && self.has_error("INCONSISTENT_GROUP_PROTOCOL") {
             let is_other = step["protocol_name"] != group["protocol"] && was_in_consumer_group;
             is_other.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
-        } else if self.is("consumer_heartbeat") && self.answers("GROUP_ID_NOT_FOUND") {
+        } else if self.is("consumer_heartbeat") && self.has_error("GROUP_ID_NOT_FOUND") {
             let was_fenced = step["member_epoch"].as_i64() > Some(0) && was_in_consumer_group;
             was_fenced.then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
         } else {
@@ -58,13 +58,13 @@ impl<'a> Step<'a> {
             ("time_out_of_former_protocol", self.is_hit_by_former_join_timer()),
             (
                 "static_member_refused_for_itself",
-                joins_as_static && has_instance_id && self.answers("UNRELEASED_INSTANCE_ID"),
+                joins_as_static && has_instance_id && self.has_error("UNRELEASED_INSTANCE_ID"),
             ),
             ("partitions_without_owner", joins_as_static && is_member && !has_instance_id),
             ("regex_matches_nothing", self.is("resolve") && self.keeps_unmatched_target()),
             (
                 "sync_crosses_upgrade",
-                self.is("sync") && is_listed && self.answers("INCONSISTENT_GROUP_PROTOCOL"),
+                self.is("sync") && is_listed && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
             ),
             (
                 "upgrade_frees_partitions_in_use",
@@ -122,7 +122,7 @@ impl<'a> Step<'a> {
             "upgrade_fails_in_first_rebalance"
             | "upgrade_fails_for_new_protocol"
             | "upgrade_fails_for_shared_partition" => {
-                upgrades && !converts && self.answers("UNKNOWN_SERVER_ERROR")
+                upgrades && !converts && self.has_error("UNKNOWN_SERVER_ERROR")
             }
             "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting(group),
             "upgrade_frees_partitions_in_use" => {
@@ -169,10 +169,10 @@ impl<'a> Step<'a> {
                 joins().any(|join| join["rebalance_timeout_ms"].as_i64() <= Some(0))
             }
             "refused_join_creates_group" => {
-                self.answers("INCONSISTENT_GROUP_PROTOCOL") && self.writes(CLASSIC_GROUP)
+                self.has_error("INCONSISTENT_GROUP_PROTOCOL") && self.writes(CLASSIC_GROUP)
             }
             "refused_member_holds_rebalance" | "full_group_refuses_static_member" => {
-                self.group()["type"] == "classic" && self.answers("GROUP_MAX_SIZE_REACHED")
+                self.group()["type"] == "classic" && self.has_error("GROUP_MAX_SIZE_REACHED")
             }
             "request_never_answered" => {
                 let (group, member) = (self.group(), &self.step()["member_id"]);
@@ -210,7 +210,7 @@ impl<'a> Step<'a> {
         let sender = &self.group()["members"][self.member_id()];
         let is_unrevoked = |member: &Value| member["state"] == "UNREVOKED_PARTITIONS";
         match label {
-            "former_epoch_forgotten" => self.answers("FENCED_MEMBER_EPOCH"),
+            "former_epoch_forgotten" => self.has_error("FENCED_MEMBER_EPOCH"),
             "session_timeout_lost_with_failed_write"
             | "rebalance_timeout_lost_with_failed_write" => {
                 is_refused(step) && self.has_member(|_| true)
@@ -290,7 +290,7 @@ impl<'a> Step<'a> {
         self.before.groups.values().flat_map(members).any(is_it)
     }
 
-    fn answers(&self, error: &str) -> bool {
+    fn has_error(&self, error: &str) -> bool {
         items(&self.step()["expect"]["answers"]).any(|response| response["error"] == error)
     }
 

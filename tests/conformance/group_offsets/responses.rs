@@ -9,12 +9,13 @@ use kafka_coordination::{ErrorCode, RequestId};
 use serde_json::{Value, json};
 
 impl Replay<'_> {
-    pub(super) fn answered(
+    pub(super) fn check_response(
         &mut self,
         request: RequestId,
         response: OffsetsAnswer,
     ) -> Result<(), String> {
-        let requested = self.asked.remove(&request.0).ok_or("a response without a request")?;
+        let requested =
+            self.pending_requests.remove(&request.0).ok_or("a response without a request")?;
         let error = match &response {
             OffsetsAnswer::Commit(Err(error))
             | OffsetsAnswer::Fetch(Err(error))

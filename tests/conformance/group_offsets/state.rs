@@ -24,22 +24,22 @@ impl<'a> Replay<'a> {
         }
         let offsets = self.machine.inspect();
         let mut order = BTreeMap::new();
-        let mut shown =
+        let mut rendered =
             |key: String, offset: &InspectedOffset, known: &BTreeMap<String, &Value>| {
                 let record = known.get(&key).map_or(&Value::Null, |value| &value[6]);
                 order.insert(offset.sequence, record.as_i64());
-                (key, shown_value(offset, record))
+                (key, rendered_value(offset, record))
             };
         let key =
             |offset: &InspectedOffset| json!([*offset.group_id, *offset.topic, offset.partition]);
         let committed: BTreeMap<_, _> = { offsets.committed.iter() }
-            .map(|offset| shown(key(offset).to_string(), offset, &self.committed))
+            .map(|offset| rendered(key(offset).to_string(), offset, &self.committed))
             .collect();
         let staged: BTreeMap<_, _> = { offsets.staged.iter() }
             .map(|(producer_id, offset)| {
                 let mut key = key(offset);
                 key.as_array_mut().expect("a list").insert(0, json!(producer_id));
-                shown(key.to_string(), offset, &self.staged)
+                rendered(key.to_string(), offset, &self.staged)
             })
             .collect();
         let values = |known: &BTreeMap<String, &Value>| {
@@ -51,7 +51,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn shown_value(offset: &InspectedOffset, record: &Value) -> Value {
+fn rendered_value(offset: &InspectedOffset, record: &Value) -> Value {
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) =
         GroupRecord::decode(&key, Some(&offset.value))

@@ -101,20 +101,20 @@ pub(super) fn config_of(configs: &Fields<'_>, called: &Called) -> Result<GroupCo
         .with_streams_groups(streams))
 }
 
-pub(super) fn settings_of(configs: &Fields<'_>) -> Result<StreamsSettings, String> {
+pub(super) fn overrides_of(configs: &Fields<'_>) -> Result<StreamsSettings, String> {
     let find = |name: &str| configs.find(&format!("streams.{name}"));
     let number = |name| find(name).map(integer).transpose();
-    let mut settings = StreamsSettings::default();
-    settings.session_timeout_ms = number("session.timeout.ms")?;
-    settings.heartbeat_interval_ms = number("heartbeat.interval.ms")?;
-    settings.assignment_interval_ms = number("assignment.interval.ms")?;
-    settings.initial_rebalance_delay_ms = number("initial.rebalance.delay.ms")?;
-    settings.standby_replicas = number("num.standby.replicas")?;
-    settings.task_offset_interval_ms = number("task.offset.interval.ms")?;
-    settings.acceptable_recovery_lag = find("acceptable.recovery.lag").map(integer).transpose()?;
-    settings.rack_aware_tags = find("rack.aware.assignment.tags").map(tags).transpose()?;
-    settings.assignor = find("assignor.name").and_then(Value::as_str).map(String::from);
+    let mut overrides = StreamsSettings::default();
+    overrides.session_timeout_ms = number("session.timeout.ms")?;
+    overrides.heartbeat_interval_ms = number("heartbeat.interval.ms")?;
+    overrides.assignment_interval_ms = number("assignment.interval.ms")?;
+    overrides.initial_rebalance_delay_ms = number("initial.rebalance.delay.ms")?;
+    overrides.standby_replicas = number("num.standby.replicas")?;
+    overrides.task_offset_interval_ms = number("task.offset.interval.ms")?;
+    overrides.acceptable_recovery_lag = find("acceptable.recovery.lag").map(integer).transpose()?;
+    overrides.rack_aware_tags = find("rack.aware.assignment.tags").map(tags).transpose()?;
+    overrides.assignor = find("assignor.name").and_then(Value::as_str).map(String::from);
     // It has no effect.
     find("num.warmup.replicas");
-    configs.all_read().map(|()| settings)
+    configs.all_read().map(|()| overrides)
 }

@@ -238,7 +238,7 @@ fn nodes(data: &Fields<'_>) -> Result<Vec<Node>, String> {
     nodes.collect()
 }
 
-fn answer<T>(
+fn response_of<T>(
     data: &Fields<'_>,
     body: impl FnOnce(&Fields<'_>) -> Result<T, String>,
 ) -> Result<Answer<T>, String> {
@@ -267,9 +267,9 @@ pub(super) fn response(
     let correlation = host.correlation(step.integer("to")?)?;
     let data = step.object("data")?;
     let response = match step.string("api")? {
-        "VOTE" => Response::Vote(answer(&data, |fields| fields.boolean("vote_granted"))?),
-        "BEGIN_QUORUM_EPOCH" => Response::BeginQuorumEpoch(answer(&data, |_| Ok(()))?),
-        "END_QUORUM_EPOCH" => Response::EndQuorumEpoch(answer(&data, |_| Ok(()))?),
+        "VOTE" => Response::Vote(response_of(&data, |fields| fields.boolean("vote_granted"))?),
+        "BEGIN_QUORUM_EPOCH" => Response::BeginQuorumEpoch(response_of(&data, |_| Ok(()))?),
+        "END_QUORUM_EPOCH" => Response::EndQuorumEpoch(response_of(&data, |_| Ok(()))?),
         "FETCH" => Response::Fetch(fetched(&data)?),
         "API_VERSIONS" => {
             data.find("api_keys");
@@ -416,7 +416,7 @@ pub(super) fn sent(request: &Request) -> (&'static str, Value) {
     }
 }
 
-fn answered<T>(
+fn response_value<T>(
     response: &Answer<T>,
     list: &str,
     body: impl FnOnce(&PartitionAnswer<T>) -> Value,
@@ -445,7 +445,7 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
         })
     };
     match reply {
-        Reply::Vote(response) => answered(response, "topics", |partition| {
+        Reply::Vote(response) => response_value(response, "topics", |partition| {
             json!({
                 "error_code": partition.error.code(),
                 "leader_id": partition.leader_id.unwrap_or(-1),
@@ -454,9 +454,9 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
             })
         }),
         Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
-            answered(response, "topics", quorum)
+            response_value(response, "topics", quorum)
         }
-        Reply::Fetch(response) => answered(response, "responses", |partition| {
+        Reply::Fetch(response) => response_value(response, "responses", |partition| {
             let body = &partition.body;
             let end = |end: Option<OffsetAndEpoch>| {
                 let end = end.unwrap_or(OffsetAndEpoch::new(-1, -1));

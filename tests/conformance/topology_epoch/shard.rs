@@ -105,7 +105,7 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut latest = Shard::new();
     for group in scenario.list("groups")? {
         let fields = Fields::of(group)?;
-        latest.insert(fields.string("group_id")?.to_owned(), given_group(&fields)?);
+        latest.insert(fields.string("group_id")?.to_owned(), initial_group(&fields)?);
         fields.all_read()?;
     }
     let has_plugin = scenario.boolean("plugin_configured")?;
@@ -176,7 +176,7 @@ impl Replay {
             }
             "mark_uncertain_batch" => {
                 let (mut marked, mut written) = (BTreeSet::new(), Vec::new());
-                for group_id in texts(step.list("group_ids")?)? {
+                for group_id in strings(step.list("group_ids")?)? {
                     let (may_call, write) = self.mark(group_id, Caller::Delete);
                     written.extend(write);
                     marked.extend(may_call.then_some(group_id));
@@ -193,12 +193,12 @@ impl Replay {
                 Ok(Answer { written, ..Answer::default() })
             }
             "finalize_after_delete_batch" => {
-                let group_ids = texts(step.list("group_ids")?)?;
+                let group_ids = strings(step.list("group_ids")?)?;
                 let written = group_ids.into_iter().flat_map(|id| self.finalize(id)).collect();
                 Ok(Answer { written, may_split: true, ..Answer::default() })
             }
             "groups_with_stored_description" => {
-                let ids = texts(step.list("group_ids")?)?.into_iter().filter(|id| {
+                let ids = strings(step.list("group_ids")?)?.into_iter().filter(|id| {
                     let group = streams(&self.committed, id);
                     group.is_some_and(|it| it.belief.stored.wants_delete())
                 });
@@ -335,7 +335,7 @@ impl Replay {
             same("group", &group_id, &fields.string("group_id")?)?;
             let mut given = group_value(&fields.object("value")?, "epoch")?;
             if known.is_none() {
-                // It is new, or comes in the place of an empty group of another type.
+                // It is new, or replaces an empty group of another type.
                 let group = Group {
                     kind: String::from("streams"),
                     members: BTreeSet::new(),
@@ -428,7 +428,7 @@ impl Replay {
     }
 }
 
-fn given_group(fields: &Fields<'_>) -> Result<Group, String> {
+fn initial_group(fields: &Fields<'_>) -> Result<Group, String> {
     let kind = fields.string("type")?.to_owned();
     let is_streams = kind == "streams";
     if !is_streams {
@@ -436,7 +436,7 @@ fn given_group(fields: &Fields<'_>) -> Result<Group, String> {
         fields.entries().for_each(drop);
     }
     Ok(Group {
-        members: texts(fields.list("members")?)?.into_iter().map(str::to_owned).collect(),
+        members: strings(fields.list("members")?)?.into_iter().map(str::to_owned).collect(),
         current: current(fields.value("topology_epoch")?)?,
         value: if is_streams { group_value(fields, "group_epoch")? } else { no_value() },
         has_offsets: fields.integer::<u32>("committed_offsets")?
@@ -517,7 +517,7 @@ fn committed_state(group_id: &str, group: Option<&Group>) -> Value {
     })
 }
 
-fn texts(list: &[Value]) -> Result<Vec<&str>, String> {
+fn strings(list: &[Value]) -> Result<Vec<&str>, String> {
     let string = |value| Value::as_str(value).ok_or_else(|| format!("not a string: {value}"));
     list.iter().map(string).collect()
 }

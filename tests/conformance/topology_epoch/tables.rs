@@ -78,16 +78,16 @@ pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
         backoff.insert(GROUP.into(), before);
     }
     let requested = heartbeat.wanted().filter(|_| has_plugin);
-    let is_asked = requested
+    let is_requested = requested
         .is_some_and(|epoch| backoff.arm_if_not_active(GROUP, epoch.get(), &mut NoJitter, now));
-    same("kernels", &expected, &(is_asked, backoff.get(GROUP).copied()))?;
+    same("kernels", &expected, &(is_requested, backoff.get(GROUP).copied()))?;
 
     let mut state = manager(has_plugin).export().expect("no effect waits");
     state.push_windows.extend(before.map(|before| (GROUP.into(), before)));
     let config = manager(has_plugin).config().clone();
     let mut manager = TopologyManager::import(config, &state).map_err(|it| it.to_string())?;
-    let is_asked = manager.heartbeat(&heartbeat, &Present(group), &mut NoJitter, now);
-    same("manager", &expected, &(is_asked, manager.push_window(GROUP).copied()))?;
+    let is_requested = manager.heartbeat(&heartbeat, &Present(group), &mut NoJitter, now);
+    same("manager", &expected, &(is_requested, manager.push_window(GROUP).copied()))?;
     Ok(Outcome::AsKafka)
 }
 

@@ -48,7 +48,7 @@ pub(super) struct Replay {
     pub(super) writes_at_once: bool,
     pub(super) slot: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
-    pub(super) answers: Vec<Value>,
+    pub(super) responses: Vec<Value>,
     pub(super) appended: Vec<(Owner<WriteId>, Value)>,
     /// The entries that Kafka shows, patch by patch.
     pub(super) entries: BTreeMap<String, Value>,
@@ -82,7 +82,7 @@ impl Replay {
             waiting: Vec::new(),
             writes_at_once: steps.iter().any(|step| step["writes_at_once"] == true),
             slot: None,
-            answers: Vec::new(),
+            responses: Vec::new(),
             appended: Vec::new(),
             entries: BTreeMap::new(),
             recreated: BTreeSet::new(),
@@ -129,7 +129,7 @@ impl Replay {
         let left = self.slot.map(|id| id.unwrap_or(-1));
 
         let writes = self.number_writes();
-        let responses = std::mem::take(&mut self.answers);
+        let responses = std::mem::take(&mut self.responses);
         for name in ["window", "upstream_throws", "writes_at_once", "only_better"] {
             step.find(name);
         }
@@ -262,7 +262,7 @@ impl Replay {
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
                 TransactionEffect::Answer { request, answer: response } => {
-                    self.answers.push(response_value(request, &response));
+                    self.responses.push(response_value(request, &response));
                 }
                 TransactionEffect::Append { write: name, timestamp } => {
                     let mut records = Vec::new();
@@ -309,7 +309,7 @@ impl Replay {
         former.close();
         while let Some(effect) = former.poll_effect() {
             if let TransactionEffect::Answer { request, answer: response } = effect {
-                self.answers.push(response_value(request, &response));
+                self.responses.push(response_value(request, &response));
             }
         }
         self.waiting.retain(|sent| sent.owner.partition != partition);

@@ -15,7 +15,7 @@ impl Replay {
             let coordinator = coordinator.ok_or(ErrorCode::NotCoordinator)?;
             coordinator.describe(id).cloned().map_err(|error| error.code())
         });
-        self.answers.push(match entry {
+        self.responses.push(match entry {
             Ok(entry) => json!({
                 "error": "NONE",
                 "state": entry.values.state.name(),
@@ -50,14 +50,14 @@ impl Replay {
         let pattern = step.value("pattern")?.as_str().filter(|pattern| !pattern.is_empty());
         let response = |error: &str, ids: Vec<Value>| json!({"error": error, "unknown_states": unknown, "transactions": ids});
         if self.coordinators.is_loading() {
-            self.answers.push(json!({
+            self.responses.push(json!({
                 "error": "COORDINATOR_LOAD_IN_PROGRESS", "unknown_states": [], "transactions": [],
             }));
             return Ok(());
         }
         let pattern = pattern.map(|it| regex::Regex::new(&format!("^(?:{it})$"))).transpose();
         let Ok(pattern) = pattern else {
-            self.answers.push(json!({"error": "INVALID_REGULAR_EXPRESSION"}));
+            self.responses.push(json!({"error": "INVALID_REGULAR_EXPRESSION"}));
             return Ok(());
         };
         let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
@@ -74,7 +74,7 @@ impl Replay {
             ids.extend(listed.map(|(id, producer, state)| json!([id, producer.id, state.name()])));
         }
         ids.sort_by_key(|it| it[0].as_str().map(str::to_owned));
-        self.answers.push(response("NONE", ids));
+        self.responses.push(response("NONE", ids));
         Ok(())
     }
 }

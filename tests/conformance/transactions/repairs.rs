@@ -5,7 +5,7 @@ use crate::fields::{Fields, integer};
 use kafka_coordination::transaction::{ProducerKey, TransactionState, TransactionValues};
 use serde_json::Value;
 
-/// Kafka keeps a new id whose first write is refused. The comparison goes on without that id.
+/// Kafka keeps a new id whose first write is refused. The comparison continues without that id.
 pub(super) const UNWRITTEN_ID: &str = "a refused first write leaves no id";
 
 /// The vectors reload a partition by an election or a resignation that is stale.

@@ -30,7 +30,7 @@ impl Replay {
             None => {
                 let id = self.slot.take().ok_or("no producer id")?;
                 let producer = id.map(|id| ProducerKey::new(id, 0));
-                self.answers.push(producer_value(request, producer.map(Some)));
+                self.responses.push(producer_value(request, producer.map(Some)));
                 return Ok(());
             }
             Some(id) => { self.config.check(&init) }
@@ -41,7 +41,7 @@ impl Replay {
             Ok((partition, epoch)) => self.with(partition, epoch, |coordinator, env| {
                 coordinator.init_producer_id(request, &init, env);
             }),
-            Err(error) => self.answers.push(producer_value(request, Err(error))),
+            Err(error) => self.responses.push(producer_value(request, Err(error))),
         }
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Replay {
             let errors = named.iter().zip(codes);
             let errors = errors.map(|(it, code)| (it.to_string(), Value::from(code.name())));
             let errors: Map<String, Value> = errors.collect();
-            self.answers.push(json!({"request": request.0, "errors": errors}));
+            self.responses.push(json!({"request": request.0, "errors": errors}));
             return Ok(());
         }
         match found {
@@ -87,7 +87,7 @@ impl Replay {
                 coordinator.add_partitions(request, &add, env);
             }),
             Err(error) => {
-                self.answers.push(json!({"request": request.0, "error": error.name()}));
+                self.responses.push(json!({"request": request.0, "error": error.name()}));
             }
         }
         Ok(())
@@ -110,7 +110,7 @@ impl Replay {
             Ok((partition, epoch)) => self.with(partition, epoch, |coordinator, env| {
                 coordinator.end_transaction(request, &end, env);
             }),
-            Err(error) => self.answers.push(producer_value(request, Err(error))),
+            Err(error) => self.responses.push(producer_value(request, Err(error))),
         }
         Ok(())
     }

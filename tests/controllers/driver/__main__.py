@@ -70,12 +70,12 @@ def main():
         if not name.startswith(options.only):
             return
         with scenario(name) as directory:
-            places = identities(range(1, others + len(more) + 1))
+            node_identities = identities(range(1, others + len(more) + 1))
             cluster = new_uuid()
-            known = contact(places[:others] if contact is bootstrap else places)
+            known = contact(node_identities[:others] if contact is bootstrap else node_identities)
             nodes = [
                 kind(cluster, identity, directory / f"node-{identity.id}", known)
-                for kind, identity in zip([first] * others + list(more), places, strict=True)
+                for kind, identity in zip([first] * others + list(more), node_identities, strict=True)
             ]
             steps(report, Cluster(directory, nodes[:others]), *nodes[others:])
 
@@ -93,7 +93,7 @@ def arguments():
     parser = argparse.ArgumentParser(prog="tests/controllers/run", description=__doc__)
     parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios whose names start so (all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example controller that is built already")
-    parser.add_argument("--kafka", action="store_true", help="Kafka's own controllers in the place of the example's")
+    parser.add_argument("--kafka", action="store_true", help="Kafka's own controllers instead of the example's")
     return parser.parse_args()
 
 

@@ -47,7 +47,7 @@ class Admin:
         self._do("add", identity.id, identity.directory, endpoint or identity.endpoint, *([cluster] if cluster else []))
 
     def begin_remove(self, identity):
-        self._process.say(f"remove {identity.id} {identity.directory}")
+        self._process.send_line(f"remove {identity.id} {identity.directory}")
 
     def remove(self, identity, cluster=None):
         self._do("remove", identity.id, identity.directory, *([cluster] if cluster else []))
@@ -58,7 +58,7 @@ class Admin:
 
     def begin_write(self, text, records=1, size=0):
         """Has records written to the metadata log, each of so many bytes; `finish` waits until they are committed."""
-        self._process.say(f"write {records} {size} {text}")
+        self._process.send_line(f"write {records} {size} {text}")
 
     def finish(self, command="write"):
         lines = []
@@ -73,7 +73,7 @@ class Admin:
                 raise Refused(command, error, message)
             lines.append(line)
 
-    def answered(self, seconds):
+    def has_response(self, seconds):
         """Whether the command that was begun ends, one way or the other, within the time."""
         try:
             self._early.append(self._process.until(time.monotonic() + seconds))
@@ -83,12 +83,12 @@ class Admin:
 
     def _do(self, *words):
         command = " ".join(map(str, words))
-        self._process.say(command)
+        self._process.send_line(command)
         return self.finish(command)
 
     def kill(self):
         self._process.kill()
 
     def quit(self):
-        self._process.say("quit")
+        self._process.send_line("quit")
         self._process.ended(20)

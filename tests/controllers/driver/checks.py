@@ -1,14 +1,14 @@
-"""What several scenarios check of a guest in a quorum of Kafka's controllers."""
+"""What several scenarios check of a tested node in a quorum of Kafka's controllers."""
 
 import metadata
 from cluster import wait
 
 
-def leads_no_more(cluster, guest):
-    """Has the guest hand over if it was elected: as a leader it would have nothing to write."""
-    while (quorum := cluster.once("there is a leader", lambda quorum: True)).leader == guest.id:
-        guest.stop()
-        cluster.restart(guest.id)
+def resign_if_leader(cluster, tested):
+    """Has the tested node resign if it was elected: as a leader it would have nothing to write."""
+    while (quorum := cluster.once("there is a leader", lambda quorum: True)).leader == tested.id:
+        tested.stop()
+        cluster.restart(tested.id)
     return quorum
 
 
@@ -21,13 +21,13 @@ def same_snapshot(report, leader, follower):
         report.check(f"with the same {len(theirs)} bytes", mine == theirs)
 
 
-def same_log(report, cluster, guest, state):
-    """The guest's log and the leader's, up to what the leader has committed and both have written."""
+def same_log(report, cluster, tested, state):
+    """The tested node's log and the leader's, up to what the leader has committed and both have written."""
     for _ in range(3):
         cluster.write()
-    quorum = cluster.caught_up(guest.id)
-    logs = guest.metadata, cluster.nodes[quorum.leader].metadata
-    upto = min(quorum.high_watermark, quorum.ends[guest.id])
+    quorum = cluster.caught_up(tested.id)
+    logs = tested.metadata, cluster.nodes[quorum.leader].metadata
+    upto = min(quorum.high_watermark, quorum.ends[tested.id])
     report.check(
         f"{state} has the leader's log, {metadata.compared(*logs, upto)} batches",
         not (d := metadata.difference(*logs, upto)),
@@ -35,17 +35,17 @@ def same_log(report, cluster, guest, state):
     )
 
 
-def learns_where(report, cluster, moved):
+def learns_endpoint(report, cluster, moved):
     """A voter reports its new endpoint to the leader, and stays the same voter."""
     at = [moved.identity.endpoint]
     status = wait(
-        "the voter has told where it is", lambda: (s := cluster.tool.status()).endpoints.get(moved.id) == at and s
+        "the voter has reported its endpoint", lambda: (s := cluster.tool.status()).endpoints.get(moved.id) == at and s
     )
     directory = status.voters.get(moved.id)
     report.check(f"the leader learns where voter {moved.id} is now", directory == moved.identity.directory, status)
 
 
-def knows(report, guest, what, condition):
-    """The guest's own status, if it reports one."""
-    if guest.status():
-        report.check(f"the guest says that {what}", wait(what, lambda: condition(guest.status())))
+def knows(report, tested, what, condition):
+    """The tested node's own status, if it reports one."""
+    if tested.status():
+        report.check(f"the tested node reports that {what}", wait(what, lambda: condition(tested.status())))

@@ -103,16 +103,16 @@ class Cluster:
     def once(self, what, condition, seconds=WAIT_SECONDS):
         """The leader's description of the quorum, once it meets the condition."""
 
-        def asked():
+        def described_quorum():
             quorum = self.quorum()
             return quorum if quorum and condition(quorum) else None
 
-        return wait(what, asked, seconds)
+        return wait(what, described_quorum, seconds)
 
     def caught_up(self, id):
         """Waits until a replica has fetched since this was called and has what was committed by then."""
         now = time.time() * 1000
-        target = wait("the leader answers", self.quorum).high_watermark
+        target = wait("the leader responds", self.quorum).high_watermark
 
         def has(quorum):
             return quorum.ends.get(id, -1) >= target and quorum.fetched[id] >= now

@@ -13,7 +13,7 @@ TOOL = "org.apache.kafka.tools.DumpLogSegments"
 class Dump:
     batches: int
     invalid: int
-    # In their order: who was elected, and the ids of each set of voters.
+    # In their order: the elected leaders, and the ids of each set of voters.
     leaders: list
     voter_sets: list
     # Whether there is a snapshot, as a whole.

@@ -7,10 +7,10 @@ import subprocess
 import time
 
 from identity import LISTENER
-from node import Node, Own
+from node import Node, NodeStatus
 from process import Died, Process
 
-ANSWER_SECONDS = 20
+RESPONSE_SECONDS = 20
 LOAD_SECONDS = 60
 
 # Of which a few snapshots are made.
@@ -19,7 +19,7 @@ SNAPSHOT_RECORDS = 500
 
 
 class ExampleController(Node):
-    ends_with = 0
+    exit_code = 0
 
     # It has no cluster metadata, in which controllers register their features.
     registers = False
@@ -27,9 +27,9 @@ class ExampleController(Node):
     # Its fetch timeout is shorter than that of Kafka's followers, so it is ready to vote when they start an election.
     switches = ["--fetch-timeout", "1500"]
 
-    def __init__(self, program, *place, snapshot_records=0):
-        super().__init__(*place)
-        contact = place[-1]
+    def __init__(self, program, *arguments, snapshot_records=0):
+        super().__init__(*arguments)
+        contact = arguments[-1]
         self._program = program
         self._command = [program, "--id", self.id, "--data-dir", self.data, "--listener", LISTENER]
         self._command += [contact.switch, contact.value, "--snapshot-records", snapshot_records, *self.switches]
@@ -54,7 +54,7 @@ class ExampleController(Node):
         if ended.returncode != 0:
             raise Died(f"the load failed: {ended.stdout.strip()} {ended.stderr.strip()}")
 
-    def join_by_itself(self):
+    def enable_auto_join(self):
         """From its next start on the node adds itself to the voters."""
         self._command.append("--auto-join")
 
@@ -67,10 +67,10 @@ class ExampleController(Node):
             return None
         self._process.signal(signal.SIGUSR1)
         state = json.loads(self._await(r"^state (\{.*\})$")[1])
-        return Own(state["leader"], state["epoch"], sorted(state["voters"]))
+        return NodeStatus(state["leader"], state["epoch"], sorted(state["voters"]))
 
     def _await(self, pattern):
-        deadline = time.monotonic() + ANSWER_SECONDS
+        deadline = time.monotonic() + RESPONSE_SECONDS
         while True:
             if found := re.search(pattern, self._process.until(deadline)):
                 return found

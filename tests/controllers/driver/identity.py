@@ -38,7 +38,7 @@ class Identity:
 class Contact:
     """How a node finds the others: as a property of Kafka's, and as a flag of the example."""
 
-    setting: str
+    config: str
     switch: str
     value: str
 

@@ -12,22 +12,22 @@ STARTED = "Kafka Server started"
 
 class KafkaController(Node):
     # What a JVM exits with that SIGTERM has ended, whatever its shutdown did.
-    ends_with = 143
+    exit_code = 143
 
     registers = True
 
     # A snapshot is taken every few seconds, and what snapshots cover is deleted when the node next looks, each 60 s.
     # Kafka's fetch timeout is longer than the example's, so that the example does not win the election.
-    settings = {
+    configs = {
         "metadata.log.max.snapshot.interval.ms": 4000,
         "metadata.max.retention.ms": 1,
         "controller.quorum.fetch.timeout.ms": 3000,
     }
 
-    def __init__(self, *place):
-        super().__init__(*place)
-        self._said_before = 0
-        self._write_properties(self.settings)
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._starts_before = 0
+        self._write_properties(self.configs)
 
     def format(self, initial=()):
         """Prepares the data; unless the voters are static, without initial ones as a node that joins later."""
@@ -40,27 +40,27 @@ class KafkaController(Node):
         self._read_directory_id()
 
     def start(self):
-        self._said_before = self.log.read_text(errors="replace").count(STARTED) if self.log.exists() else 0
+        self._starts_before = self.log.read_text(errors="replace").count(STARTED) if self.log.exists() else 0
         self._process = Process(f"controller {self.id}", java.command("kafka.Kafka", self.properties), self.log)
 
     def fill(self, cluster):
         """Has records written until there is a snapshot."""
         cluster.snapshot()
 
-    def join_by_itself(self):
+    def enable_auto_join(self):
         """From its next start on the node adds itself to the voters."""
         self._write_properties({"controller.quorum.auto.join.enable": "true"})
 
-    def be_patient(self, patient=True):
+    def delay_elections(self, is_delayed=True):
         """From its next start on the node starts no election."""
-        self._write_properties({"controller.quorum.election.timeout.ms": 60_000 if patient else 1_000})
+        self._write_properties({"controller.quorum.election.timeout.ms": 60_000 if is_delayed else 1_000})
 
     def started(self):
         """Waits until the node logs that it has started."""
         deadline = time.monotonic() + START_SECONDS
-        while self.log.read_text(errors="replace").count(STARTED) == self._said_before:
+        while self.log.read_text(errors="replace").count(STARTED) == self._starts_before:
             if time.monotonic() > deadline or not self.running():
-                raise Died(f"controller {self.id} did not start; {self._process.last_words()}")
+                raise Died(f"controller {self.id} did not start; {self._process.last_output()}")
             time.sleep(0.1)
 
     def status(self):

@@ -12,15 +12,15 @@ from identity import new_uuid
 from ports import free_ports
 
 
-def membership(report, cluster, newcomer):
+def membership(report, cluster, new_node):
     cluster.start()
     described(report, cluster)
-    newcomer.fill(cluster)
-    cluster.join(newcomer)
-    observed(report, cluster, newcomer)
-    refused(report, cluster, newcomer)
-    added(report, cluster, newcomer)
-    removed(report, cluster, newcomer)
+    new_node.fill(cluster)
+    cluster.join(new_node)
+    observed(report, cluster, new_node)
+    refused(report, cluster, new_node)
+    added(report, cluster, new_node)
+    removed(report, cluster, new_node)
     second = leader_dies(report, cluster)
     last = leader_removed(report, cluster)
     for id in last.voters:
@@ -52,24 +52,24 @@ def described(report, cluster):
         abs(time.time() * 1000 - at) < 20_000 for row in rows.values() for at in (row.last_fetch, row.last_caught_up)
     )
     report.check(
-        "who all fetched lately and have caught up", fresh and all(row.lag <= 2 for row in rows.values()), rows
+        "all of which fetched lately and have caught up", fresh and all(row.lag <= 2 for row in rows.values()), rows
     )
 
 
-def observed(report, cluster, newcomer):
-    cluster.once("the newcomer is an observer", lambda quorum: newcomer.id in quorum.observers)
-    cluster.caught_up(newcomer.id)
-    row = cluster.tool.replication().get(newcomer.id)
-    report.check("the newcomer is in the table as an observer", row and row.role == "Observer", row)
-    report.check("with its directory", row and row.directory == newcomer.identity.directory, row)
+def observed(report, cluster, new_node):
+    cluster.once("the new node is an observer", lambda quorum: new_node.id in quorum.observers)
+    cluster.caught_up(new_node.id)
+    row = cluster.tool.replication().get(new_node.id)
+    report.check("the new node is in the table as an observer", row and row.role == "Observer", row)
+    report.check("with its directory", row and row.directory == new_node.identity.directory, row)
 
 
-def refused(report, cluster, newcomer):
+def refused(report, cluster, new_node):
     """What Kafka's controllers refuse, and with which error; nothing of it changes the voters."""
     before = cluster.quorum()
     voter = cluster.nodes[before.leader].identity
     moved = replace(voter, directory=new_uuid())
-    nobody = replace(newcomer.identity, id=9, directory=new_uuid(), port=free_ports(1)[0])
+    unreachable = replace(new_node.identity, id=9, directory=new_uuid(), port=free_ports(1)[0])
     admin = cluster.admin
     elsewhere = new_uuid()
     expected = [
@@ -78,21 +78,21 @@ def refused(report, cluster, newcomer):
         (
             "adding under another cluster's id",
             "InconsistentClusterIdException",
-            lambda: admin.add(newcomer.identity, cluster=elsewhere),
+            lambda: admin.add(new_node.identity, cluster=elsewhere),
         ),
-        ("adding without an endpoint", "InvalidRequestException", lambda: admin.add(newcomer.identity, endpoint="-")),
+        ("adding without an endpoint", "InvalidRequestException", lambda: admin.add(new_node.identity, endpoint="-")),
         (
             "adding at another listener",
             "InvalidRequestException",
-            lambda: admin.add(newcomer.identity, endpoint=f"OTHER://{newcomer.identity.address}"),
+            lambda: admin.add(new_node.identity, endpoint=f"OTHER://{new_node.identity.address}"),
         ),
-        ("adding who cannot be reached", "TimeoutException", lambda: admin.add(nobody)),
+        ("adding an unreachable node", "TimeoutException", lambda: admin.add(unreachable)),
         (
             "adding a directory that fetches nothing",
             "TimeoutException",
-            lambda: admin.add(replace(newcomer.identity, directory=new_uuid())),
+            lambda: admin.add(replace(new_node.identity, directory=new_uuid())),
         ),
-        ("removing who is no voter", "VoterNotFoundException", lambda: admin.remove(newcomer.identity)),
+        ("removing a node that is no voter", "VoterNotFoundException", lambda: admin.remove(new_node.identity)),
         ("removing a voter's id with another directory", "VoterNotFoundException", lambda: admin.remove(moved)),
         (
             "removing under another cluster's id",
@@ -106,34 +106,34 @@ def refused(report, cluster, newcomer):
             report.fail(f"{what} is refused", "it was done")
         except Refused as refusal:
             report.check(f"{what} is refused: {error}", refusal.error == error, refusal)
-    after = cluster.once("the leader answers", lambda quorum: True)
+    after = cluster.once("the leader responds", lambda quorum: True)
     report.check("nothing has changed", after.voters == before.voters and after.leader == before.leader, after)
 
 
-def added(report, cluster, newcomer):
-    said = cluster.tool.add(newcomer.properties)
-    id, directory, endpoint = newcomer.id, newcomer.identity.directory, newcomer.identity.endpoint
+def added(report, cluster, new_node):
+    output = cluster.tool.add(new_node.properties)
+    id, directory, endpoint = new_node.id, new_node.identity.directory, new_node.identity.endpoint
     expected = f"Added controller {id} with directory id {directory} and endpoints: {endpoint}"
-    report.check("the tool adds the newcomer", said == expected, said)
+    report.check("the tool adds the new node", output == expected, output)
     status = cluster.tool.status()
-    report.check("it is a voter", status.voters.get(newcomer.id) == newcomer.identity.directory, status)
-    report.check("at its endpoint", status.endpoints.get(newcomer.id) == [newcomer.identity.endpoint], status)
+    report.check("it is a voter", status.voters.get(new_node.id) == new_node.identity.directory, status)
+    report.check("at its endpoint", status.endpoints.get(new_node.id) == [new_node.identity.endpoint], status)
     report.check("and no observer", len(status.voters) == 4 and not status.observers, status)
     agree(report, cluster, status.leader, status.epoch, status.voters)
 
 
-def removed(report, cluster, newcomer):
-    said = cluster.tool.remove(newcomer.identity)
+def removed(report, cluster, new_node):
+    output = cluster.tool.remove(new_node.identity)
     report.check(
         "the tool removes it",
-        said.split()
-        == f"Removed KRaft controller {newcomer.id} with directory id {newcomer.identity.directory}".split(),
-        said,
+        output.split()
+        == f"Removed KRaft controller {new_node.id} with directory id {new_node.identity.directory}".split(),
+        output,
     )
     status = cluster.tool.status()
-    report.check("it is no voter", newcomer.id not in status.voters and len(status.voters) == 3, status)
+    report.check("it is no voter", new_node.id not in status.voters and len(status.voters) == 3, status)
     agree(report, cluster, status.leader, status.epoch, status.voters)
-    cluster.once("it is an observer again", lambda quorum: newcomer.id in quorum.observers)
+    cluster.once("it is an observer again", lambda quorum: new_node.id in quorum.observers)
 
 
 def leader_dies(report, cluster):
@@ -148,7 +148,7 @@ def leader_dies(report, cluster):
     dead.started()
     cluster.caught_up(dead.id)
     after = cluster.quorum()
-    report.check("the dead one comes back as a voter", after.voters == before.voters, after)
+    report.check("the dead one restarts as a voter", after.voters == before.voters, after)
     agree(report, cluster, after.leader, after.epoch, after.voters)
     return after
 
@@ -175,7 +175,7 @@ def written(report, cluster, leaders, last):
     report.check("and the log", dumped.batches and not dumped.invalid, dumped)
     ids = set(last.voters)
     steps = [[1, 2, 3], [1, 2, 3, 4], [1, 2, 3], sorted(ids)]
-    # Each snapshot has the voters again; those that Kafka's controllers take go on being taken.
+    # Each snapshot has the voters again; those that Kafka's controllers take are still taken.
     order = [voters for voters, _ in groupby(dumped.voter_sets)]
     report.check("it finds each set of voters", order[-len(steps) :] == steps, order)
     elected = iter(dumped.leaders)
@@ -189,10 +189,10 @@ def agree(report, cluster, leader, epoch, voters):
     nodes = [node for node in cluster.nodes.values() if node.running() and node.status()]
     for node in nodes:
         wait(
-            f"node {node.id} says what the leader says: {leader} {epoch} {sorted(voters)}",
+            f"node {node.id} reports what the leader reports: {leader} {epoch} {sorted(voters)}",
             lambda node=node: (
                 (own := node.status()) and (own.leader, own.epoch, own.voters) == (leader, epoch, sorted(voters))
             ),
         )
     if nodes:
-        report.check("the nodes themselves say so", True)
+        report.check("the nodes themselves report it", True)

@@ -36,7 +36,7 @@ def end(directory):
 
 
 def snapshots(directory):
-    """Complete snapshots by name, the one that the log begins with aside."""
+    """Complete snapshots by name, without the bootstrap checkpoint."""
     found = {path.name: path for path in directory.glob("*.checkpoint")}
     return {name: path for name, path in sorted(found.items()) if not name.startswith("0" * 20 + "-")}
 

@@ -12,7 +12,7 @@ END_SECONDS = 30
 
 
 @dataclass(frozen=True)
-class Own:
+class NodeStatus:
     """The status that a node reports."""
 
     leader: int
@@ -25,7 +25,7 @@ class Node:
     def __init__(self, cluster, identity, directory, contact):
         """The directory is not there yet."""
         # The arguments of another node that takes over this directory.
-        self.place = cluster, identity, directory, contact
+        self.arguments = cluster, identity, directory, contact
         self.cluster = cluster
         self.contact = contact
         self.identity = identity
@@ -43,7 +43,7 @@ class Node:
                 "controller.listener.names": LISTENER,
                 "listeners": identity.endpoint,
                 "advertised.listeners": identity.endpoint,
-                contact.setting: contact.value,
+                contact.config: contact.value,
                 "log.dirs": directory,
             }
         )
@@ -79,6 +79,6 @@ class Node:
         """Shuts the node down."""
         self._process.signal(signal.SIGTERM)
         code = self._process.ended(END_SECONDS)
-        if code != self.ends_with:
+        if code != self.exit_code:
             how = "in time" if code is None else f"cleanly but with {code}"
-            raise Died(f"node {self.id} did not end {how}; {self._process.last_words()}")
+            raise Died(f"node {self.id} did not end {how}; {self._process.last_output()}")

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 type NameKey = (String, i32);
 
 /// The fetch parameters of a partition.
-type Want = (TopicId, FetchParams);
+type PartitionData = (TopicId, FetchParams);
 
 /// The fetcher's side of a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     pub(crate) next: FetchMetadata,
-    pub(crate) partitions: Vec<(NameKey, Want)>,
+    pub(crate) partitions: Vec<(NameKey, PartitionData)>,
     pub(crate) names: BTreeMap<TopicId, String>,
     pub(crate) leaked_session: LeakedSession,
 }
@@ -41,7 +41,7 @@ impl Model {
     }
 
     pub(crate) fn build(&mut self, requested_partitions: &[(Key, FetchParams)]) -> Plan {
-        let mut list: Vec<(NameKey, Want)> = Vec::new();
+        let mut list: Vec<(NameKey, PartitionData)> = Vec::new();
         let mut names = BTreeMap::new();
         let mut plan = Plan {
             can_use_topic_ids: requested_partitions.iter().all(|((id, ..), _)| *id != NO_ID),
@@ -137,6 +137,6 @@ impl Model {
     }
 }
 
-fn sent(((name, partition), (id, params)): &(NameKey, Want)) -> (Key, FetchParams) {
+fn sent(((name, partition), (id, params)): &(NameKey, PartitionData)) -> (Key, FetchParams) {
     ((*id, name.clone(), *partition), *params)
 }

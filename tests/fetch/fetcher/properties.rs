@@ -55,7 +55,7 @@ fn names() -> impl Strategy<Value = String> {
         .prop_map(String::from)
 }
 
-fn wishes() -> impl Strategy<Value = Vec<(Key, FetchParams)>> {
+fn requested_partitions() -> impl Strategy<Value = Vec<(Key, FetchParams)>> {
     let params = (0..3_i64, prop::option::of(-1..2_i32)).prop_map(|(offset, epoch)| FetchParams {
         leader_epoch: epoch.filter(|epoch| *epoch >= 0),
         ..at(offset)
@@ -77,11 +77,11 @@ fn operations() -> impl Strategy<Value = Operation> {
     ]);
     let handle = (select(vec![6_i16, 12, 13, 18]), errors, 0..3_i32, 0..2_i32, topics());
     prop_oneof![
-        4 => wishes().prop_map(Operation::Build),
+        4 => requested_partitions().prop_map(Operation::Build),
         2 => topics().prop_map(Operation::BuildByTopic),
         6 => (0..8_usize, 0..8_usize, 0..12_usize)
             .prop_map(|(rotation, altered, dropped)| Operation::Repeat { rotation, altered, dropped }),
-        1 => wishes().prop_map(Operation::Abandon),
+        1 => requested_partitions().prop_map(Operation::Abandon),
         2 => handle.prop_map(|(version, error, session_id, throttle, topics)| {
             Operation::Respond { version, error, session_id, throttle, topics }
         }),

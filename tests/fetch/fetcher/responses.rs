@@ -11,7 +11,7 @@ const HEAD: ResponseHead =
     ResponseHead { version: 13, error: ErrorCode::None, session_id: 5, throttle_time_ms: 0 };
 
 /// A fetcher that has asked for foo-0 and foo-1: in a session, or with a full request.
-fn asked(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
+fn in_flight(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
     let all = [key(X, "foo", 0), key(X, "foo", 1)];
     let requested_partitions = [(X, "foo", 0, at(0)), (X, "foo", 1, at(0))];
     let mut session = FetcherSession::new(7);
@@ -42,7 +42,7 @@ fn each_response_has_its_verdict_and_its_next_request() {
         (true, HEAD, 1, ResponseVerdict::Continued, metadata(5, 2)),
         (true, HEAD, 0, ResponseVerdict::Continued, metadata(5, 2)),
     ] {
-        let (mut session, all) = asked(is_incremental);
+        let (mut session, all) = in_flight(is_incremental);
         assert_eq!(handle_head(&mut session, head, &all[..carried]), verdict);
         assert_eq!(session.next_metadata(), next, "{verdict:?}");
         let is_refused = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
@@ -53,7 +53,7 @@ fn each_response_has_its_verdict_and_its_next_request() {
 #[test]
 fn a_mismatched_response_is_reported_with_its_differences() {
     let invalid = |is_incremental, head, partitions: &[Key]| {
-        let (mut session, _) = asked(is_incremental);
+        let (mut session, _) = in_flight(is_incremental);
         let verdict = handle_head(&mut session, head, partitions);
         let ResponseVerdict::Invalid(Mismatch {
             missing_partitions,
@@ -83,7 +83,7 @@ fn a_session_opened_by_a_mismatched_response_is_closed_if_configured() {
     for (leaked_session, next) in
         [(LeakedSession::Leave, FetchMetadata::INITIAL), (LeakedSession::Close, metadata(5, 0))]
     {
-        let (session, _) = asked(false);
+        let (session, _) = in_flight(false);
         let mut session = session.with_leaked_session(leaked_session);
         let verdict = handle_head(&mut session, HEAD, &[]);
         assert!(matches!(verdict, ResponseVerdict::Invalid(_)), "{verdict:?}");
@@ -93,7 +93,7 @@ fn a_session_opened_by_a_mismatched_response_is_closed_if_configured() {
 
 #[test]
 fn stats_count_each_kind_of_response() {
-    let (mut session, all) = asked(true);
+    let (mut session, all) = in_flight(true);
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
     let evicted = ResponseHead { error: ErrorCode::FetchSessionIdNotFound, ..without_session };

@@ -1,6 +1,6 @@
 //! A model that does what a cache did, and is compared with it.
 
-use crate::model::driver::{Did, Finished, Step, View, Visited, run};
+use crate::model::driver::{Finished, Step, StepOutcome, View, Visited, run};
 use crate::model::operation::TimedOperation;
 use crate::model::reference::{Answer, Context, Counts, Entry, Model, Setup};
 use crate::model::request::Key;
@@ -27,7 +27,7 @@ impl Differential {
     pub(crate) fn follow(&mut self, step: &Step) -> TestCaseResult {
         let now = step.now.as_millis();
         match &step.did {
-            Did::Begun(begun) => {
+            StepOutcome::Begun(begun) => {
                 let context = self.model.begin(&begun.request, now);
                 prop_assert_eq!(context.kind(), begun.kind);
                 prop_assert_eq!(context.error(), begun.error);
@@ -37,21 +37,21 @@ impl Differential {
                 prop_assert_eq!(shown(&entries), begun.visited.clone());
                 self.contexts.insert(begun.context, context);
             }
-            Did::Visited(context, visited) => {
+            StepOutcome::Visited(context, visited) => {
                 let entries = Model::visit(&self.contexts[context]);
                 prop_assert_eq!(&shown(&entries), visited);
             }
-            Did::Finished(finished) => self.finish(finished, now)?,
-            Did::Throttled(context, response) => {
+            StepOutcome::Finished(finished) => self.finish(finished, now)?,
+            StepOutcome::Throttled(context, response) => {
                 let context = self.contexts.remove(context).unwrap();
                 let expected = Model::throttle(&context, response.throttle_time_ms);
                 prop_assert_eq!(expected, response_of(response, Vec::new()));
             }
-            Did::Dropped(context) => {
+            StepOutcome::Dropped(context) => {
                 self.contexts.remove(context);
             }
-            Did::EpochSet(id, epoch) => self.model.set_epoch(*id, *epoch),
-            Did::Marked => {}
+            StepOutcome::EpochSet(id, epoch) => self.model.set_epoch(*id, *epoch),
+            StepOutcome::Marked => {}
         }
         prop_assert_eq!(self.sessions(), plain(&step.after));
         prop_assert_eq!(self.model.next_shard, step.after.state.next_shard);

@@ -75,7 +75,7 @@ pub(crate) struct Finished {
 
 /// What a step did.
 #[derive(Clone, Debug)]
-pub(crate) enum Did {
+pub(crate) enum StepOutcome {
     Begun(Begun),
     Visited(usize, Vec<Visited>),
     Finished(Finished),
@@ -89,7 +89,7 @@ pub(crate) enum Did {
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) now: Monotonic,
-    pub(crate) did: Did,
+    pub(crate) did: StepOutcome,
     pub(crate) before: View,
     pub(crate) after: View,
 }
@@ -177,11 +177,11 @@ pub(crate) fn run(
             Operation::Mark(key, change) => driver.step(&mut look, |driver| {
                 let (id, name) = (id(key.1), name(key.0));
                 driver.cache.mark(id, name, key.2, *change, |_| {});
-                Some(Did::Marked)
+                Some(StepOutcome::Marked)
             })?,
             Operation::MarkAll => driver.step(&mut look, |driver| {
                 driver.cache.mark_all();
-                Some(Did::Marked)
+                Some(StepOutcome::Marked)
             })?,
         }
     }
@@ -196,7 +196,7 @@ impl Driver {
     fn step(
         &mut self,
         look: &mut impl FnMut(&mut Self, &Step) -> TestCaseResult,
-        act: impl FnOnce(&mut Self) -> Option<Did>,
+        act: impl FnOnce(&mut Self) -> Option<StepOutcome>,
     ) -> TestCaseResult {
         let Some(did) = act(self) else { return Ok(()) };
         let after = View::of(&self.cache);
@@ -265,7 +265,7 @@ impl Driver {
         }
     }
 
-    fn begin(&mut self, plan: &RequestPlan) -> Did {
+    fn begin(&mut self, plan: &RequestPlan) -> StepOutcome {
         let request = self.request(plan);
         let now = self.now();
         let context = request.begin(&mut self.cache, now);
@@ -287,20 +287,20 @@ impl Driver {
             context,
             visited,
         });
-        Did::Begun(begun)
+        StepOutcome::Begun(begun)
     }
 
-    fn visit_again(&mut self, at: u8) -> Option<Did> {
+    fn visit_again(&mut self, at: u8) -> Option<StepOutcome> {
         let at = self.context(at)?;
         let open = &mut self.open[at];
         open.visited = visit(&mut self.cache, &open.context);
-        Some(Did::Visited(open.number, open.visited.clone()))
+        Some(StepOutcome::Visited(open.number, open.visited.clone()))
     }
 
-    fn finish(&mut self, at: usize, plan: &ReadsPlan) -> Did {
+    fn finish(&mut self, at: usize, plan: &ReadsPlan) -> StepOutcome {
         let open = self.open.remove(at);
         let (number, context) = (open.number, open.context);
-        let mut readings = plan.deal(&open.visited);
+        let mut readings = plan.readings_of(&open.visited);
         if plan.is_repeated && !readings.is_empty() {
             readings.push(readings[0].clone());
         }
@@ -328,7 +328,7 @@ impl Driver {
                     *before == is_it && before.slot() == after.slot()
                 },
             );
-        Did::Finished(Finished {
+        StepOutcome::Finished(Finished {
             context: number,
             kind,
             version,
@@ -342,24 +342,24 @@ impl Driver {
         })
     }
 
-    fn throttle(&mut self, at: usize, ms: i32) -> Did {
+    fn throttle(&mut self, at: usize, ms: i32) -> StepOutcome {
         let open = self.open.remove(at);
-        Did::Throttled(open.number, self.cache.throttle(open.context, ms))
+        StepOutcome::Throttled(open.number, self.cache.throttle(open.context, ms))
     }
 
-    fn drop_context(&mut self, at: usize) -> Did {
-        Did::Dropped(self.open.remove(at).number)
+    fn drop_context(&mut self, at: usize) -> StepOutcome {
+        StepOutcome::Dropped(self.open.remove(at).number)
     }
 
     /// Not while contexts are open: their epochs would come back.
-    fn set_epoch(&mut self, at: u8, off: i32) -> Option<Did> {
+    fn set_epoch(&mut self, at: u8, off: i32) -> Option<StepOutcome> {
         if !self.open.is_empty() {
             return None;
         }
         let id = self.live(at)?.id;
         let epoch = i32::MAX - off;
         self.cache.set_session_epoch(id, epoch);
-        Some(Did::EpochSet(id, epoch))
+        Some(StepOutcome::EpochSet(id, epoch))
     }
 }
 
@@ -379,7 +379,7 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
 
 impl ReadsPlan {
     /// What is read of each of the partitions.
-    pub(crate) fn deal(&self, visited: &[Visited]) -> Vec<(Key, Reading)> {
+    pub(crate) fn readings_of(&self, visited: &[Visited]) -> Vec<(Key, Reading)> {
         let mut readings: Vec<_> = visited
             .iter()
             .enumerate()

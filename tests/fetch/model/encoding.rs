@@ -22,7 +22,7 @@ pub(crate) fn encode(version: i16, error: i16, session_id: i32, list: &[Carried<
         if version >= 13 {
             body.put(topic[0].0.as_bytes());
         } else {
-            body.text(topic[0].1.unwrap_or_default());
+            body.put_string(topic[0].1.unwrap_or_default());
         }
         body.count(topic.len());
         for &(_, _, partition, reading) in topic {
@@ -44,12 +44,12 @@ impl Body {
         self.bytes.extend_from_slice(bytes);
     }
 
-    fn varint(&mut self, mut number: usize) {
-        while number >= 0x80 {
-            self.bytes.push(number as u8 | 0x80);
-            number >>= 7;
+    fn varint(&mut self, mut value: usize) {
+        while value >= 0x80 {
+            self.bytes.push(value as u8 | 0x80);
+            value >>= 7;
         }
-        self.bytes.push(number as u8);
+        self.bytes.push(value as u8);
     }
 
     fn count(&mut self, count: usize) {
@@ -60,7 +60,7 @@ impl Body {
         }
     }
 
-    fn text(&mut self, string: &str) {
+    fn put_string(&mut self, string: &str) {
         if self.is_flexible {
             self.varint(string.len() + 1);
         } else {

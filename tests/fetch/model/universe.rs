@@ -1,5 +1,5 @@
 //! A small universe: topics, their names and their ids. Most lists take the first few of them, so
-//! that things collide.
+//! that keys collide.
 
 use kafka_coordination::{TopicId, TopicName};
 

@@ -2,7 +2,7 @@
 
 use super::{after_each_step, created};
 use crate::model::differential::Differential;
-use crate::model::driver::Did;
+use crate::model::driver::StepOutcome;
 use crate::model::operation::{operations, setup};
 use crate::model::request::Request;
 use crate::seed::cases;
@@ -154,7 +154,7 @@ fn fs_05_a_consumer_never_displaces_a_follower_that_is_not_stale() {
 fn fs_06_a_creation_removes_at_most_one_session_and_a_refusal_none() {
     after_each_step(|| {
         |_, step| {
-            let Did::Finished(finished) = &step.did else { return Ok(()) };
+            let StepOutcome::Finished(finished) = &step.did else { return Ok(()) };
             let gone: Vec<i32> = step
                 .before
                 .state
@@ -178,12 +178,12 @@ fn fs_07_evictions_are_the_creations_that_removed_a_session() {
     after_each_step(|| {
         |_, step| {
             let evicted = match &step.did {
-                Did::Finished(finished) => u64::from(finished.answer.evicted.is_some()),
+                StepOutcome::Finished(finished) => u64::from(finished.answer.evicted.is_some()),
                 _ => 0,
             };
             let counted = step.after.stats.evictions() - step.before.stats.evictions();
             prop_assert_eq!(counted, evicted);
-            if let Did::Begun(begun) = &step.did {
+            if let StepOutcome::Begun(begun) = &step.did {
                 let gone = step.before.stats.sessions - step.after.stats.sessions;
                 let closed = step.after.stats.closed - step.before.stats.closed;
                 let over = step.after.stats.over_limit - step.before.stats.over_limit;

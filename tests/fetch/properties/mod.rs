@@ -39,7 +39,7 @@ mod equality;
 mod responses;
 mod sessions;
 
-use crate::model::driver::{Did, Driver, Step};
+use crate::model::driver::{Driver, Step, StepOutcome};
 use crate::model::operation::{operations, setup};
 use crate::seed::cases;
 use kafka_coordination::fetch::ChangeTracking;
@@ -66,7 +66,7 @@ where
 /// The session that a step created.
 fn created(step: &Step) -> Option<i32> {
     match &step.did {
-        Did::Finished(finished) => {
+        StepOutcome::Finished(finished) => {
             let id = finished.answer.session_id;
             let is_new = id != 0 && step.before.session(id).is_none();
             (is_new && step.after.session(id).is_some()).then_some(id)

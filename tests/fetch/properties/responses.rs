@@ -2,7 +2,7 @@
 
 use super::{after_each_step, created};
 use crate::model::differential::keys;
-use crate::model::driver::{Did, Driver, Finished, Step, visit};
+use crate::model::driver::{Driver, Finished, Step, StepOutcome, visit};
 use crate::model::encoding::{Carried, encode};
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 /// A step that generated a response of a session that lives on.
 fn generated(step: &Step) -> Option<(&Finished, &SessionState)> {
-    let Did::Finished(finished) = &step.did else { return None };
+    let StepOutcome::Finished(finished) = &step.did else { return None };
     let session = step.after.session(finished.answer.session_id)?;
     let is_of_session = match finished.kind {
         ContextKind::Incremental => finished.answer.error == ErrorCode::None,
@@ -44,7 +44,7 @@ fn is_simple(finished: &Finished) -> bool {
 fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing() {
     after_each_step(|| {
         |_, step| {
-            let Did::Finished(finished) = &step.did else { return Ok(()) };
+            let StepOutcome::Finished(finished) = &step.did else { return Ok(()) };
             let carried: Vec<Carried<'_>> = finished
                 .readings
                 .iter()
@@ -124,7 +124,7 @@ fn fs_15_the_same_reads_again_include_what_every_response_repeats() {
 fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
     after_each_step(|| {
         |_, step| {
-            if let Did::Finished(finished) = &step.did {
+            if let StepOutcome::Finished(finished) = &step.did {
                 prop_assert!(finished.reads_kept);
                 prop_assert_eq!(finished.included.len(), finished.readings.len());
                 let is_error = finished.answer.error != ErrorCode::None;
@@ -201,11 +201,11 @@ fn fs_20_a_throttled_response_leaves_the_session_as_it_was_accepted() {
         let mut accepted: BTreeMap<usize, (i32, i32)> = BTreeMap::new();
         move |_, step| {
             match &step.did {
-                Did::Begun(begun) if begun.kind == ContextKind::Incremental => {
+                StepOutcome::Begun(begun) if begun.kind == ContextKind::Incremental => {
                     let epoch = FetchMetadata::next_epoch(begun.request.metadata.epoch);
                     accepted.insert(begun.context, (begun.session_id, epoch));
                 }
-                Did::Throttled(context, response) => {
+                StepOutcome::Throttled(context, response) => {
                     prop_assert_eq!(&step.before.state, &step.after.state);
                     let Some((id, epoch)) = accepted.get(context) else {
                         prop_assert_eq!(response.session_id, 0);

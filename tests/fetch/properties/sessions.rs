@@ -2,7 +2,7 @@
 
 use super::after_each_step;
 use crate::model::differential::keys;
-use crate::model::driver::{Did, View};
+use crate::model::driver::{StepOutcome, View};
 use crate::model::request::Key;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -20,7 +20,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
             for session in &step.after.state.sessions {
                 prop_assert!(session.epoch >= 1);
             }
-            if let Did::Begun(begun) = &step.did {
+            if let StepOutcome::Begun(begun) = &step.did {
                 // Also if the request emptied it, for then it is closed.
                 let is_full = begun.request.metadata.is_full();
                 let session = step.after.session(begun.request.metadata.session_id);
@@ -37,7 +37,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
 fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
     after_each_step(|| {
         |driver, step| {
-            let Did::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
             let is_accepted = begun.kind == ContextKind::Incremental;
             if !is_accepted || step.after.session(begun.session_id).is_none() {
                 return Ok(());
@@ -54,7 +54,7 @@ fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
 fn fs_10_a_refused_request_changes_nothing() {
     after_each_step(|| {
         |_, step| {
-            let Did::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
             if begun.kind == ContextKind::Error {
                 prop_assert!(matches!(begun.error.code(), 70 | 71 | 106));
                 prop_assert_eq!(&step.before.state, &step.after.state);
@@ -68,7 +68,7 @@ fn fs_10_a_refused_request_changes_nothing() {
 fn fs_11_a_request_adds_at_the_end_then_removes_and_moves_nothing() {
     after_each_step(|| {
         |_, step| {
-            let Did::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
             let (before, after) =
                 (step.before.session(begun.session_id), step.after.session(begun.session_id));
             let (ContextKind::Incremental, Some(before), Some(after)) = (begun.kind, before, after)

@@ -129,7 +129,7 @@ impl Checker {
             let has_waited = former.awaits_sync && !member.awaits_sync;
             let is_consistent = call.member.as_ref() == Some(&member.id)
                 || has_waited
-                || former.parked.is_some_and(|request| call.answered.contains(&request));
+                || former.parked.is_some_and(|request| call.completed.contains(&request));
             let is_longer = member.session.is_some() && member.session != former.session;
             assert!(is_consistent || !is_longer, "GC-17: no heartbeat from {member:?}");
         }

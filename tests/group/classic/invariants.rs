@@ -32,9 +32,9 @@ fn operation() -> impl Strategy<Value = Op> {
 fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> World {
     let mut world = World::new(fault, max_size, seed);
     for &operation in operations {
-        world.happen(operation);
+        world.apply_op(operation);
     }
-    world.fall_silent();
+    world.expire_all();
     world
 }
 
@@ -78,7 +78,7 @@ proptest! {
             let mut world = World::new(Fault::None, usize::MAX, 1);
             for operation in &operations {
                 if of_group(operation, 0) || !is_alone && of_group(operation, 1) {
-                    world.happen(*operation);
+                    world.apply_op(*operation);
                     world.catch_up();
                 }
             }

@@ -18,10 +18,10 @@ struct Host {
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
-    asked: u64,
+    last_request: u64,
     /// The writes in flight.
     writes: Vec<GroupWrite>,
-    answers: Vec<(u64, GroupAnswer)>,
+    responses: Vec<(u64, GroupAnswer)>,
 }
 
 impl Host {
@@ -31,9 +31,9 @@ impl Host {
             image: ClusterImage::new(),
             random: SeededRandom::new(3),
             now: 0,
-            asked: 0,
+            last_request: 0,
             writes: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         for record in log {
             let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -57,7 +57,7 @@ impl Host {
             match effect {
                 GroupEffect::Append(write) => self.writes.push(write),
                 GroupEffect::Answer { request, answer: response } => {
-                    self.answers.push((request.0, response));
+                    self.responses.push((request.0, response));
                 }
                 GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
             }
@@ -72,8 +72,8 @@ impl Host {
     }
 
     fn request(&mut self) -> RequestId {
-        self.asked += 1;
-        RequestId(self.asked)
+        self.last_request += 1;
+        RequestId(self.last_request)
     }
 
     fn join(&mut self, join: &JoinGroup<'_>) -> u64 {
@@ -83,13 +83,13 @@ impl Host {
     }
 
     fn join_response(&self, request: u64) -> Option<&JoinAnswer> {
-        self.answers.iter().find_map(|(responded, response)| match response {
+        self.responses.iter().find_map(|(responded, response)| match response {
             GroupAnswer::Join(response) if *responded == request => Some(response),
             _ => None,
         })
     }
 
-    fn given_id(&self, request: u64) -> String {
+    fn assigned_member_id(&self, request: u64) -> String {
         self.join_response(request).unwrap().member_id.as_deref().unwrap().into()
     }
 
@@ -124,7 +124,7 @@ fn the_oldest_pending_member_id_is_evicted() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_pending_members_max(2), &[]);
     let requests = ["a", "b", "c"].map(|client| host.join(&consumer(client, &protocols)));
-    let [first, second, third] = requests.map(|request| host.given_id(request));
+    let [first, second, third] = requests.map(|request| host.assigned_member_id(request));
     let [first, second, third] = [first, second, third]
         .map(|id| host.join(&JoinGroup { member_id: &id, ..consumer("x", &protocols) }));
     assert_eq!(host.code(first), Some(ErrorCode::UnknownMemberId));
@@ -193,10 +193,10 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     host.call(|it, env| it.delete_groups(request, &["g", "g", "h"], env));
     assert_eq!(host.groups.describe("g").unwrap().state(), ClassicGroupState::Empty);
     assert_eq!(host.groups.list(&GroupFilter::default()).unwrap().count(), 1);
-    assert_eq!(host.answers.len(), 1);
+    assert_eq!(host.responses.len(), 1);
     host.written(Ok(1));
     assert_eq!(host.groups.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
-    let Some((_, GroupAnswer::Delete(deleted))) = host.answers.last() else { panic!("deleted") };
+    let Some((_, GroupAnswer::Delete(deleted))) = host.responses.last() else { panic!("deleted") };
     let codes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
     assert_eq!(codes, [("g", true), ("h", false)]);
 }
@@ -263,7 +263,7 @@ fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
     let request = host.join(&JoinGroup { version: 3, ..consumer("a", &protocols) });
     host.written(Ok(0));
     host.call(GroupCoordinator::handle_timeout);
-    let member_id = host.given_id(request);
+    let member_id = host.assigned_member_id(request);
     let sent = Bytes::from_static(b"all");
     let assignments = [MemberAssignment { member_id: "stranger", assignment: &sent }];
     let sync = SyncGroup {
@@ -278,7 +278,9 @@ fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
     let request = host.request();
     host.call(|it, env| it.sync(request, &sync, env));
     host.written(Ok(1));
-    let Some((_, GroupAnswer::Sync(Ok(response)))) = host.answers.last() else { panic!("synced") };
+    let Some((_, GroupAnswer::Sync(Ok(response)))) = host.responses.last() else {
+        panic!("synced")
+    };
     assert_eq!(response.assignment, Bytes::new());
 }
 

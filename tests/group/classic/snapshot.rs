@@ -94,7 +94,7 @@ pub(crate) struct Call {
     pub(crate) instance: Option<String>,
     pub(crate) request: Option<u64>,
     /// The requests that were completed, and whether the call's own was refused.
-    pub(crate) answered: BTreeSet<u64>,
+    pub(crate) completed: BTreeSet<u64>,
     pub(crate) is_refused: bool,
     /// The joins that have succeeded, each with its group.
     pub(crate) joined: Vec<(String, JoinAnswer)>,

@@ -156,7 +156,7 @@ pub(crate) fn step(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String,
         {
             assert_eq!(next, epoch, "GN-18: {before:?}\n{after:?}");
         }
-        // A classic group goes on with generation 1 after the last one (GC-8).
+        // A classic group continues with generation 1 after the last one (GC-8).
         let restarts = (epoch, next) == (i32::MAX, 1) && matches!(after, Snapshot::Classic(_));
         if members > 0 && left > 0 && !restarts {
             assert!(next >= epoch, "GN-6, GM-6: {before:?}\n{after:?}");

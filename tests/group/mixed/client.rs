@@ -59,7 +59,7 @@ pub(crate) struct Client {
     pub(crate) member_id: String,
     /// Its epoch or generation; 0 before it has joined.
     pub(crate) epoch: i32,
-    /// The epoch that the group has for it, and the one before that: it may go on from either.
+    /// The epoch that the group has for it, and the one before that: it may continue from either.
     pub(crate) group_epoch: i32,
     pub(crate) former_epoch: i32,
     pub(crate) subscription: usize,
@@ -113,7 +113,7 @@ impl Client {
     }
 
     /// Starts to consume its pending assignment.
-    pub(crate) fn take_up(&mut self) -> bool {
+    pub(crate) fn adopt_assignment(&mut self) -> bool {
         let Some(goal) = self.goal.take() else { return false };
         let is_new = goal != self.reads;
         self.reads = goal;
@@ -200,7 +200,7 @@ impl Client {
         }
         let gives_up = !self.reads.is_subset(&received);
         self.goal = Some(received);
-        self.take_up();
+        self.adopt_assignment();
         // The partitions that it has revoked can go to another member now.
         self.phase = if gives_up { Phase::Out } else { Phase::Synced };
     }
@@ -278,7 +278,7 @@ pub(crate) fn lead(
             *owner = claim.max(*owner);
         }
     }
-    let mut given = vec![Partitions::new(); members.len()];
+    let mut by_member = vec![Partitions::new(); members.len()];
     let mut free = Vec::new();
     let mut is_complete = true;
     for topic in image.topics() {
@@ -286,7 +286,7 @@ pub(crate) fn lead(
             let partition = TopicIdPartition::new(topic.id(), number);
             match owners.get(&partition) {
                 Some(&(_, owner)) if topics[owner].contains(topic.name()) => {
-                    given[owner].insert(partition);
+                    by_member[owner].insert(partition);
                 }
                 Some(_) => is_complete = false,
                 None => free.push((topic.name(), partition)),
@@ -295,27 +295,28 @@ pub(crate) fn lead(
     }
     for (topic, partition) in free {
         let readers = (0..members.len()).filter(|&member| topics[member].contains(topic));
-        if let Some(member) = readers.min_by_key(|&member| given[member].len()) {
-            given[member].insert(partition);
+        if let Some(member) = readers.min_by_key(|&member| by_member[member].len()) {
+            by_member[member].insert(partition);
         }
     }
     // The most loaded member revokes a partition that another could own, and then rejoins.
-    if let Some(most) = (0..members.len()).max_by_key(|&member| given[member].len()) {
-        let moves =
-            given[most].iter().copied().filter(|it| owners.contains_key(it)).find(|partition| {
+    if let Some(most) = (0..members.len()).max_by_key(|&member| by_member[member].len()) {
+        let moves = by_member[most].iter().copied().filter(|it| owners.contains_key(it)).find(
+            |partition| {
                 let name = image.topic_by_id(partition.topic_id).map(|topic| topic.name());
                 let may_have =
                     |member: &usize| name.is_some_and(|name| topics[*member].contains(name));
                 (0..members.len())
                     .filter(may_have)
-                    .any(|member| given[member].len() + 1 < given[most].len())
-            });
+                    .any(|member| by_member[member].len() + 1 < by_member[most].len())
+            },
+        );
         if let Some(partition) = moves {
-            given[most].remove(&partition);
+            by_member[most].remove(&partition);
             is_complete = false;
         }
     }
-    let given = members.iter().zip(&given).map(|((id, _), partitions)| {
+    let by_member = members.iter().zip(&by_member).map(|((id, _), partitions)| {
         let topics = by_name(partitions, image);
         let topics: Vec<_> = { topics.iter() }
             .map(|(name, partitions)| TopicPartitions {
@@ -329,5 +330,5 @@ pub(crate) fn lead(
         assignment.encode(&mut bytes).unwrap();
         (id.clone(), bytes.into())
     });
-    (given.collect(), is_complete)
+    (by_member.collect(), is_complete)
 }

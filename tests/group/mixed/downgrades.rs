@@ -14,7 +14,7 @@ fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, of_static);
     world.change(OTHER, of_other);
-    world.settle(10);
+    world.stabilize(10);
     world
 }
 
@@ -22,8 +22,8 @@ fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
 fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.change(STATIC, RebalanceProtocol::Cooperative);
-    world.settle(10);
-    world.happen(Op::Topic(0));
+    world.stabilize(10);
+    world.apply_op(Op::Topic(0));
     world.converge();
 }
 
@@ -32,12 +32,12 @@ fn members_that_wait_for_partitions_receive_them() {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, RebalanceProtocol::Consumer);
     world.change(OTHER, RebalanceProtocol::Cooperative);
-    world.go_on(STATIC);
+    world.step_client(STATIC);
     // The group may be assigned again.
-    world.happen(Op::Pass(200));
+    world.apply_op(Op::Pass(200));
     // It gets an id, joins, and syncs, while all partitions have an owner.
     for _ in 0..3 {
-        world.go_on(OTHER);
+        world.step_client(OTHER);
     }
     world.change(STATIC, RebalanceProtocol::Cooperative);
     world.converge();
@@ -47,27 +47,27 @@ fn members_that_wait_for_partitions_receive_them() {
 fn the_partitions_of_a_member_that_has_left_are_reassigned_after_a_load() {
     let mut world = group(RebalanceProtocol::Cooperative, RebalanceProtocol::Consumer);
     world.retire(OTHER);
-    world.go_on(OTHER);
-    world.happen(Op::Replicated);
-    world.happen(Op::Failover(0));
+    world.step_client(OTHER);
+    world.apply_op(Op::Replicated);
+    world.apply_op(Op::Failover(0));
     world.converge();
 }
 
 #[test]
 fn a_join_counts_that_is_committed_while_a_refused_removal_is_pending() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
-    world.happen(Op::Subscribe(STATIC as u8, 1));
-    world.go_on(STATIC);
+    world.apply_op(Op::Subscribe(STATIC as u8, 1));
+    world.step_client(STATIC);
     // Its heartbeat starts the join timer of 9 seconds, which fires while its join is written.
-    world.go_on(OTHER);
-    world.happen(Op::Pass(8_500));
-    world.go_on(STATIC);
+    world.step_client(OTHER);
+    world.apply_op(Op::Pass(8_500));
+    world.step_client(STATIC);
     for op in [Op::Act(OTHER as u8), Op::Pass(900), Op::Written, Op::Replicated] {
-        world.happen(op);
+        world.apply_op(op);
     }
     assert!(!world.has_member(OTHER));
-    world.happen(Op::Refused(0));
-    world.happen(Op::Pass(1_000));
+    world.apply_op(Op::Refused(0));
+    world.apply_op(Op::Pass(1_000));
     assert!(world.has_member(OTHER));
     world.converge();
 }

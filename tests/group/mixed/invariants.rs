@@ -43,7 +43,7 @@ const FEW: [u8; 3] = [1, 2, 3];
 fn small_step() -> impl Strategy<Value = Op> {
     let client = || prop::sample::select(&FEW[..]);
     prop_oneof![
-        24 => client().prop_map(Op::GoOn),
+        24 => client().prop_map(Op::Step),
         12 => client().prop_map(Op::Act),
         5 => (client(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
         3 => client().prop_map(Op::Leave),
@@ -72,7 +72,7 @@ fn run(operations: &[Op], fault: Fault, policy: MigrationPolicy, seed: u64) -> W
 
 fn run_in(mut world: World, operations: &[Op]) -> World {
     for &operation in operations {
-        world.happen(operation);
+        world.apply_op(operation);
     }
     world.converge();
     world
@@ -107,10 +107,10 @@ proptest! {
         world.begin_at(i64::MAX - ms_left, i32::MAX - epochs_left);
         // Consumers come first: a classic member would replace an empty group, and begin at
         // generation 0.
-        world.go_on(2);
-        world.go_on(6);
+        world.step_client(2);
+        world.step_client(6);
         for operation in operations {
-            world.happen(operation);
+            world.apply_op(operation);
         }
     }
 }
@@ -154,7 +154,7 @@ proptest! {
     ) {
         // The first client has all partitions when the others come.
         let restarts = FEW.into_iter().zip(rebalance_protocol).map(|(client, to)| Op::Restart(client, to));
-        let first = [Op::GoOn(1), Op::Pass(500), Op::GoOn(1), Op::GoOn(1)];
+        let first = [Op::Step(1), Op::Pass(500), Op::Step(1), Op::Step(1)];
         operations.splice(..0, restarts.chain(first));
         let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
         world.retire(0);

@@ -17,7 +17,7 @@
 //! - GN-10: each member has a session timeout, and a rebalance timeout if it has partitions to
 //!   revoke.
 //! - GN-11: a heartbeat that changes nothing writes nothing.
-//! - GN-12: a member whose responses were lost goes on, if its epoch has moved once at most and
+//! - GN-12: a member whose responses were lost continues, if its epoch has moved once at most and
 //!   none of them revoked a partition that it still owns.
 //! - GN-13: the topics of a group are those that its members name, and those that their regexes
 //!   match.
@@ -37,8 +37,8 @@
 //! - GM-3: an id has one group, of one type.
 //! - GM-4: a migration keeps the members, except for the one that causes it.
 //! - GM-5: a migration changes no committed or pending transactional offset.
-//! - GM-6: the generation of a classic group goes on as the epoch of the consumer group, and back.
-//!   It never falls, except that generation 1 follows the last one.
+//! - GM-6: the generation of a classic group continues as the epoch of the consumer group, and
+//!   back. It never falls, except that generation 1 follows the last one.
 //! - GM-7: a consumer group has only classic members if the policy forbids the downgrade, or if
 //!   none has left since the last one changed.
 //! - GM-8: a classic group has no member of the consumer protocol.

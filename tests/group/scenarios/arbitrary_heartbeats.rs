@@ -82,7 +82,7 @@ fn send(host: &mut Host, step: &Step) {
     }
     let records = host.log.len();
     host.max_bytes = if step.is_written { usize::MAX } else { 0 };
-    let responses = host.beat(&heartbeat);
+    let responses = host.consumer_heartbeat(&heartbeat);
     host.max_bytes = usize::MAX;
     let [GroupAnswer::ConsumerHeartbeat(response)] = &*responses else { panic!("{responses:?}") };
     let after = members(&mut host.groups);
@@ -130,7 +130,7 @@ proptest! {
             send(&mut host, step);
             check(&mut host, &mut logged);
             let mut left = members(&mut host.groups);
-            host.pass(step.pause_ms);
+            host.advance(step.pause_ms);
             let now = Some(now(&mut host));
             left.retain(|it| {
                 let is_late = it.rebalance.is_some() && it.rebalance <= now;

@@ -44,7 +44,7 @@ fn more_groups_expire_than_a_batch_holds() {
             host.call(commit(&group.to_string(), 0..offsets));
         }
         assert_eq!(host.listed(), 500);
-        host.pass(600_000);
+        host.advance(600_000);
         assert_eq!(host.listed(), 0, "with {offsets} offsets each");
     }
 }

@@ -117,7 +117,11 @@ impl Client {
 }
 
 /// Makes a stable classic group of two members, the first of which leads.
-pub(super) fn form(host: &mut Host, clients: [&mut Client; 2], partitions: [Partitions<'_>; 2]) {
+pub(super) fn form_stable_group(
+    host: &mut Host,
+    clients: [&mut Client; 2],
+    partitions: [Partitions<'_>; 2],
+) {
     let [leader, follower] = clients;
     leader.join(host);
     follower.join(host);

@@ -48,8 +48,11 @@ pub(super) fn host() -> Host {
 }
 
 /// Returns the member's epoch.
-fn beat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> Result<i32, ConsumerGroupError> {
-    match host.beat(heartbeat).pop() {
+fn send_heartbeat(
+    host: &mut Host,
+    heartbeat: &ConsumerHeartbeat<'_>,
+) -> Result<i32, ConsumerGroupError> {
+    match host.consumer_heartbeat(heartbeat).pop() {
         Some(GroupAnswer::ConsumerHeartbeat(response)) => response.map(|it| it.member_epoch),
         other => panic!("{other:?}"),
     }
@@ -85,22 +88,22 @@ fn sizes(host: &mut Host) -> Vec<usize> {
 #[test]
 fn a_static_member_that_left_temporarily_is_removed_when_its_session_expires() {
     let mut host = host();
-    host.beat(&of_instance("m", 0));
-    host.pass(SESSION_MS - 1);
-    assert_eq!(beat(&mut host, &of_instance("m", -2)), Ok(-2));
+    host.consumer_heartbeat(&of_instance("m", 0));
+    host.advance(SESSION_MS - 1);
+    assert_eq!(send_heartbeat(&mut host, &of_instance("m", -2)), Ok(-2));
     assert_eq!(sizes(&mut host), [2]);
-    host.pass(1);
+    host.advance(1);
     assert_eq!(host.group().members, []);
 }
 
 #[test]
 fn a_waiting_member_resumes_from_its_previous_epoch_however_many_responses_are_lost() {
     let mut host = host();
-    host.beat(&joining("m", &["b"]));
-    host.beat(&joining("n", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["b"]));
+    host.consumer_heartbeat(&joining("n", &["a"]));
     let waits = ConsumerHeartbeat { member_epoch: 2, ..joining("m", &["a"]) };
     for _ in 0..4 {
-        assert_eq!(beat(&mut host, &waits), Ok(4));
+        assert_eq!(send_heartbeat(&mut host, &waits), Ok(4));
     }
 }
 
@@ -108,19 +111,19 @@ fn a_waiting_member_resumes_from_its_previous_epoch_however_many_responses_are_l
 fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
     let mut host = host();
     for heartbeat in [joining("m", &["a"]), of_instance("n", 0), of_instance("n", -2)] {
-        host.beat(&heartbeat);
+        host.consumer_heartbeat(&heartbeat);
     }
-    host.pass(SESSION_MS - 1);
+    host.advance(SESSION_MS - 1);
     let fails = ConsumerHeartbeat { assignor: Some("failing"), ..of_instance("m", 0) };
-    assert_eq!(beat(&mut host, &fails), Err(ConsumerGroupError::Failed));
-    host.pass(1);
+    assert_eq!(send_heartbeat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    host.advance(1);
     assert_eq!(host.group().members, []);
 }
 
 /// A consumer "m", and a classic member that has a second to send its `SyncGroup`. Returns the id
 /// of that member.
 fn mixed_group(host: &mut Host) -> Box<str> {
-    host.beat(&joining("m", &["b"]));
+    host.consumer_heartbeat(&joining("m", &["b"]));
     host.rebalance_timeout_ms = 1_000;
     host.join("i", &["a"], &[]);
     host.group().members.into_iter().find(|member| member.is_classic).unwrap().member_id
@@ -131,8 +134,8 @@ fn a_classic_member_that_fails_to_change_its_protocol_still_has_to_sync() {
     let mut host = host();
     let id = mixed_group(&mut host);
     let fails = ConsumerHeartbeat { assignor: Some("failing"), ..joining(&id, &["a"]) };
-    assert_eq!(beat(&mut host, &fails), Err(ConsumerGroupError::Failed));
-    host.pass(1_000);
+    assert_eq!(send_heartbeat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    host.advance(1_000);
     assert_eq!(host.group().members.len(), 1);
 }
 
@@ -140,7 +143,7 @@ fn a_classic_member_that_fails_to_change_its_protocol_still_has_to_sync() {
 fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
     let mut host = host();
     let id = mixed_group(&mut host);
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.join("i", &["a"], &[("a", &[0, 1])]);
     let changes = ConsumerHeartbeat {
         member_epoch: 3,
@@ -148,8 +151,8 @@ fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
         owned: None,
         ..joining(&id, &["a"])
     };
-    assert_eq!(beat(&mut host, &changes), Ok(3));
-    host.pass(1_000);
+    assert_eq!(send_heartbeat(&mut host, &changes), Ok(3));
+    host.advance(1_000);
     assert_eq!(host.group().members.len(), 1);
 }
 
@@ -157,7 +160,7 @@ fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
 fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assigned() {
     for has_classic_member in [false, true] {
         let mut host = host();
-        host.beat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&joining("m", &["a"]));
         if has_classic_member {
             // The group becomes a classic one for a while.
             host.join("i", &["b"], &[]);
@@ -166,7 +169,7 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
         let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leaves, env));
         host.add_partition();
         refuse(&mut host, write);
-        host.beat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&joining("m", &["a"]));
         assert!(sizes(&mut host).contains(&3), "{:?}", host.group());
     }
 }
@@ -175,19 +178,22 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
 fn an_empty_group_expires_after_a_rolled_back_join() {
     let mut host = host();
     let joins = joining("m", &["a"]);
-    host.beat(&joins);
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
+    host.consumer_heartbeat(&joins);
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
     let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
     host.call(|it, env| it.inspect().sweep(env));
     refuse(&mut host, write);
-    host.pass(600_000);
+    host.advance(600_000);
     assert_eq!(host.listed(), 0);
 }
 
 #[test]
 fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
     let mut host = host();
-    host.beat(&ConsumerHeartbeat { assignor: Some("sloppy"), ..joining("m", &["a"]) });
+    host.consumer_heartbeat(&ConsumerHeartbeat {
+        assignor: Some("sloppy"),
+        ..joining("m", &["a"])
+    });
     assert_eq!(sizes(&mut host), [2]);
 }
 
@@ -205,7 +211,7 @@ fn no_record_of_a_member_has_a_string_that_kafka_cannot_read() {
             ConsumerHeartbeat { topics: Some(&topics), ..joins },
         ] {
             let mut host = host();
-            assert_eq!(beat(&mut host, &heartbeat).map(drop), result);
+            assert_eq!(send_heartbeat(&mut host, &heartbeat).map(drop), result);
             assert_eq!(host.log.is_empty(), result.is_err());
         }
     }

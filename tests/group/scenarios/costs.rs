@@ -19,7 +19,7 @@ fn bytes_to_remove(members: usize, max_bytes: usize) -> u64 {
     let ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
     for id in &ids {
         let topics = ["p", "q", "r", "s", "t", "u"].map(|topic| format!("{topic}{id}"));
-        host.beat(&joining(id, &topics.each_ref().map(String::as_str)));
+        host.consumer_heartbeat(&joining(id, &topics.each_ref().map(String::as_str)));
     }
     let leaving = ids.iter().map(|member_id| LeavingMember { member_id, instance_id: None });
     let leave = LeaveGroup { group_id: GROUP, members: &leaving.collect::<Vec<_>>() };
@@ -69,13 +69,13 @@ fn a_refused_write_does_not_visit_the_other_members() {
     let bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
         for member in 0..members {
-            host.beat(&joining(&member.to_string(), &[]));
+            host.consumer_heartbeat(&joining(&member.to_string(), &[]));
         }
         host.max_bytes = 0;
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) };
         // The first refusal sizes the queues.
-        host.beat(&leaves);
-        allocation_counter::measure(|| _ = host.beat(&leaves)).bytes_total
+        host.consumer_heartbeat(&leaves);
+        allocation_counter::measure(|| _ = host.consumer_heartbeat(&leaves)).bytes_total
     };
     let (small, large) = (bytes(10), bytes(10_000));
     assert!(large < 2 * small, "{small} bytes, then {large}");
@@ -138,7 +138,7 @@ fn a_list_does_not_copy_a_group_whose_change_is_uncommitted() {
     let state = |host: &Host| host.groups.list(&filter).unwrap().next().unwrap().state;
     let before = state(&host);
     host.replicates = false;
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) });
     assert_ne!(host.group().state.name(), before);
     let bytes = allocation_counter::measure(|| assert_eq!(state(&host), before)).bytes_total;
     assert!(bytes < 4_000, "{bytes} bytes");
@@ -150,12 +150,12 @@ fn one_timeout_expires_a_bounded_number_of_groups() {
     for group in 0..3_000 {
         host.commit_to(&group.to_string(), None, &[offset("a", 0)]);
     }
-    host.pass(599_999);
+    host.advance(599_999);
     host.call(|it, env| {
         (env.now, env.time) = (env.now.saturating_add(1), env.time.saturating_add(1));
         it.handle_timeout(env);
     });
     assert!((2_400..3_000).contains(&host.listed()), "{} groups", host.listed());
-    host.pass(1);
+    host.advance(1);
     assert_eq!(host.listed(), 0);
 }

@@ -20,9 +20,9 @@ fn a_classic_rebalance_has_its_reason() {
     let mut host = Host::new(GroupConfig::default());
     let events = events(|| {
         host.join("i", &["a"], &[]);
-        host.pass(3_000);
+        host.advance(3_000);
         host.sync("i", &[("a", &[0, 1])]);
-        host.pass(SESSION_MS);
+        host.advance(SESSION_MS);
     });
     let expected = [
         r#"INFO preparing a rebalance group="g" generation=0 reason="a new member has joined""#,
@@ -44,7 +44,7 @@ fn offsets_that_are_refused_or_deleted_are_logged_and_other_commits_are_not() {
     let events = events(|| {
         host.commit_to("other", None, &offsets);
         host.delete_topic("b");
-        host.pass(600_000);
+        host.advance(600_000);
     });
     let expected = [
         r#"DEBUG refused a commit group="other" *limit of 1 groups"#,
@@ -76,13 +76,13 @@ fn a_consumer_group_logs_its_rebalances_fenced_members_and_migrations() {
     let mut host = Host::new(GroupConfig::default());
     let events = events(|| {
         host.join("i", &["a"], &[]);
-        host.beat(&joining("m", &["a"]));
-        host.beat(&ConsumerHeartbeat { member_epoch: 9, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 9, ..joining("m", &["a"]) });
         host.add_partition();
-        host.beat(&joining("m", &["a"]));
-        host.pass(SESSION_MS);
+        host.consumer_heartbeat(&joining("m", &["a"]));
+        host.advance(SESSION_MS);
         host.join("i", &["a"], &[]);
-        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
     });
     let expected = [
         r#"INFO upgrade to a consumer group group="g" epoch=1 members=1"#,

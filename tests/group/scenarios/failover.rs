@@ -20,7 +20,7 @@ fn nothing_is_served_until_the_loaded_log_is_committed() {
         host.call(|it, env| it.committed(high_watermark, env));
         assert_eq!(host.fetch(GROUP, None).map_err(|error| error.code()), Err(LOADING));
         assert_eq!(host.join_consumer(GROUP, "m", &["a"]), LOADING);
-        host.pass(10 * SESSION_MS);
+        host.advance(10 * SESSION_MS);
     }
     host.groups.replay(&host.log[0].0, None).unwrap();
     host.call(|it, env| it.committed(end, env));
@@ -67,9 +67,9 @@ fn offsets_of_a_deleted_topic_are_hidden_and_deleted_again_if_the_log_has_refuse
     host.writes_left = 0;
     host.create_topic("t", 2);
     assert_eq!((host.groups.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![])));
-    host.pass(600_000);
+    host.advance(600_000);
     host.writes_left = usize::MAX;
     host.commit_to(GROUP, None, &[offset("t", 1)]);
-    host.pass(600_000);
+    host.advance(600_000);
     assert_eq!((host.groups.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![1])));
 }

@@ -107,7 +107,7 @@ impl Host {
     }
 
     /// Lets time pass from deadline to deadline.
-    pub(super) fn pass(&mut self, ms: i32) {
+    pub(super) fn advance(&mut self, ms: i32) {
         let goal = self.now + i64::from(ms);
         while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
             self.now = self.now.max(due.as_millis());
@@ -173,7 +173,10 @@ impl Host {
         self.groups.inspect().consumer_group(GROUP, &self.image).unwrap()
     }
 
-    pub(super) fn beat(&mut self, heartbeat: &ConsumerHeartbeat<'_>) -> Vec<GroupAnswer> {
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat<'_>,
+    ) -> Vec<GroupAnswer> {
         self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
     }
 

@@ -76,15 +76,15 @@ fn a_target_that_no_batch_holds_is_not_computed_with_each_heartbeat() {
     host.join_consumer(GROUP, "m", TOPICS);
     host.create_topic("wide", 2_000);
     let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
-    assert_eq!(host.beat(&joining("m", TOPICS)), [too_large]);
+    assert_eq!(host.consumer_heartbeat(&joining("m", TOPICS)), [too_large]);
     let writes = host.writes;
     for _ in 0..10 {
-        host.pass(300);
+        host.advance(300);
         assert_eq!(host.join_consumer(GROUP, "m", TOPICS), ErrorCode::None);
     }
     assert_eq!(host.writes, writes);
     host.max_bytes = usize::MAX;
-    host.pass(2_000);
+    host.advance(2_000);
     host.join_consumer(GROUP, "m", TOPICS);
     assert_eq!(targets(&mut host), 2_002);
 }
@@ -96,9 +96,9 @@ fn an_upgrade_that_exceeds_a_batch_is_refused_and_not_tried_again_at_once() {
         host.join(&member.to_string(), &["a"], &[]);
     }
     let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
-    assert_eq!(host.beat(&joining("m", &["a"])).pop(), Some(too_large.clone()));
+    assert_eq!(host.consumer_heartbeat(&joining("m", &["a"])).pop(), Some(too_large.clone()));
     let writes = host.writes;
-    assert_eq!(host.beat(&joining("m", &["a"])), [too_large]);
+    assert_eq!(host.consumer_heartbeat(&joining("m", &["a"])), [too_large]);
     assert_eq!((host.writes, host.groups.stats().members), (writes, 20));
 }
 
@@ -110,7 +110,7 @@ fn the_last_consumer_is_removed_although_the_downgrade_exceeds_a_batch() {
         for member in 0..20 {
             host.join(&member.to_string(), &["a"], &[]);
         }
-        host.pass(SESSION_MS / 2);
+        host.advance(SESSION_MS / 2);
     }
     let group = host.group();
     assert_eq!(group.members.len(), 20);
@@ -150,8 +150,8 @@ fn a_failed_resolution_is_repeated_after_ten_seconds() {
         let member_epoch = host.group().members[0].epoch;
         let heartbeat = ConsumerHeartbeat { member_epoch, ..joining("m", &[]) };
         for second in 1..=10 {
-            host.pass(1_000);
-            assert_eq!(code(&host.beat(&heartbeat)), ErrorCode::None);
+            host.advance(1_000);
+            assert_eq!(code(&host.consumer_heartbeat(&heartbeat)), ErrorCode::None);
             assert_eq!(host.resolutions, if second < 10 { 1 } else { 2 });
         }
     }
@@ -171,7 +171,7 @@ fn a_regex_that_no_batch_holds_neither_blocks_nor_rebalances_the_others() {
     let mut epochs = Vec::new();
     for _ in 0..3 {
         host.resolve(GROUP, &resolved);
-        host.pass(10_001);
+        host.advance(10_001);
         join_all(&mut host);
         assert_eq!(targets(&mut host), 4);
         epochs.push(host.group().epoch);
@@ -211,7 +211,7 @@ fn assign(host: &mut Host, clients: &[Client], each: Partitions<'_>) -> Result<(
 const ONE: Partitions<'_> = &[("a", &[0])];
 
 #[test]
-fn a_classic_group_that_exceeds_a_batch_goes_on_without_its_newest_members() {
+fn a_classic_group_that_exceeds_a_batch_continues_without_its_newest_members() {
     let mut host = host();
     let mut clients = classic_group(&mut host, 24);
     assert_eq!(assign(&mut host, &clients, ONE), Err(ErrorCode::RebalanceInProgress));
@@ -286,7 +286,10 @@ fn a_leave_that_exceeds_a_batch_is_split_and_may_end_after_any_of_its_batches() 
         assert!(taken < 20, "the members never leave");
         let mut host = host();
         for id in &ids {
-            host.beat(&ConsumerHeartbeat { instance_id: Some(id), ..joining(id, &["a"]) });
+            host.consumer_heartbeat(&ConsumerHeartbeat {
+                instance_id: Some(id),
+                ..joining(id, &["a"])
+            });
         }
         host.join("classic", &["a"], &[]);
         host.writes_left = taken;
@@ -320,7 +323,7 @@ fn a_regex_beyond_the_limit_of_bytes_neither_blocks_nor_rebalances_the_others() 
         }
         host.resolve(GROUP, &resolved);
         assert!(host.groups.stats().bytes < 100_000);
-        host.pass(10_001);
+        host.advance(10_001);
     }
     assert_eq!(epochs, [epochs[0]; 3]);
 }

@@ -1,4 +1,4 @@
-//! What clients can create is limited, and what exists goes on working at the limit.
+//! What clients can create is limited, and what exists keeps working at the limit.
 
 use super::classic_client::Client;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
@@ -71,7 +71,12 @@ fn members_and_pending_member_ids_of_all_groups_share_a_limit() {
 
     assert_eq!(host.join_consumer(GROUP, "m", &["a", "b"]), OK, "a member rejoins");
     assert_eq!(host.join_classic("classic", Some("i"), &METADATA), OK, "a static member rejoins");
-    assert_eq!(code(&host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) })), OK);
+    assert_eq!(
+        code(
+            &host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) })
+        ),
+        OK
+    );
     assert_eq!(host.join_consumer(GROUP, "n", &["a"]), OK);
 }
 
@@ -101,7 +106,7 @@ fn at_the_limit_of_bytes_groups_rebalance_commit_and_are_deleted() {
     assert_eq!(host.join_consumer("new", "m", &["wide"]), FULL);
     assert_eq!(host.join_classic("new", Some("i"), &vec![0; 10_000].into()), FULL);
 
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
     assert_eq!(host.join_consumer(GROUP, "n", &["wide"]), OK);
     assert_eq!(host.group().members[0].assignment.len(), 300);
     assert_eq!(host.commit_to("0", None, &[offset("a", 0)]), OK);
@@ -155,13 +160,13 @@ fn a_group_whose_topics_outgrow_the_limit_keeps_its_assignment_until_there_is_ro
         (ConsumerGroupState::Assigning, 2)
     );
 
-    host.pass(3 * SESSION_MS);
+    host.advance(3 * SESSION_MS);
     assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
     assert_eq!(host.group().members[0].assignment.len(), 1_002);
 }
 
 #[test]
-fn a_load_drops_nothing_and_what_it_finds_goes_on_working() {
+fn a_load_drops_nothing_and_what_it_finds_keeps_working() {
     let mut host = Host::new(GroupConfig::default());
     for group in 0..100 {
         host.commit_to(&group.to_string(), None, &[offset("a", 0), offset("a", 1)]);
@@ -214,13 +219,17 @@ fn a_static_member_can_leave_temporarily_while_the_log_is_behind() {
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(1));
     let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
     let leave = ConsumerHeartbeat { member_epoch: -2, ..join("m") };
-    host.beat(&join("m"));
+    host.consumer_heartbeat(&join("m"));
     host.replicates = false;
     host.commit_to("other", None, &[offset("a", 0)]);
-    assert_eq!(code(&host.beat(&leave)), OK);
-    assert_eq!(code(&host.beat(&leave)), ErrorCode::CoordinatorNotAvailable, "a repetition");
+    assert_eq!(code(&host.consumer_heartbeat(&leave)), OK);
+    assert_eq!(
+        code(&host.consumer_heartbeat(&leave)),
+        ErrorCode::CoordinatorNotAvailable,
+        "a repetition"
+    );
     host.call(|it, env| it.committed(i64::MAX, env));
-    assert_eq!(code(&host.beat(&join("restarted"))), OK);
+    assert_eq!(code(&host.consumer_heartbeat(&join("restarted"))), OK);
 }
 
 #[test]
@@ -228,11 +237,11 @@ fn a_static_member_cannot_outgrow_the_reserve_with_a_longer_member_id() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
     let long = "m".repeat(30_000);
     let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
-    host.beat(&join("m"));
-    host.beat(&ConsumerHeartbeat { member_epoch: -2, ..join("m") });
+    host.consumer_heartbeat(&join("m"));
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -2, ..join("m") });
     fill(&mut host);
-    assert_eq!(code(&host.beat(&join(&long))), FULL);
-    assert_eq!(code(&host.beat(&join("n"))), OK);
+    assert_eq!(code(&host.consumer_heartbeat(&join(&long))), FULL);
+    assert_eq!(code(&host.consumer_heartbeat(&join("n"))), OK);
 }
 
 #[test]

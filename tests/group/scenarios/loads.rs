@@ -15,7 +15,7 @@ const OWNED: [u8; 2] = [0, 8];
 fn a_damaged_record_changes_nothing() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit("other", 0..2));
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     let before = (host.group(), host.groups.inspect().offsets(), host.listed());
     let records = host.log.clone();
     for (key, value) in &records {
@@ -33,51 +33,51 @@ fn a_damaged_record_changes_nothing() {
 fn a_group_whose_epoch_is_damaged_is_assigned_again() {
     let mut host = Host::new(GroupConfig::default());
     for member in ["m", "n", "o"] {
-        host.beat(&joining(member, &["a"]));
+        host.consumer_heartbeat(&joining(member, &["a"]));
     }
     for (_, value) in host.log.iter_mut().filter(|(key, _)| key.starts_with(&EPOCH)) {
         *value = Some(vec![0]);
     }
     assert_eq!(host.reload(), 3);
-    host.beat(&joining("p", &["b"]));
+    host.consumer_heartbeat(&joining("p", &["b"]));
     assert_eq!(host.group().members[3].assignment.len(), 2);
 }
 
 #[test]
 fn a_static_member_is_found_whichever_of_its_old_records_are_left() {
     let mut host = Host::new(GroupConfig::default());
-    let beat = |member_id, member_epoch| ConsumerHeartbeat {
+    let request = |member_id, member_epoch| ConsumerHeartbeat {
         instance_id: Some("i"),
         member_epoch,
         ..joining(member_id, &["a"])
     };
     for (member_id, epoch) in [("m", 0), ("m", -2), ("n", 0), ("n", -2), ("m", 0)] {
-        host.beat(&beat(member_id, epoch));
+        host.consumer_heartbeat(&request(member_id, epoch));
     }
     // Later records have replaced these tombstones.
     host.log.retain(|(key, value)| value.is_some() || !key.ends_with(b"m"));
     host.reload();
-    let responses = host.beat(&beat("m", 2));
+    let responses = host.consumer_heartbeat(&request("m", 2));
     assert!(matches!(*responses, [GroupAnswer::ConsumerHeartbeat(Ok(_))]), "{responses:?}");
 }
 
 #[test]
 fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
     let mut host = Host::new(GroupConfig::default());
-    let beat = |member_id, topics| ConsumerHeartbeat {
+    let request = |member_id, topics| ConsumerHeartbeat {
         assignor: Some("range"),
         ..joining(member_id, topics)
     };
-    host.beat(&beat("m", &["a"]));
-    host.beat(&beat("o", &["a"]));
+    host.consumer_heartbeat(&request("m", &["a"]));
+    host.consumer_heartbeat(&request("o", &["a"]));
     let revokes = host.log.len();
-    host.beat(&beat("m", &["a"]));
-    host.beat(&beat("o", &["a"]));
-    host.beat(&beat("m", &["a", "other"]));
+    host.consumer_heartbeat(&request("m", &["a"]));
+    host.consumer_heartbeat(&request("o", &["a"]));
+    host.consumer_heartbeat(&request("m", &["a", "other"]));
     // Compaction removes the record in which the first member revokes partition 1.
     assert!(host.log.remove(revokes).0.starts_with(&OWNED));
     host.reload();
-    host.beat(&beat("n", &["a"]));
+    host.consumer_heartbeat(&request("n", &["a"]));
     let members = host.group().members;
     let owned: Vec<_> = members.iter().map(|it| (it.target.len(), it.assignment.len())).collect();
     assert_eq!(owned, [(1, 1), (1, 0), (0, 1)]);
@@ -87,7 +87,7 @@ fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
 fn a_group_that_has_only_offsets_dates_from_the_load() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit(GROUP, 0..1));
-    host.pass(5_000);
+    host.advance(5_000);
     host.reload();
     let inspect = host.groups.inspect();
     assert_eq!(inspect.classic().next().unwrap().changed, Some(Timestamp::from_millis(6_000)));
@@ -97,7 +97,7 @@ fn a_group_that_has_only_offsets_dates_from_the_load() {
 fn records_that_come_after_the_load_are_ignored() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit("other", 0..1));
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     let records = std::mem::take(&mut host.log);
     host.reload();
     for (key, value) in &records {
@@ -114,9 +114,9 @@ fn a_load_resumes_the_rebalance_of_a_downgrade_only_if_it_was_not_over() {
         [(false, ClassicGroupState::PreparingRebalance), (true, ClassicGroupState::Stable)]
     {
         let mut host = Host::new(GroupConfig::default());
-        host.beat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&joining("m", &["a"]));
         host.join("i", &["a"], &[]);
-        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
         if is_over {
             host.join("i", &["a"], &[]);
             host.sync("i", &[("a", &[0, 1])]);
@@ -151,7 +151,7 @@ fn offsets_of_a_streams_group_that_is_not_coordinated_do_not_expire() {
     host.call(commit("simple", [0]));
     host.log.push((b"\0\x11\0\x07streams".into(), Some(b"\0\0".into())));
     host.reload();
-    host.pass(8 * 24 * 3_600_000);
+    host.advance(8 * 24 * 3_600_000);
     assert_eq!(host.groups.stats().offsets, 1);
     assert_eq!(host.fetch("streams", None), Ok(vec![0]));
 }

@@ -67,7 +67,7 @@ fn classic_groups_take_no_more_than_the_estimate() {
     assert_estimate("assignments", |host, index| {
         if index == 0 {
             host.join("i", &borrowed(&names("t", 1_000)), &[]);
-            host.pass(3_000);
+            host.advance(3_000);
             host.sync("i", &[("a", &vec![0; 50_000])]);
         }
     });
@@ -95,7 +95,7 @@ fn consumer_groups_take_no_more_than_the_estimate() {
     assert_estimate("members whose leaving is not committed", |host, index| {
         host.replicates = false;
         host.join_consumer(GROUP, "m", &borrowed(&names(&index.to_string(), 20)));
-        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
     });
 }
 
@@ -104,7 +104,7 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
     let mut host = Host::new(GroupConfig::default());
     let mut round = |is_refused: bool| {
         host.join("i", &["a"], &[]);
-        host.pass(3_000);
+        host.advance(3_000);
         host.sync("i", &[("a", &[0, 1])]);
         host.commit_to("offsets", None, &[offset("a", 0), offset("b", 2_000)]);
         host.writes_left = if is_refused { 0 } else { usize::MAX };
@@ -113,9 +113,9 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
         host.resolve(GROUP, &[("a.*", &["a"])]);
         host.call(|it, env| it.delete_groups(REQUEST, &["offsets"], env));
         host.writes_left = usize::MAX;
-        host.pass(20 * SESSION_MS);
+        host.advance(20 * SESSION_MS);
         host.call(|it, env| it.delete_groups(REQUEST, &["offsets", GROUP], env));
-        host.pass(600_000);
+        host.advance(600_000);
         let stats = host.groups.stats();
         assert_eq!((stats.all_groups, stats.members, stats.offsets), (0, 0, 0));
         stats.bytes

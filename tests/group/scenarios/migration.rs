@@ -1,6 +1,6 @@
 //! Requests that cross an upgrade or a downgrade, and partitions that are being revoked during one.
 
-use super::classic_client::{Client, form};
+use super::classic_client::{Client, form_stable_group};
 use super::host::{GROUP, Host, REQUEST, assignment, joining, subscription};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, LeaveGroup,
@@ -21,11 +21,11 @@ fn a_sync_that_crosses_a_downgrade_leads_to_the_next_generation() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut both, mut sticky] = clients();
-        host.beat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&joining("m", &["a"]));
         sticky.join(&mut host);
         both.join(&mut host);
         assert_eq!(both.protocol.as_deref(), Some("range"));
-        host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
         if is_loaded {
             host.reload();
         }
@@ -43,14 +43,17 @@ fn a_sync_that_crosses_an_upgrade_is_not_refused_for_the_selected_protocol() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut both, mut sticky] = clients();
-        form(&mut host, [&mut sticky, &mut both], [&[("a", &[0])], &[("a", &[1])]]);
-        host.beat(&ConsumerHeartbeat { instance_id: Some("j"), ..joining("m", &["a"]) });
+        form_stable_group(&mut host, [&mut sticky, &mut both], [&[("a", &[0])], &[("a", &[1])]]);
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            instance_id: Some("j"),
+            ..joining("m", &["a"])
+        });
         if is_loaded {
             host.reload();
         }
         assert_eq!(both.protocol.as_deref(), Some("sticky"));
         assert_eq!(both.sync(&mut host, &[]), Ok(assignment(&[("a", &[1])])));
-        host.beat(&joining("n", &["a"]));
+        host.consumer_heartbeat(&joining("n", &["a"]));
         assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
         both.protocol = Some("unlisted".into());
         assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
@@ -58,17 +61,18 @@ fn a_sync_that_crosses_an_upgrade_is_not_refused_for_the_selected_protocol() {
 }
 
 #[test]
-fn a_consumer_whose_removal_downgrades_its_group_is_asked_to_join_again() {
+fn a_consumer_whose_removal_downgrades_its_group_has_to_rejoin() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.join("i", &["a"], &[]);
     let members = &[LeavingMember { member_id: "m", instance_id: None }];
     host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id: GROUP, members }, env));
     for (id, error) in [("m", ConsumerGroupError::NoMember), ("x", ConsumerGroupError::NoGroup)] {
-        let responses = host.beat(&ConsumerHeartbeat { member_epoch: 2, ..joining(id, &["a"]) });
+        let responses =
+            host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..joining(id, &["a"]) });
         assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(error))]);
     }
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     assert_eq!(host.group().members.len(), 2);
 }
 
@@ -77,11 +81,15 @@ fn an_upgrade_leaves_a_partition_with_the_member_that_is_revoking_it() {
     let mut host = Host::new(GroupConfig::default());
     let [mut owner, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
     owner.metadata = subscription(&["a"], &[("a", &[0, 1])]);
-    form(&mut host, [&mut owner, &mut other], [&[], &[]]);
+    form_stable_group(&mut host, [&mut owner, &mut other], [&[], &[]]);
     let owned_by_newcomer = |host: &mut Host| {
         // `range` sorts members by instance id, and gives the first one a partition.
         let (instance_id, assignor) = (Some("a"), Some("range"));
-        host.beat(&ConsumerHeartbeat { instance_id, assignor, ..joining("a", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            instance_id,
+            assignor,
+            ..joining("a", &["a"])
+        });
         let newcomer = host.group().members.remove(0);
         (newcomer.target.len(), newcomer.assignment.len())
     };

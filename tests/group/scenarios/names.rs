@@ -11,13 +11,15 @@ fn a_heartbeat_is_written_if_the_last_letter_of_its_client_is_new() {
         let (group_id, client_id, client_host) = (&*name, &*name, &*name);
         let joins =
             ConsumerHeartbeat { group_id, client_id, client_host, ..joining(&name, &["a"]) };
-        host.beat(&joins);
+        host.consumer_heartbeat(&joins);
         host.reload();
         let same = ConsumerHeartbeat { member_epoch: 2, topics: None, owned: None, ..joins };
         let mut records = |heartbeat| {
             let before = host.log.len();
-            let is_taken =
-                matches!(*host.beat(&heartbeat), [GroupAnswer::ConsumerHeartbeat(Ok(_))]);
+            let is_taken = matches!(
+                *host.consumer_heartbeat(&heartbeat),
+                [GroupAnswer::ConsumerHeartbeat(Ok(_))]
+            );
             is_taken.then_some(host.log.len() - before)
         };
         assert_eq!([records(same), records(same)], [Some(0); 2]);
@@ -30,7 +32,7 @@ fn a_heartbeat_is_written_if_the_last_letter_of_its_client_is_new() {
 }
 
 #[test]
-fn a_group_that_takes_the_place_of_a_deleted_one_has_its_own_offsets() {
+fn a_group_that_replaces_a_deleted_one_has_its_own_offsets() {
     let mut host = Host::new(GroupConfig::default());
     for (group_id, partition) in [("old", 0), ("old", 1)] {
         host.call(commit(group_id, [partition]));

@@ -8,7 +8,7 @@ use kafka_coordination::group::{
 /// A member joins with a regex, and owns nothing.
 fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], string: &str) {
     let regex = Some(TopicExpression { text: string, compiles: true });
-    host.beat(&ConsumerHeartbeat { expression: regex, ..joining(member_id, topics) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { expression: regex, ..joining(member_id, topics) });
 }
 
 fn resolve(host: &mut Host) {
@@ -20,7 +20,7 @@ fn resolve(host: &mut Host) {
 }
 
 /// Both members send heartbeats until the group is stable. Returns how many partitions each owns.
-fn settle(host: &mut Host, topics: &[&str], regex: &str) -> Vec<usize> {
+fn stabilize(host: &mut Host, topics: &[&str], regex: &str) -> Vec<usize> {
     for _ in 0..2 {
         subscribe(host, "m", topics, regex);
         subscribe(host, "n", &[], "a.*");
@@ -33,10 +33,10 @@ fn settle(host: &mut Host, topics: &[&str], regex: &str) -> Vec<usize> {
 /// "m" has changed from "a.*" to a regex that is not resolved yet.
 fn group_after_the_change(topics: &[&str]) -> Host {
     let mut host = Host::new(GroupConfig::default());
-    settle(&mut host, topics, "a.*");
+    stabilize(&mut host, topics, "a.*");
     resolve(&mut host);
-    assert!(settle(&mut host, topics, "a.*")[0] > 0);
-    host.pass(10_001);
+    assert!(stabilize(&mut host, topics, "a.*")[0] > 0);
+    host.advance(10_001);
     subscribe(&mut host, "m", topics, "nothing.*");
     host
 }
@@ -49,7 +49,7 @@ fn the_partitions_of_a_member_whose_regex_matches_nothing_go_to_the_others() {
             host.reload();
         }
         resolve(&mut host);
-        assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+        assert_eq!(stabilize(&mut host, &[], "nothing.*"), [0, 2]);
         let epoch = host.group().epoch;
         resolve(&mut host);
         assert_eq!(host.group().epoch, epoch);
@@ -61,7 +61,10 @@ fn a_member_whose_names_cover_its_former_regex_causes_no_rebalance() {
     let mut host = group_after_the_change(&["a"]);
     let epoch = host.group().epoch;
     resolve(&mut host);
-    assert_eq!((settle(&mut host, &["a"], "nothing.*"), host.group().epoch), (vec![1, 1], epoch));
+    assert_eq!(
+        (stabilize(&mut host, &["a"], "nothing.*"), host.group().epoch),
+        (vec![1, 1], epoch)
+    );
 }
 
 #[test]
@@ -72,7 +75,7 @@ fn a_stale_target_in_a_log_of_kafka_is_replaced_after_a_load() {
     let (key, _) = host.log.pop().unwrap();
     assert_eq!(key[..2], [0, 3]);
     host.reload();
-    assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+    assert_eq!(stabilize(&mut host, &[], "nothing.*"), [0, 2]);
 }
 
 #[test]
@@ -81,8 +84,8 @@ fn the_partitions_of_a_member_whose_regex_cannot_be_resolved_go_to_the_others() 
     let mut epochs = Vec::new();
     for _ in 0..3 {
         host.call(|groups, env| groups.resolved(GROUP, None, env));
-        host.pass(10_001);
-        assert_eq!(settle(&mut host, &[], "nothing.*"), [0, 2]);
+        host.advance(10_001);
+        assert_eq!(stabilize(&mut host, &[], "nothing.*"), [0, 2]);
         epochs.push(host.group().epoch);
     }
     assert_eq!(epochs, [epochs[0]; 3]);

@@ -13,9 +13,14 @@ fn act(host: &mut Host, (member, action): (usize, u8)) {
     let joins = ConsumerHeartbeat { instance_id: Some(id), ..joining(id, &["a"]) };
     match action {
         0 => host.join(id, &["a"], &[]),
-        1 | 2 => _ = host.beat(&ConsumerHeartbeat { member_epoch: -i32::from(action), ..joins }),
-        3 => _ = host.beat(&joining(id, &["b"])),
-        _ => _ = host.beat(&joins),
+        1 | 2 => {
+            _ = host.consumer_heartbeat(&ConsumerHeartbeat {
+                member_epoch: -i32::from(action),
+                ..joins
+            })
+        }
+        3 => _ = host.consumer_heartbeat(&joining(id, &["b"])),
+        _ => _ = host.consumer_heartbeat(&joins),
     }
 }
 
@@ -94,10 +99,10 @@ fn a_fetch_during_a_rebalance_does_not_copy_the_group() {
     let bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
         for member in 0..members {
-            host.beat(&joining(&member.to_string(), &["a"]));
+            host.consumer_heartbeat(&joining(&member.to_string(), &["a"]));
         }
         host.replicates = false;
-        host.beat(&joining("new", &["b"]));
+        host.consumer_heartbeat(&joining("new", &["b"]));
         let fetch = || assert_eq!(host.fetch(GROUP, Some(("0", 2))), Ok(Vec::new()));
         allocation_counter::measure(fetch).bytes_total
     };

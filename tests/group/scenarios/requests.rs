@@ -74,13 +74,17 @@ impl Host {
     }
 
     pub(super) fn join_consumer(&mut self, group_id: &str, id: &str, topics: &[&str]) -> ErrorCode {
-        code(&self.beat(&ConsumerHeartbeat { group_id, ..joining(id, topics) }))
+        code(&self.consumer_heartbeat(&ConsumerHeartbeat { group_id, ..joining(id, topics) }))
     }
 
     /// A consumer joins with a regular expression, or repeats that.
     pub(super) fn join_with_regex(&mut self, group_id: &str, id: &str, string: &str) -> ErrorCode {
         let regex = Some(TopicExpression { text: string, compiles: true });
-        code(&self.beat(&ConsumerHeartbeat { group_id, expression: regex, ..joining(id, &[]) }))
+        code(&self.consumer_heartbeat(&ConsumerHeartbeat {
+            group_id,
+            expression: regex,
+            ..joining(id, &[])
+        }))
     }
 
     pub(super) fn resolve(&mut self, group_id: &str, topics: &[(&str, &[&str])]) {

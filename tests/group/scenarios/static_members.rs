@@ -1,6 +1,6 @@
 //! Static members that repeat a request, or restart.
 
-use super::classic_client::{Client, form, stall};
+use super::classic_client::{Client, form_stable_group, stall};
 use super::host::{GROUP, Host, Partitions, REQUEST, joining, subscription};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
@@ -19,7 +19,7 @@ const fn static_join(member_id: &str) -> ConsumerHeartbeat<'_> {
 fn classic_group() -> (Host, Client, Client) {
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
-    form(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
     (host, leader, follower)
 }
 
@@ -28,38 +28,45 @@ fn a_repeated_static_join_gets_the_same_response_and_a_rival_is_refused() {
     let before: [fn(&mut Host); 3] = [
         |_| {},
         |host| {
-            host.beat(&static_join("former"));
-            host.beat(&ConsumerHeartbeat { member_epoch: -2, ..static_join("former") });
+            host.consumer_heartbeat(&static_join("former"));
+            host.consumer_heartbeat(&ConsumerHeartbeat {
+                member_epoch: -2,
+                ..static_join("former")
+            });
         },
         |host| {
             host.join("i", &["a"], &[]);
-            host.pass(3_000);
+            host.advance(3_000);
             host.sync("i", &[("a", &[0, 1])]);
         },
     ];
     for before in before {
         let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(1));
         before(&mut host);
-        let first = host.beat(&static_join("m"));
+        let first = host.consumer_heartbeat(&static_join("m"));
         let [GroupAnswer::ConsumerHeartbeat(Ok(joined))] = &*first else { panic!("{first:?}") };
         assert_eq!(joined.assignment.as_deref().map(<[_]>::len), Some(2));
         let records = host.log.len();
-        assert_eq!(host.beat(&static_join("m")), first);
+        assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
         host.reload();
-        assert_eq!(host.beat(&static_join("m")), first);
+        assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
         let refused = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::InstanceInUse));
-        assert_eq!((host.beat(&static_join("rival")), host.log.len()), (vec![refused], records));
+        assert_eq!(
+            (host.consumer_heartbeat(&static_join("rival")), host.log.len()),
+            (vec![refused], records)
+        );
     }
 }
 
 #[test]
 fn a_static_member_with_a_fenced_epoch_can_join_again() {
     let mut host = Host::new(GroupConfig::default());
-    let first = host.beat(&static_join("m"));
+    let first = host.consumer_heartbeat(&static_join("m"));
     let fenced = ConsumerGroupError::Epoch { received: 9, current: 2 };
-    let responses = host.beat(&ConsumerHeartbeat { member_epoch: 9, ..static_join("m") });
+    let responses =
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 9, ..static_join("m") });
     assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(fenced))]);
-    assert_eq!(host.beat(&static_join("m")), first);
+    assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
 }
 
 #[test]
@@ -82,7 +89,7 @@ fn a_static_member_that_restarts_with_the_same_topics_starts_no_rebalance() {
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a", "b"]));
     follower.metadata = subscription(&["a", "b"], &[("a", &[0, 1]), ("gone", &[0])]);
-    form(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
     assert_eq!(Client::new("j", &["b", "a", "b"]).join(&mut host).len(), 1);
     assert_eq!(leader.heartbeat(&mut host), Ok(()));
 }
@@ -96,7 +103,7 @@ fn the_metadata_of_other_protocol_types_is_not_read_as_topics() {
     };
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| connect(it, &["a"]));
-    form(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
     connect("j", &["b"]).join(&mut host);
     assert_eq!(leader.heartbeat(&mut host), Ok(()));
 }
@@ -106,7 +113,7 @@ fn a_static_member_that_restarts_while_it_revokes_starts_the_second_rebalance() 
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
     follower.metadata = subscription(&["a"], &[("a", &[0, 1])]);
-    form(&mut host, [&mut leader, &mut follower], [&[], &[("a", &[1])]]);
+    form_stable_group(&mut host, [&mut leader, &mut follower], [&[], &[("a", &[1])]]);
     Client::new("j", &["a"]).join(&mut host);
     assert_eq!(leader.heartbeat(&mut host), REBALANCING);
 }
@@ -120,7 +127,7 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
         restarted.take(&leader.join(&mut host));
         assert!(restarted.member_id.starts_with("j-"));
         if !is_refused {
-            host.pass(5_000);
+            host.advance(5_000);
         }
         let result = if is_refused { Err(ErrorCode::NotEnoughReplicas) } else { Ok(0) };
         host.call(|groups, env| groups.appended(write, result, env));
@@ -142,7 +149,7 @@ fn a_member_id_that_was_not_received_is_rolled_back() {
 #[test]
 fn no_member_id_is_sent_before_the_downgrade_that_it_rests_on_is_committed() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&static_join("m"));
+    host.consumer_heartbeat(&static_join("m"));
     let mut restarted = Client::new("i", &["b"]);
     let write = stall(&mut host, |groups, env| restarted.send_join(groups, env));
     let refusal = Err(ErrorCode::NotEnoughReplicas);
@@ -155,16 +162,16 @@ fn no_member_id_is_sent_before_the_downgrade_that_it_rests_on_is_committed() {
 #[test]
 fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&static_join("m"));
-    host.pass(1_000);
+    host.consumer_heartbeat(&static_join("m"));
+    host.advance(1_000);
     let leave = ConsumerHeartbeat { member_epoch: -1, ..static_join("m") };
     let write = stall(&mut host, |groups, env| groups.consumer_heartbeat(REQUEST, &leave, env));
-    host.beat(&static_join("m"));
-    host.pass(30_000);
+    host.consumer_heartbeat(&static_join("m"));
+    host.advance(30_000);
     host.call(|groups, env| groups.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
-    host.pass(14_999);
+    host.advance(14_999);
     assert_eq!(host.group().members.len(), 1);
-    host.pass(1);
+    host.advance(1);
     assert_eq!(host.group().members.len(), 0);
 }
 
@@ -198,11 +205,12 @@ fn a_member_id_from_a_rebalance_is_lost_if_the_coordinator_moves_before_the_assi
 #[test]
 fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_caused() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("expired", &["a"]));
-    host.pass(45_001);
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("expired", &["a"]));
+    host.advance(45_001);
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.join("i", &["a"], &[]);
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
-    let responses = host.beat(&ConsumerHeartbeat { member_epoch: 2, ..joining("expired", &["a"]) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    let responses = host
+        .consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..joining("expired", &["a"]) });
     assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::NoGroup))]);
 }

@@ -12,7 +12,7 @@ use kafka_coordination::group::{
 fn mixed_group(rebalance_timeout_ms: i32) -> Host {
     let mut host = Host::new(GroupConfig::default());
     host.rebalance_timeout_ms = rebalance_timeout_ms;
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.join("i", &["a"], &[]);
     host
 }
@@ -28,8 +28,8 @@ fn classic_member(host: &mut Host) -> (Box<str>, i32) {
 fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_>) + use<> {
     let (id, generation) = classic_member(host);
     move |groups, env| {
-        let beat = Heartbeat { group_id: GROUP, member_id: &id, instance_id: None, generation };
-        groups.heartbeat(REQUEST, &beat, env);
+        let request = Heartbeat { group_id: GROUP, member_id: &id, instance_id: None, generation };
+        groups.heartbeat(REQUEST, &request, env);
     }
 }
 
@@ -38,7 +38,7 @@ fn assert_it_stays(host: &mut Host) {
     (host.max_bytes, host.replicates) = (usize::MAX, true);
     let heartbeat = heartbeat(host);
     for _ in 0..10 {
-        host.pass(3_000);
+        host.advance(3_000);
         assert_eq!(host.call(&heartbeat), [GroupAnswer::Heartbeat(Ok(()))]);
     }
 }
@@ -46,12 +46,12 @@ fn assert_it_stays(host: &mut Host) {
 #[test]
 fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.replicates = false;
-    host.pass(45_000);
+    host.advance(45_000);
     assert_eq!(host.group().members.len(), 0);
-    host.beat(&joining("m", &["a"]));
-    host.pass(44_999);
+    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.advance(44_999);
     assert_eq!(host.group().members.len(), 1);
 }
 
@@ -60,15 +60,15 @@ fn a_member_whose_join_was_ended_by_a_refused_upgrade_still_expires() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
     host.join("j", &["a"], &[]);
-    host.pass(7_000);
+    host.advance(7_000);
     host.sync("i", &[]);
     // The second member starts a rebalance. Its session ends while it waits for the first.
     host.join("j", &["b"], &[]);
-    host.pass(SESSION_MS - 1);
+    host.advance(SESSION_MS - 1);
     host.max_bytes = 0;
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     assert_eq!(host.groups.stats().members, 2);
-    host.pass(100 * SESSION_MS);
+    host.advance(100 * SESSION_MS);
     assert_eq!(host.groups.stats().members, 0);
 }
 
@@ -89,14 +89,14 @@ fn a_closed_coordinator_expires_no_offsets() {
     let mut host = Host::new(GroupConfig::default().with_offsets_retention_ms(1));
     host.call(commit("g", [0]));
     host.call(GroupCoordinator::close);
-    host.pass(600_000);
+    host.advance(600_000);
     assert_eq!((host.log.len(), host.groups.next_deadline()), (1, None));
 }
 
 #[test]
 fn a_member_that_does_not_sync_is_removed_although_its_removal_is_refused_late() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.rebalance_timeout_ms = 1_000;
     host.join("i", &["a"], &[]);
     host.call(|it, env| {
@@ -108,7 +108,7 @@ fn a_member_that_does_not_sync_is_removed_although_its_removal_is_refused_late()
         it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
     });
     assert_eq!(host.group().members.len(), 2);
-    host.pass(7_000);
+    host.advance(7_000);
     assert_eq!(host.group().members.len(), 1);
 }
 
@@ -160,7 +160,7 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
     const MARK: i32 = 0x1234_5678;
     let other_joins = joining("n", &["a"]);
     let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
-    for (news, members) in [(other_joins, 3), (downgrading_leave, 1)] {
+    for (request, members) in [(other_joins, 3), (downgrading_leave, 1)] {
         let mut host = mixed_group(MARK);
         host.sync("i", &[]);
         for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
@@ -170,10 +170,10 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
         }
         host.reload();
         let heartbeat = heartbeat(&mut host);
-        host.beat(&news);
+        host.consumer_heartbeat(&request);
         let rebalancing = GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing));
         assert_eq!(host.call(heartbeat), [rebalancing]);
-        host.pass(1);
+        host.advance(1);
         host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(1_000))));
         assert_eq!(host.groups.stats().members, members);
     }
@@ -184,10 +184,10 @@ fn the_initial_rebalance_delay_ends_in_time_after_a_refused_upgrade() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
     host.max_bytes = 0;
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.max_bytes = usize::MAX;
-    // The member has been asked to rejoin, and does so after the initial delay.
-    host.pass(3_000);
+    // The member has to rejoin, and does so after the initial delay.
+    host.advance(3_000);
     host.join("i", &["a"], &[]);
     host.sync("i", &[]);
 }
@@ -195,15 +195,15 @@ fn the_initial_rebalance_delay_ends_in_time_after_a_refused_upgrade() {
 #[test]
 fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.replicates = false;
     host.join("i", &["a"], &[]);
     // The join times out, and is committed after all.
-    host.pass(5_000);
+    host.advance(5_000);
     host.replicates = true;
     let end = host.log.len() as i64;
     host.call(|it, env| it.committed(end, env));
     assert_eq!(host.group().members.len(), 2);
-    host.pass(SESSION_MS);
+    host.advance(SESSION_MS);
     assert!(host.groups.inspect().consumer_members(GROUP).iter().all(|it| it.classic.is_none()));
 }

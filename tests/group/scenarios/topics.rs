@@ -14,27 +14,27 @@ use kafka_coordination::{Monotonic, Timestamp, TopicId};
 #[test]
 fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
     let mut host = Host::new(GroupConfig::default());
-    let beat = |string| ConsumerHeartbeat {
+    let request = |string| ConsumerHeartbeat {
         expression: Some(TopicExpression { text: string, compiles: true }),
         ..joining("m", &[])
     };
-    host.beat(&beat("a"));
+    host.consumer_heartbeat(&request("a"));
     host.call(|it, env| {
         let resolved =
             ResolvedExpressions { image_offset: 1, started: env.time, topics: &[("a", &["a"])] };
         it.resolved(GROUP, Some(&resolved), env);
     });
-    host.beat(&beat("a"));
+    host.consumer_heartbeat(&request("a"));
     let epochs = host.groups.stats().epochs;
-    host.beat(&beat("a|b"));
+    host.consumer_heartbeat(&request("a|b"));
 
     host.add_partition();
-    host.beat(&beat("a|b"));
+    host.consumer_heartbeat(&request("a|b"));
     assert_eq!(host.groups.stats().epochs, epochs, "a topic of the previous regex has changed");
 
     host.max_bytes = 0;
-    host.beat(&ConsumerHeartbeat { rack_id: Some("r"), ..beat("a|b") });
-    host.beat(&beat("a|b"));
+    host.consumer_heartbeat(&ConsumerHeartbeat { rack_id: Some("r"), ..request("a|b") });
+    host.consumer_heartbeat(&request("a|b"));
     assert_eq!(host.groups.stats().epochs, epochs, "a write was refused");
 }
 

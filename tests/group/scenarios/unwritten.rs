@@ -12,14 +12,14 @@ const A: TopicId = TopicId::from_u128(1);
 /// Sends a heartbeat until it writes nothing, and then once more while allocations are counted.
 #[track_caller]
 fn assert_free(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option<ErrorCode>) {
-    host.beat(heartbeat);
-    host.beat(heartbeat);
+    host.consumer_heartbeat(heartbeat);
+    host.consumer_heartbeat(heartbeat);
     let (mut effect, mut allocations) = (None, 0);
-    let mut beat = |it: &mut GroupCoordinator, env: &mut GroupEnv<'_>| {
+    let mut send = |it: &mut GroupCoordinator, env: &mut GroupEnv<'_>| {
         it.consumer_heartbeat(REQUEST, heartbeat, env);
         effect = it.poll_effect();
     };
-    host.call(|it, env| allocations = allocation_counter::measure(|| beat(it, env)).count_total);
+    host.call(|it, env| allocations = allocation_counter::measure(|| send(it, env)).count_total);
     let Some(GroupEffect::Answer { answer: GroupAnswer::ConsumerHeartbeat(response), .. }) = effect
     else {
         panic!("{effect:?}")
@@ -33,7 +33,7 @@ fn a_full_heartbeat_with_many_topics_in_any_order() {
     let names: Vec<_> = (0..5_000).map(|topic| topic.to_string()).collect();
     let names: Vec<_> = names.iter().map(String::as_str).chain(["a", "7"]).collect();
     let joins = joining("m", &names);
-    host.beat(&joins);
+    host.consumer_heartbeat(&joins);
     let full = ConsumerHeartbeat { member_epoch: 2, owned: Some(&[(A, &[1, 0])]), ..joins };
     assert_free(&mut host, &full, None);
     assert_free(&mut host, &joins, None);
@@ -45,11 +45,11 @@ fn a_topic_that_is_left_out_of_many_is_missed() {
         let mut host = Host::new(GroupConfig::default());
         let names: Vec<_> = (0..topics).rev().map(|topic| format!("{topic:05}")).collect();
         let mut names: Vec<_> = names.iter().map(String::as_str).collect();
-        host.beat(&joining("m", &names));
-        host.beat(&joining("m", &names));
+        host.consumer_heartbeat(&joining("m", &names));
+        host.consumer_heartbeat(&joining("m", &names));
         assert_eq!(host.group().epoch, 2);
         names[0] = names[1];
-        host.beat(&joining("m", &names));
+        host.consumer_heartbeat(&joining("m", &names));
         assert_eq!(host.group().members[0].topics.len(), topics - 1);
     }
 }
@@ -57,8 +57,8 @@ fn a_topic_that_is_left_out_of_many_is_missed() {
 #[test]
 fn heartbeats_of_members_that_wait_for_each_other() {
     let mut host = Host::new(GroupConfig::default());
-    host.beat(&joining("m", &["a"]));
-    host.beat(&joining("n", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("n", &["a"]));
     let owned: &[(_, &[i32])] = &[(A, &[0, 1])];
     let holds = ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..joining("m", &["a"]) };
     assert_free(&mut host, &holds, None);
@@ -76,7 +76,7 @@ fn heartbeats_of_a_group_with_a_regex() {
         let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
         it.resolved(GROUP, Some(&resolved), env);
     });
-    host.pass(20_000);
+    host.advance(20_000);
     assert_free(&mut host, &joins, None);
     let minimal =
         ConsumerHeartbeat { member_epoch: 2, topics: None, expression: None, owned: None, ..joins };
@@ -88,7 +88,7 @@ fn heartbeats_that_are_refused() {
     use ErrorCode as E;
     let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(2));
     let joins = ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) };
-    host.beat(&joins);
+    host.consumer_heartbeat(&joins);
     let (stays, other) = (ConsumerHeartbeat { member_epoch: 2, ..joins }, joining("n", &["b"]));
     let regex = Some(TopicExpression { text: "(", compiles: false });
     for (heartbeat, code) in [
@@ -109,7 +109,7 @@ fn heartbeats_that_are_refused() {
     ] {
         assert_free(&mut host, &heartbeat, Some(code));
     }
-    host.beat(&other);
+    host.consumer_heartbeat(&other);
     assert_free(&mut host, &joining("o", &["a"]), Some(E::GroupMaxSizeReached));
 }
 
@@ -117,9 +117,9 @@ fn heartbeats_that_are_refused() {
 fn records_that_are_refused() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["b"], &[]);
-    host.pass(7_000);
+    host.advance(7_000);
     host.sync("i", &[("b", &[0])]);
-    host.beat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&joining("m", &["a"]));
     host.call(commit("other", 0..1));
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     let mut refused = 0;

@@ -14,7 +14,7 @@ const ALL: Partitions<'_> = &[("a", &[0, 1]), ("b", &[0, 1])];
 fn group(instance_id: &str, topics: &[&str], partitions: Partitions<'_>) -> Host {
     let mut host = Host::new(GroupConfig::default());
     host.join(instance_id, topics, &[]);
-    host.pass(3_000);
+    host.advance(3_000);
     host.sync(instance_id, partitions);
     host
 }
@@ -27,8 +27,8 @@ fn owned(host: &mut Host, instance_id: &str) -> usize {
 
 /// The only member of the consumer protocol leaves, and another one joins.
 fn upgrade_and_downgrade(host: &mut Host) {
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
-    host.beat(&joining("n", BOTH));
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
+    host.consumer_heartbeat(&joining("n", BOTH));
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_partition_stays_with_its_owner_and_not_with_the_member_that_waits_for_it() 
     // One id sorts before any that the coordinator generates, and one after.
     for reader in ["!", "~"] {
         let mut host = group(reader, BOTH, ALL);
-        host.beat(&joining("m", BOTH));
+        host.consumer_heartbeat(&joining("m", BOTH));
         host.join("waits", BOTH, &[]);
         upgrade_and_downgrade(&mut host);
         assert_eq!(owned(&mut host, reader), 4, "{reader}");
@@ -48,7 +48,7 @@ fn a_member_that_revokes_parts_of_several_topics_keeps_the_rest() {
     let mut host = group("i", BOTH, ALL);
     let by_range =
         |member_id| ConsumerHeartbeat { assignor: Some("range"), ..joining(member_id, BOTH) };
-    host.beat(&by_range("m"));
+    host.consumer_heartbeat(&by_range("m"));
     host.join("i", BOTH, ALL);
     host.sync("i", &[]);
     // With these members the target leaves it none of the partitions that it has.
@@ -64,7 +64,10 @@ fn unsubscribed_partitions_do_not_hide_unowned_ones() {
     let others: [Partitions<'_>; 2] = [&[("b", &[0, 1])], &[("a", &[0, 7])]];
     for partitions in others {
         let mut host = group("i", &["a"], partitions);
-        host.beat(&ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            instance_id: Some("i"),
+            ..joining("m", &["a"])
+        });
         let member = host.group().members.remove(0);
         let numbers: Vec<_> = member.assignment.iter().map(|it| it.partition).collect();
         assert_eq!(numbers, [0, 1], "{partitions:?}");
@@ -79,7 +82,7 @@ fn migrations_change_no_committed_offset() {
     let before = host.groups.inspect().offsets().committed;
     assert_eq!(before.len(), 2);
     host.join("i", BOTH, &[]);
-    host.beat(&joining("m", BOTH));
+    host.consumer_heartbeat(&joining("m", BOTH));
     upgrade_and_downgrade(&mut host);
     assert_eq!(host.groups.inspect().offsets().committed, before);
     host.reload();
@@ -92,12 +95,15 @@ fn a_static_member_that_has_missed_a_generation_does_not_get_its_former_partitio
         let mut host = Host::new(GroupConfig::default());
         host.rebalance_timeout_ms = 1_000;
         host.join(absent, BOTH, &[]);
-        host.pass(3_000);
+        host.advance(3_000);
         host.sync(absent, ALL);
         host.join("reader", BOTH, &[]);
-        host.pass(1_000);
+        host.advance(1_000);
         host.sync("reader", ALL);
-        host.beat(&ConsumerHeartbeat { instance_id: Some(absent), ..joining("m", BOTH) });
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            instance_id: Some(absent),
+            ..joining("m", BOTH)
+        });
         assert_eq!([absent, "reader"].map(|it| owned(&mut host, it)), [0, 4], "{absent}");
     }
 }
@@ -109,7 +115,7 @@ fn a_loaded_member_may_not_have_received_its_revocation() {
     // The log does not record whether the response was sent.
     host.sync("i", &[("a", &[0, 1])]);
     host.reload();
-    host.beat(&ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", BOTH) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", BOTH) });
     assert_eq!(["i", "new"].map(|it| owned(&mut host, it)), [4, 0]);
 }
 
@@ -118,10 +124,10 @@ fn a_member_owns_all_that_it_reports_though_it_names_a_topic_twice() {
     for report in [[0, 1], [1, 0]] {
         let mut host = group("i", &["a"], &[("a", &[0, 1])]);
         let other = ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", &["a"]) };
-        host.beat(&other);
+        host.consumer_heartbeat(&other);
         host.join("i", &["a"], &[("a", &report[..1]), ("a", &report[1..])]);
         let member_epoch = host.group().assignment_epoch;
-        host.beat(&ConsumerHeartbeat { member_epoch, ..other });
+        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch, ..other });
         assert_eq!(owned(&mut host, "new"), 0, "{report:?}");
     }
 }
@@ -129,7 +135,7 @@ fn a_member_owns_all_that_it_reports_though_it_names_a_topic_twice() {
 #[test]
 fn of_a_topic_that_is_assigned_twice_the_last_entry_counts() {
     let mut host = group("i", BOTH, &[("a", &[0, 1]), ("b", &[0, 1]), ("a", &[]), ("b", &[1])]);
-    host.beat(&joining("m", BOTH));
+    host.consumer_heartbeat(&joining("m", BOTH));
     assert_eq!(owned(&mut host, "i"), 1);
 }
 
@@ -138,7 +144,7 @@ fn of_a_topic_that_is_assigned_twice_the_last_entry_counts() {
 fn a_leader_that_assigns_again_after_a_refused_upgrade_receives_the_logged_assignment() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", BOTH, &[]);
-    host.pass(3_000);
+    host.advance(3_000);
     let leader = host.groups.inspect().classic().find_map(|it| it.leader).unwrap();
     let sync = |groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>, assignment| {
         let sync = SyncGroup {
@@ -156,7 +162,7 @@ fn a_leader_that_assigns_again_after_a_refused_upgrade_receives_the_logged_assig
     host.replicates = false;
     host.call(|it, env| sync(it, env, &words[0]));
     host.max_bytes = 0;
-    host.beat(&joining("m", BOTH));
+    host.consumer_heartbeat(&joining("m", BOTH));
     host.join("i", BOTH, &[]);
     let end = host.log.len() as i64;
     let responses = host.call(|it, env| {
@@ -174,16 +180,16 @@ fn a_leader_that_assigns_again_after_a_refused_upgrade_receives_the_logged_assig
 #[test]
 fn a_partition_stays_with_its_owner_across_a_failover_between_two_migrations() {
     let mut host = group("reader", BOTH, ALL);
-    host.beat(&joining("m", BOTH));
+    host.consumer_heartbeat(&joining("m", BOTH));
     host.join("waits", BOTH, &[]);
-    host.beat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
     host.reload();
     // The consumer tries again until it is let in.
-    host.beat(&joining("n", BOTH));
+    host.consumer_heartbeat(&joining("n", BOTH));
     host.join("waits", BOTH, &[]);
-    host.beat(&joining("n", BOTH));
+    host.consumer_heartbeat(&joining("n", BOTH));
     host.join("reader", BOTH, ALL);
-    host.beat(&joining("n", BOTH));
+    host.consumer_heartbeat(&joining("n", BOTH));
     let members = host.group().members;
     let others = members.iter().filter(|it| it.instance_id.as_deref() != Some("reader"));
     assert_eq!(others.map(|it| it.assignment.len()).collect::<Vec<_>>(), [0, 0]);

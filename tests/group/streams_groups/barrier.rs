@@ -61,7 +61,7 @@ fn each_change_of_the_topology_epochs_is_an_event() {
     assert_eq!(host.description_events(), []);
     host.reload();
     assert_eq!(host.description_events(), [changed()]);
-    host.pass(45_000);
+    host.advance(45_000);
     assert_eq!(host.description_events(), [changed()]);
     assert!(host.groups.topology_epochs(GROUP).unwrap().is_empty);
     assert_eq!(host.classic_join(), ErrorCode::MemberIdRequired);
@@ -127,7 +127,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
     );
 
     let mut host = start.clone();
-    host.pass(5_000);
+    host.advance(5_000);
     host.release(Ok(()));
     assert_eq!((host.description_events(), stored(&host)), (vec![unavailable], [-2, -2]));
 
@@ -163,7 +163,7 @@ fn the_epochs_of_many_groups_are_split_into_batches() {
 }
 
 #[test]
-fn no_group_goes_while_the_plugin_may_hold_its_description() {
+fn no_group_is_removed_while_the_plugin_may_hold_its_description() {
     for stored in [-2, 0] {
         let mut host = host();
         host.heartbeat(&join("a", &topology(1))).unwrap();
@@ -176,12 +176,12 @@ fn no_group_goes_while_the_plugin_may_hold_its_description() {
         assert!(host.groups.has_offsets(GROUP));
 
         // Its offsets expire all the same.
-        host.pass(8 * 86_400_000);
+        host.advance(8 * 86_400_000);
         assert!(!host.groups.has_offsets(GROUP) && host.groups.topology_epochs(GROUP).is_some());
         host.write_epochs(&[(GROUP, DescriptionEpochs::NONE)]);
         assert_eq!(host.clone().delete(), Ok(()));
         assert_eq!(host.clone().classic_join(), ErrorCode::MemberIdRequired);
-        host.pass(600_000);
+        host.advance(600_000);
         assert_eq!(host.groups.topology_epochs(GROUP), None);
     }
 }

@@ -29,7 +29,7 @@ fn streams_groups_are_off_by_default_and_outlast_that() {
     let error = host.heartbeat(&idle("a", thread.epoch)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
     assert_eq!(host.groups.describe_streams_group(GROUP), Err(StreamsGroupError::Disabled));
-    host.pass(86_400_000);
+    host.advance(86_400_000);
     assert_eq!(listed(&host, &[]), [(GROUP.into(), "streams", "NotReady")]);
 
     host.config = on;
@@ -148,7 +148,7 @@ fn rebalances_and_fenced_members_are_logged_with_their_reasons() {
         host.heartbeat(&join("a", &topology)).unwrap();
         host.heartbeat(&idle("a", 9)).unwrap_err();
         host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..idle("a", 2) }).unwrap();
-        host.pass(45_000);
+        host.advance(45_000);
     });
     let mut logged = logged.iter().filter(|event| event.contains(GROUP));
     for words in [
@@ -170,10 +170,10 @@ fn offsets_are_retained_from_when_the_group_became_empty() {
     let mut host = Host::new(config.with_streams_groups(streams), &topology(1), 4);
     let thread = Thread::join(&mut host, &join("a", &topology(1)));
     host.commit("a", thread.epoch);
-    host.pass(10 * day);
+    host.advance(10 * day);
     host.heartbeat(&idle("a", -1)).unwrap();
-    host.pass(6 * day);
+    host.advance(6 * day);
     assert!(host.groups.has_offsets(GROUP));
-    host.pass(day);
+    host.advance(day);
     assert_eq!((host.groups.has_offsets(GROUP), listed(&host, &[]).len()), (false, 0));
 }

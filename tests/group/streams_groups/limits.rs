@@ -32,13 +32,13 @@ fn limits_refuse_new_groups_and_members_but_no_leave() {
     assert_refused(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
     assert_refused(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
-    host.settle(&mut threads);
+    host.stabilize(&mut threads);
 
     // A load drops nothing.
     host.config = host.config.with_members_max(1).with_bytes_max(1);
     host.reload();
     host.heartbeat(&idle("b", -1)).unwrap();
-    host.settle(&mut threads[..1]);
+    host.stabilize(&mut threads[..1]);
     assert_eq!(threads[0].tasks.active.len(), 4);
 }
 
@@ -188,7 +188,7 @@ fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
     let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
     let mut threads: Vec<_> =
         ids.iter().map(|id| Thread::join(&mut host, &join(id, &topology))).collect();
-    host.settle(&mut threads);
+    host.stabilize(&mut threads);
     host.heartbeat(&idle(&threads.remove(0).id, -1)).unwrap();
     let start = host.log.len();
     threads[0].report(|request| host.heartbeat(request)).unwrap();
@@ -202,7 +202,7 @@ fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
         let members = host.describe().members;
         assert!(members.iter().flat_map(|it| &it.target.active).all(|task| active.insert(task)));
         threads[0] = Thread::join(&mut host, &join(&ids[1], &topology));
-        host.settle(&mut threads);
+        host.stabilize(&mut threads);
         assert_eq!(threads.iter().map(|thread| thread.tasks.active.len()).sum::<usize>(), 48);
     }
 }

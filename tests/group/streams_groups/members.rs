@@ -74,10 +74,10 @@ fn a_member_that_takes_over_an_absent_static_member_leaves_no_task_behind() {
     let (mut host, topology) = (host(), topology(1));
     let requests = [static_join("a", &topology), join("b", &topology)];
     let mut threads = requests.map(|request| Thread::join(&mut host, &request));
-    host.settle(&mut threads);
+    host.stabilize(&mut threads);
     host.heartbeat(&static_leave("a")).unwrap();
     let mut threads = [Thread::join(&mut host, &static_join("b", &topology))];
-    host.settle(&mut threads);
+    host.stabilize(&mut threads);
     assert_eq!((threads[0].tasks.active.len(), host.describe().members.len()), (4, 1));
 }
 

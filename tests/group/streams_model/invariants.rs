@@ -20,7 +20,7 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
     let client = || clients.clone();
     prop_oneof![
         24 => client().prop_map(Op::Heartbeat),
-        20 => client().prop_map(Op::GoOn),
+        20 => client().prop_map(Op::Step),
         8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::Round(some & others)),
         5 => client().prop_map(Op::Lose),
         4 => (client(), prop::option::weighted(0.3, 0..3_u8)).prop_map(|(it, to)| Op::Restart(it, to)),
@@ -60,7 +60,7 @@ fn batch_max_bytes() -> impl Strategy<Value = usize> {
 
 fn run(mut world: World, operations: &[Op]) -> World {
     for &operation in operations {
-        world.happen(operation);
+        world.apply_op(operation);
     }
     world.converge();
     world
@@ -87,7 +87,7 @@ proptest! {
         batch in batch_max_bytes(),
     ) {
         let mut world = World::new(Fault::None, batch, 1);
-        world.happen(Op::Stop(0));
+        world.apply_op(Op::Stop(0));
         if is_running {
             world.converge();
         }
@@ -115,7 +115,7 @@ proptest! {
         let mut world = World::new(Fault::None, LARGE_BATCH, 1);
         world.begin_near_the_end(i32::MAX - epochs_left);
         for operation in operations.into_iter().filter(|it| !matches!(it, Op::Converge)) {
-            world.happen(operation);
+            world.apply_op(operation);
         }
     }
 }

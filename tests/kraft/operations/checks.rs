@@ -1,6 +1,6 @@
 //! Executes a replica's effects, and checks its invariants.
 
-use super::{Host, Outcome, Sent, show};
+use super::{Host, Outcome, Sent, observe};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::message::{Answer, Node, Request};
 use kafka_coordination::kraft::voters::Endpoints;
@@ -45,7 +45,7 @@ impl Host<'_> {
                 self.outcomes.push_back(Outcome::Flushed(end_offset));
             }
             ReplicaEffect::Truncate { end_offset } => {
-                assert!(end_offset >= self.shown.high_watermark, "what is committed is cut off");
+                assert!(end_offset >= self.observed.high_watermark, "what is committed is cut off");
                 self.outcomes.push_back(Outcome::Truncated(end_offset));
             }
             ReplicaEffect::HighWatermark(offset) => {
@@ -144,9 +144,9 @@ impl Host<'_> {
     }
 
     pub(super) fn check(&mut self) {
-        let (replica, before) = (&self.replica, &self.shown);
+        let (replica, before) = (&self.replica, &self.observed);
         let (state, log) = (replica.inspect().state(), replica.log());
-        let now = show(replica);
+        let now = observe(replica);
         assert!(now.epoch >= before.epoch, "the epoch went back");
         let leads = matches!(state.kind(), ReplicaRole::Leader | ReplicaRole::Resigned);
         if now.epoch == before.epoch && now.generation != before.generation {
@@ -232,12 +232,12 @@ impl Host<'_> {
             Some(other) => panic!("{other:?}"),
         }
         self.is_over |= replica.fatal().is_some();
-        self.shown = now;
+        self.observed = now;
     }
 
     /// Every request that waits gets its response in time. If the clock has gone back, what waits
     /// does so until it is again where it was.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         self.now = self.now.max(self.latest);
         for _ in 0..4 {
             while !self.outcomes.is_empty() && !self.is_over {

@@ -12,7 +12,7 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::voters::{ListenerName, SupportedVersions};
 
 impl Host<'_> {
-    pub(super) fn ask(&mut self) {
+    pub(super) fn receive_request(&mut self) {
         let id = self.request();
         let header = RequestHeader {
             cluster_id: if self.input.is_rare() { Some("other") } else { Some("cluster") },
@@ -59,7 +59,7 @@ impl Host<'_> {
                     high_watermark: match self.input.below(3) {
                         0 => KnownHighWatermark::Unsupported,
                         1 => KnownHighWatermark::Unknown,
-                        _ => KnownHighWatermark::At(self.input.near(self.shown.high_watermark)),
+                        _ => KnownHighWatermark::At(self.input.near(self.observed.high_watermark)),
                     },
                 };
                 let holds = |batch: &&LogBatch| {
@@ -85,7 +85,7 @@ impl Host<'_> {
         }
     }
 
-    pub(super) fn answer<T>(&mut self, body: T) -> Answer<T> {
+    pub(super) fn random_response<T>(&mut self, body: T) -> Answer<T> {
         let (epoch, error) = (self.epoch(), self.input.error());
         let known = self.replica.leader_id();
         let leader_id = match self.input.byte() {
@@ -120,13 +120,13 @@ impl Host<'_> {
             }),
             Request::Vote(_) => {
                 let granted = self.input.byte() > 50;
-                Response::Vote(self.answer(granted))
+                Response::Vote(self.random_response(granted))
             }
-            Request::BeginQuorumEpoch(_) => Response::BeginQuorumEpoch(self.answer(())),
-            Request::EndQuorumEpoch(_) => Response::EndQuorumEpoch(self.answer(())),
+            Request::BeginQuorumEpoch(_) => Response::BeginQuorumEpoch(self.random_response(())),
+            Request::EndQuorumEpoch(_) => Response::EndQuorumEpoch(self.random_response(())),
             Request::Fetch(_) => {
                 let fetched = self.fetched();
-                Response::Fetch(self.answer(fetched))
+                Response::Fetch(self.random_response(fetched))
             }
             Request::FetchSnapshot(fetch) => {
                 let bytes = Bytes::from(vec![0; self.input.below(4)]);
@@ -138,10 +138,10 @@ impl Host<'_> {
                     position: if self.input.is_rare() { 7 } else { fetch.position },
                     bytes,
                 };
-                Response::FetchSnapshot(self.answer(body))
+                Response::FetchSnapshot(self.random_response(body))
             }
             Request::UpdateVoter(_) => {
-                let result = self.answer(());
+                let result = self.random_response(());
                 let Some(partition) = result.partition else { return };
                 let PartitionAnswer { error, leader_id, epoch, .. } = partition;
                 let leader_endpoints = self.input.endpoints(leader_id.unwrap_or(2));

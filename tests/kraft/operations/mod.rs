@@ -41,7 +41,7 @@ enum Outcome {
 }
 
 /// The values that must be monotonic.
-struct Shown {
+struct Observed {
     epoch: i32,
     leader_id: Option<i32>,
     voted: Option<ReplicaKey>,
@@ -66,7 +66,7 @@ struct Host<'a> {
     late: Vec<Sent>,
     waiting: BTreeSet<RequestId>,
     next_request: u64,
-    shown: Shown,
+    observed: Observed,
     applied: Option<i64>,
     reported: i64,
     announced: i32,
@@ -82,12 +82,12 @@ pub(crate) fn follow(bytes: &[u8]) {
         host.execute_effects();
         host.check();
     }
-    host.settle();
+    host.run_until_idle();
 }
 
-fn show(replica: &Replica) -> Shown {
+fn observe(replica: &Replica) -> Observed {
     let state = replica.inspect().state();
-    Shown {
+    Observed {
         epoch: state.epoch(),
         leader_id: state.leader_id(),
         voted: state.voted_key(),
@@ -124,7 +124,7 @@ impl<'a> Host<'a> {
         let replica =
             Replica::start(config.clone(), disk.open(), &mut input, now).expect("it starts");
         Self {
-            shown: show(&replica),
+            observed: observe(&replica),
             input,
             config,
             replica,
@@ -161,7 +161,7 @@ impl<'a> Host<'a> {
 
     fn step(&mut self) {
         match self.input.below(32) {
-            0..6 => self.ask(),
+            0..6 => self.receive_request(),
             6..14 => self.respond(),
             14..18 => self.report(),
             18..20 => self.append(),
@@ -205,10 +205,7 @@ impl<'a> Host<'a> {
             || self.is_over
             || self.replica.inspect().is_only_voter(self.replica.latest_voters())
             || self.outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Applied(_)));
-        assert!(
-            may_idle || self.replica.next_deadline().is_some(),
-            "it sleeps for ever: {state:?}"
-        );
+        assert!(may_idle || self.replica.next_deadline().is_some(), "it sleeps forever: {state:?}");
     }
 
     /// Completes the oldest operation that the replica waits for.
@@ -333,11 +330,11 @@ impl<'a> Host<'a> {
         self.late.clear();
         self.waiting.clear();
         (self.applied, self.reported, self.announced) = (None, 0, 0);
-        let before = std::mem::replace(&mut self.shown, show(&self.replica));
-        assert!(self.shown.epoch >= before.epoch, "the epoch went back");
-        if self.shown.epoch == before.epoch && self.shown.leader_id.is_none() {
+        let before = std::mem::replace(&mut self.observed, observe(&self.replica));
+        assert!(self.observed.epoch >= before.epoch, "the epoch went back");
+        if self.observed.epoch == before.epoch && self.observed.leader_id.is_none() {
             assert!(
-                before.voted.is_none() || self.shown.voted == before.voted,
+                before.voted.is_none() || self.observed.voted == before.voted,
                 "two votes over a crash"
             );
         }

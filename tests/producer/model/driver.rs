@@ -1,7 +1,9 @@
 //! Does operations on a state and on the model beside it, and shows each step.
 
-use super::operation::{DataChoice, Fate, GuardChoice, MarkerChoice, Operation, SequenceChoice};
-use super::oracle::{Answer, Oracle, Terms};
+use super::operation::{
+    AppendOutcome, DataChoice, GuardChoice, MarkerChoice, Operation, SequenceChoice,
+};
+use super::oracle::{AppendContext, Oracle, Outcome};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CompletedTransaction, Content, EndMarker, ExportedProducers, Guard, MAX_SEQUENCE, Origin,
@@ -27,19 +29,19 @@ pub(crate) struct Driver {
 #[derive(Debug)]
 pub(crate) struct Push {
     pub(crate) batch: ProducerBatch,
-    pub(crate) terms: Terms,
+    pub(crate) terms: AppendContext,
     pub(crate) verdict: Result<ProducerVerdict, ProducerAppendError>,
-    pub(crate) expected: Answer,
+    pub(crate) expected: Outcome,
     /// Whether the state before the append had an open transaction of this producer.
     pub(crate) was_open: bool,
 }
 
 /// What was done.
 #[derive(Debug)]
-pub(crate) enum Did {
+pub(crate) enum StepOutcome {
     Appended {
         pushes: Vec<Push>,
-        fate: Fate,
+        append_outcome: AppendOutcome,
     },
     Verified {
         producer: i64,
@@ -56,7 +58,7 @@ pub(crate) enum Did {
 /// A step with the states around it.
 pub(crate) struct Step {
     pub(crate) before: ExportedProducers,
-    pub(crate) did: Did,
+    pub(crate) did: StepOutcome,
     pub(crate) after: ExportedProducers,
 }
 
@@ -88,17 +90,17 @@ pub(crate) fn run(
 }
 
 impl Driver {
-    fn operate(&mut self, operation: &Operation) -> Did {
+    fn operate(&mut self, operation: &Operation) -> StepOutcome {
         match operation {
-            Operation::Append { origin, guard, batches, fate } => {
+            Operation::Append { origin, guard, batches, append_outcome } => {
                 let producer = batches.first().map_or(0, |choice| choice.producer);
                 let guard = self.guard(*guard, producer);
-                let terms = Terms { origin: *origin, guard, version: 0 };
-                self.append(terms, *fate, batches, data)
+                let terms = AppendContext { origin: *origin, guard, version: 0 };
+                self.append(terms, *append_outcome, batches, data)
             }
-            Operation::Marker { origin, choice, version, fate } => {
-                let terms = Terms { origin: *origin, guard: None, version: *version };
-                self.append(terms, *fate, &[*choice], marker)
+            Operation::Marker { origin, choice, version, append_outcome } => {
+                let terms = AppendContext { origin: *origin, guard: None, version: *version };
+                self.append(terms, *append_outcome, &[*choice], marker)
             }
             Operation::Verify { producer, epoch, sequence, bump } => {
                 let epoch = self.epoch(*producer, *epoch);
@@ -107,44 +109,44 @@ impl Driver {
                 let response =
                     self.states.start_verification(*producer, sequence, epoch, *bump, now);
                 let expected = self.oracle.verify(*producer, sequence, epoch, *bump, self.now);
-                Did::Verified { producer: *producer, answer: response, expected }
+                StepOutcome::Verified { producer: *producer, answer: response, expected }
             }
             Operation::Confirm => {
                 self.confirm_all();
-                Did::Else
+                StepOutcome::Else
             }
             Operation::HighWatermark(ahead) => {
                 let oracle = &mut self.oracle;
                 oracle.high_watermark = (oracle.high_watermark + ahead).min(oracle.end);
                 self.states.on_high_watermark(oracle.high_watermark);
-                Did::Else
+                StepOutcome::Else
             }
             Operation::Expire => {
                 self.oracle.expire(self.now);
                 let forgotten = self.states.expire(Timestamp::from_millis(self.now));
-                Did::Expired { forgotten }
+                StepOutcome::Expired { forgotten }
             }
             Operation::Wait(ms) => {
                 self.now += ms;
-                Did::Else
+                StepOutcome::Else
             }
             Operation::Snapshot => {
                 let due = self.states.snapshot_due();
                 if let Some(offset) = due {
                     self.states.snapshot_written(offset);
                 }
-                Did::Snapshot(due)
+                StepOutcome::Snapshot(due)
             }
         }
     }
 
     fn append<C: Copy>(
         &mut self,
-        terms: Terms,
-        fate: Fate,
+        terms: AppendContext,
+        append_outcome: AppendOutcome,
         choices: &[C],
         choose: impl Fn(&Oracle, C, i64) -> ProducerBatch,
-    ) -> Did {
+    ) -> StepOutcome {
         let version = TransactionVersion::new(terms.version);
         let guard = terms.guard.map(guard_of);
         let mut append = self.states.begin(terms.origin).with_guard(guard);
@@ -166,9 +168,9 @@ impl Driver {
             }
             pushes.push(Push { batch, terms, verdict, expected, was_open });
         }
-        if fate == Fate::Drop {
+        if append_outcome == AppendOutcome::Drop {
             drop(append);
-            return Did::Appended { pushes, fate };
+            return StepOutcome::Appended { pushes, append_outcome };
         }
         let stored: Vec<_> = self.states.staged(&append).collect();
         self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
@@ -178,10 +180,10 @@ impl Driver {
         self.oracle = staged;
         let written = pushes.iter().filter(|push| push.verdict == Ok(ProducerVerdict::New));
         self.log.extend(written.map(|push| push.batch));
-        if fate == Fate::Commit {
+        if append_outcome == AppendOutcome::Commit {
             self.confirm_all();
         }
-        Did::Appended { pushes, fate }
+        StepOutcome::Appended { pushes, append_outcome }
     }
 
     fn confirm_all(&mut self) {

@@ -1,8 +1,8 @@
 //! The state and its model agree, step by step (PS-19).
 
-use super::driver::{Did, Driver, Step, run};
+use super::driver::{Driver, Step, StepOutcome, run};
 use super::operation::{operations, verify};
-use super::oracle::Answer;
+use super::oracle::Outcome;
 use crate::seed::cases;
 use kafka_coordination::producer::{
     BatchWindow, Guard, ProducerAppendError, ProducerVerdict, VerificationError,
@@ -26,16 +26,16 @@ proptest! {
 
 pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
     match &step.did {
-        Did::Appended { pushes, .. } => {
+        StepOutcome::Appended { pushes, .. } => {
             for push in pushes {
-                prop_assert_eq!(answer(push.verdict), push.expected, "{:?}", push);
+                prop_assert_eq!(outcome_of(push.verdict), push.expected, "{:?}", push);
             }
         }
-        Did::Verified { answer: response, expected, .. } => {
+        StepOutcome::Verified { answer: response, expected, .. } => {
             let response = response.map(|guard| guard.map(Guard::number));
             prop_assert_eq!(&response.map_err(|error: VerificationError| error.code()), expected);
         }
-        Did::Expired { .. } | Did::Snapshot(_) | Did::Else => {}
+        StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Else => {}
     }
     let (oracle, state) = (&driver.oracle, &step.after);
     let ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
@@ -79,13 +79,13 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
     Ok(())
 }
 
-fn answer(verdict: Result<ProducerVerdict, ProducerAppendError>) -> Answer {
+fn outcome_of(verdict: Result<ProducerVerdict, ProducerAppendError>) -> Outcome {
     match verdict {
-        Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) => Answer::New,
+        Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) => Outcome::New,
         Ok(ProducerVerdict::Duplicate(it)) => {
-            Answer::Duplicate(it.first_offset(), it.last_offset, it.timestamp.as_millis())
+            Outcome::Duplicate(it.first_offset(), it.last_offset, it.timestamp.as_millis())
         }
-        Err(error) => Answer::Refused(error.code()),
+        Err(error) => Outcome::Refused(error.code()),
     }
 }
 
@@ -99,14 +99,14 @@ fn the_operations_reach_every_outcome() {
         let lists = (verify(), operations(80)).new_tree(&mut runner);
         let (verify, operations) = lists.unwrap().current();
         run(verify, &operations, |driver, step| {
-            if let Did::Appended { pushes, .. } = &step.did {
+            if let StepOutcome::Appended { pushes, .. } = &step.did {
                 seen.extend(pushes.iter().map(|push| match push.verdict {
                     Ok(ProducerVerdict::Duplicate(_)) => "duplicate".to_owned(),
                     Ok(_) => "new".to_owned(),
                     Err(error) => { format!("{error:?}") }.split(' ').next().unwrap().to_owned(),
                 }));
             }
-            if let Did::Expired { forgotten: 1.. } = step.did {
+            if let StepOutcome::Expired { forgotten: 1.. } = step.did {
                 seen.insert("expired".to_owned());
             }
             if driver.index.len() > 3 {

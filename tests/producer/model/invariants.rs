@@ -1,8 +1,8 @@
 //! What holds after each step, whatever producers, coordinators and hosts do: one test per
 //! invariant. They check what the state returns and exports, not what the model does.
 
-use super::driver::{Did, Driver, EXPIRATION_MS, Push, Step, config, run};
-use super::operation::{Fate, operations, verify};
+use super::driver::{Driver, EXPIRATION_MS, Push, Step, StepOutcome, config, run};
+use super::operation::{AppendOutcome, operations, verify};
 use crate::seed::cases;
 use kafka_coordination::producer::{
     Content, ExportedProducers, MAX_SEQUENCE, Origin, ProducerBatch, ProducerEntry, ProducerRow,
@@ -32,15 +32,20 @@ where
 
 fn pushes(step: &Step) -> &[Push] {
     match &step.did {
-        Did::Appended { pushes, .. } => pushes,
+        StepOutcome::Appended { pushes, .. } => pushes,
         _ => &[],
     }
 }
 
 /// The pushes of a step that were committed.
 fn committed(step: &Step) -> impl Iterator<Item = &Push> {
-    let is_committed =
-        matches!(step.did, Did::Appended { fate: Fate::Commit | Fate::CommitOnly, .. });
+    let is_committed = matches!(
+        step.did,
+        StepOutcome::Appended {
+            append_outcome: AppendOutcome::Commit | AppendOutcome::CommitOnly,
+            ..
+        }
+    );
     pushes(step).iter().filter(move |push| is_committed && push.verdict == Ok(ProducerVerdict::New))
 }
 
@@ -133,12 +138,15 @@ fn ps_4_unreplicated_transactions_are_apart_and_above_the_high_watermark() {
 fn ps_5_what_is_refused_a_duplicate_or_dropped_changes_nothing() {
     after_each_step(|| {
         |_, step| {
-            if let Did::Verified { answer: Err(_), .. } = step.did {
+            if let StepOutcome::Verified { answer: Err(_), .. } = step.did {
                 prop_assert_eq!(&step.before, &step.after);
             }
-            if matches!(step.did, Did::Appended { .. })
+            if matches!(step.did, StepOutcome::Appended { .. })
                 && committed(step).next().is_none()
-                && !matches!(step.did, Did::Appended { fate: Fate::Commit, .. })
+                && !matches!(
+                    step.did,
+                    StepOutcome::Appended { append_outcome: AppendOutcome::Commit, .. }
+                )
             {
                 prop_assert_eq!(&step.before, &step.after);
             }
@@ -223,7 +231,7 @@ fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_does_not_go_bac
 fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
     after_each_step(|| {
         |driver, step| {
-            let Did::Expired { forgotten } = step.did else { return Ok(()) };
+            let StepOutcome::Expired { forgotten } = step.did else { return Ok(()) };
             for producer in &step.before.producers {
                 let age = driver.now - producer.entry.last_timestamp().as_millis();
                 let is_open = producer.entry.current_transaction().is_some();
@@ -277,7 +285,7 @@ fn ps_11_a_snapshot_holds_each_producer_with_its_newest_batch() {
 fn ps_13_a_snapshot_is_due_once_for_an_offset() {
     after_each_step(|| {
         |driver, step| {
-            if let Did::Snapshot(Some(offset)) = step.did {
+            if let StepOutcome::Snapshot(Some(offset)) = step.did {
                 prop_assert_eq!(offset, step.before.map_end_offset);
                 prop_assert!(offset > step.before.last_snapshot_offset);
                 prop_assert_eq!(driver.states.snapshot_due(), None);
@@ -292,12 +300,12 @@ fn ps_13_a_snapshot_is_due_once_for_an_offset() {
 #[test]
 fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
     after_each_step(|| {
-        let mut given = BTreeSet::new();
+        let mut issued = BTreeSet::new();
         move |driver, step| {
-            if let Did::Verified { producer, answer: Ok(Some(guard)), .. } = step.did {
+            if let StepOutcome::Verified { producer, answer: Ok(Some(guard)), .. } = step.did {
                 let is_new = step.before.next_guard != step.after.next_guard;
                 prop_assert_eq!(
-                    given.insert(guard.number()),
+                    issued.insert(guard.number()),
                     is_new,
                     "guard {:?} of {}",
                     guard,

@@ -9,9 +9,24 @@ pub(crate) const PRODUCERS: i64 = 3;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
-    Append { origin: Origin, guard: GuardChoice, batches: Vec<DataChoice>, fate: Fate },
-    Marker { origin: Origin, choice: MarkerChoice, version: u8, fate: Fate },
-    Verify { producer: i64, epoch: i16, sequence: SequenceChoice, bump: EpochBump },
+    Append {
+        origin: Origin,
+        guard: GuardChoice,
+        batches: Vec<DataChoice>,
+        append_outcome: AppendOutcome,
+    },
+    Marker {
+        origin: Origin,
+        choice: MarkerChoice,
+        version: u8,
+        append_outcome: AppendOutcome,
+    },
+    Verify {
+        producer: i64,
+        epoch: i16,
+        sequence: SequenceChoice,
+        bump: EpochBump,
+    },
     Confirm,
     HighWatermark(i64),
     Expire,
@@ -21,7 +36,7 @@ pub(crate) enum Operation {
 
 /// The outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum AppendOutcome {
     Commit,
     /// Committed, but an ended transaction is not confirmed yet.
     CommitOnly,
@@ -106,8 +121,8 @@ fn origin() -> impl Strategy<Value = Origin> {
     ]
 }
 
-fn fate() -> impl Strategy<Value = Fate> {
-    prop_oneof![8 => Just(Fate::Commit), 1 => Just(Fate::CommitOnly), 1 => Just(Fate::Drop)]
+fn append_outcome() -> impl Strategy<Value = AppendOutcome> {
+    prop_oneof![8 => Just(AppendOutcome::Commit), 1 => Just(AppendOutcome::CommitOnly), 1 => Just(AppendOutcome::Drop)]
 }
 
 fn guard() -> impl Strategy<Value = GuardChoice> {
@@ -123,9 +138,14 @@ fn append() -> impl Strategy<Value = Operation> {
         4 => prop::collection::vec(data(), 1),
         1 => prop::collection::vec(data(), 2..6),
     ];
-    (origin(), guard(), batches, fate()).prop_map(|(origin, guard, batches, fate)| {
-        Operation::Append { origin, guard, batches, fate }
-    })
+    (origin(), guard(), batches, append_outcome()).prop_map(
+        |(origin, guard, batches, append_outcome)| Operation::Append {
+            origin,
+            guard,
+            batches,
+            append_outcome,
+        },
+    )
 }
 
 fn marker() -> impl Strategy<Value = Operation> {
@@ -138,9 +158,14 @@ fn marker() -> impl Strategy<Value = Operation> {
         },
     );
     let origin = prop_oneof![9 => Just(Origin::Coordinator), 1 => origin()];
-    (origin, choice, 0_u8..3, fate()).prop_map(|(origin, choice, version, fate)| {
-        Operation::Marker { origin, choice, version, fate }
-    })
+    (origin, choice, 0_u8..3, append_outcome()).prop_map(
+        |(origin, choice, version, append_outcome)| Operation::Marker {
+            origin,
+            choice,
+            version,
+            append_outcome,
+        },
+    )
 }
 
 pub(crate) fn operation() -> impl Strategy<Value = Operation> {

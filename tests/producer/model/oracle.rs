@@ -17,7 +17,7 @@ pub(crate) enum Event {
 
 /// The model's verdict on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Outcome {
     New,
     /// First and last offset, and timestamp.
     Duplicate(i64, i64, i64),
@@ -69,7 +69,7 @@ pub(crate) struct Oracle {
 
 /// The context in which an append is validated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct AppendContext {
     pub(crate) origin: Origin,
     pub(crate) guard: Option<u64>,
     pub(crate) version: u8,
@@ -194,23 +194,23 @@ impl Oracle {
         (it, open.min().unwrap_or(marker + 1))
     }
 
-    pub(crate) fn judge(&self, batch: &ProducerBatch, terms: Terms) -> Answer {
+    pub(crate) fn judge(&self, batch: &ProducerBatch, terms: AppendContext) -> Outcome {
         let known = self.known(batch.producer_id);
         match self.refusal_or_duplicate(batch, terms, known.as_ref()) {
-            Ok(None) => Answer::New,
-            Ok(Some(batch)) => Answer::Duplicate(
+            Ok(None) => Outcome::New,
+            Ok(Some(batch)) => Outcome::Duplicate(
                 batch.first_offset(),
                 batch.last_offset,
                 batch.timestamp.as_millis(),
             ),
-            Err(code) => Answer::Refused(code),
+            Err(code) => Outcome::Refused(code),
         }
     }
 
     fn refusal_or_duplicate(
         &self,
         batch: &ProducerBatch,
-        terms: Terms,
+        terms: AppendContext,
         known: Option<&Known>,
     ) -> Result<Option<CachedBatch>, ErrorCode> {
         let epoch = batch.producer_epoch;

@@ -3,8 +3,8 @@
 
 #[cfg(feature = "wire")]
 mod encoder;
-mod hostile;
 mod kafka;
+mod malformed;
 mod reading;
 
 use kafka_coordination::producer::{
@@ -33,7 +33,7 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     result.unwrap()
 }
 
-/// The batch with other bytes at a place, and the checksum made right.
+/// The batch with other bytes at a position, and a corrected checksum.
 fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
     bytes[at..at + other.len()].copy_from_slice(other);

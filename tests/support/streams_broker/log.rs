@@ -1,7 +1,7 @@
 //! The log of a shard, and the groups in it.
 
 use super::group::{Both, Group, Shard};
-use super::{RequestNumber, Then, Written};
+use super::{Deferred, RequestNumber, Written};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ type Changes = Vec<(String, Option<Group>)>;
 
 #[derive(Clone, Debug)]
 struct Waiting {
-    then: Then,
+    deferred: Deferred,
     /// How many batches must be committed before it continues.
     batches: usize,
     since: Monotonic,
@@ -75,11 +75,16 @@ impl Log {
     }
 
     /// Appends a batch. Returns the waiters that continue at once.
-    pub(crate) fn append(&mut self, changes: Changes, then: Then, now: Monotonic) -> Vec<Then> {
+    pub(crate) fn append(
+        &mut self,
+        changes: Changes,
+        deferred: Deferred,
+        now: Monotonic,
+    ) -> Vec<Deferred> {
         self.latest.apply(changes.clone());
         self.pending.push_back(changes);
         let batches = self.committed_batches + self.pending.len();
-        self.waiting.push(Waiting { then, batches, since: now });
+        self.waiting.push(Waiting { deferred, batches, since: now });
         if self.commits_at_once { self.commit() } else { Vec::new() }
     }
 
@@ -93,17 +98,17 @@ impl Log {
     }
 
     /// Waits for all that was appended. Returns the waiters that continue at once.
-    pub(crate) fn await_commit(&mut self, then: Then, now: Monotonic) -> Option<Then> {
+    pub(crate) fn await_commit(&mut self, deferred: Deferred, now: Monotonic) -> Option<Deferred> {
         if self.pending.is_empty() {
-            return Some(then);
+            return Some(deferred);
         }
         let batches = self.committed_batches + self.pending.len();
-        self.waiting.push(Waiting { then, batches, since: now });
+        self.waiting.push(Waiting { deferred, batches, since: now });
         None
     }
 
     /// Commits everything. Returns the waiters that continue.
-    pub(crate) fn commit(&mut self) -> Vec<Then> {
+    pub(crate) fn commit(&mut self) -> Vec<Deferred> {
         while !self.pending.is_empty() {
             self.commit_one();
         }
@@ -119,20 +124,20 @@ impl Log {
     }
 
     /// The waiters whose records are committed.
-    pub(crate) fn take_ready(&mut self) -> Vec<Then> {
+    pub(crate) fn take_ready(&mut self) -> Vec<Deferred> {
         let committed = self.committed_batches;
-        self.waiting.extract_if(.., |it| it.batches <= committed).map(|it| it.then).collect()
+        self.waiting.extract_if(.., |it| it.batches <= committed).map(|it| it.deferred).collect()
     }
 
     /// The waiters that have timed out.
-    pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Then> {
+    pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Deferred> {
         let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
-        self.waiting.extract_if(.., is_overdue).map(|it| it.then).collect()
+        self.waiting.extract_if(.., is_overdue).map(|it| it.deferred).collect()
     }
 
     /// All waiters.
-    pub(crate) fn take_waiting(&mut self) -> Vec<Then> {
-        std::mem::take(&mut self.waiting).into_iter().map(|it| it.then).collect()
+    pub(crate) fn take_waiting(&mut self) -> Vec<Deferred> {
+        std::mem::take(&mut self.waiting).into_iter().map(|it| it.deferred).collect()
     }
 
     /// What is not committed is lost.

@@ -35,7 +35,7 @@ pub(crate) enum Response {
     Heartbeat {
         error: ErrorCode,
         gate: Option<Gate>,
-        is_asked: bool,
+        is_requested: bool,
     },
     DeleteGroups {
         results: BTreeMap<String, ErrorCode>,
@@ -73,12 +73,12 @@ pub(crate) enum Event {
 
 /// What continues when a write is committed, or failed.
 #[derive(Clone, Debug)]
-pub(crate) enum Then {
+pub(crate) enum Deferred {
     Operation(OperationId),
     Heartbeat {
         request: RequestNumber,
         group_id: String,
-        beat: Beat,
+        heartbeat_input: HeartbeatInput,
     },
     /// Other parts of the coordinator delete their groups first.
     DeleteGroups {
@@ -109,7 +109,7 @@ pub(crate) struct Gate {
 
 /// The inputs of the gate from a heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Beat {
+pub(crate) struct HeartbeatInput {
     pub(crate) version: i16,
     pub(crate) member_epoch: i32,
     pub(crate) error: ErrorCode,
@@ -139,7 +139,7 @@ pub(crate) struct Broker {
     pub(crate) now: Monotonic,
     /// The request that an operation belongs to.
     requests: BTreeMap<OperationId, RequestNumber>,
-    ready: VecDeque<(Then, Result<(), ErrorCode>)>,
+    ready: VecDeque<(Deferred, Result<(), ErrorCode>)>,
     /// Whether a request arrived for a group while another operation on it was in progress.
     pub(crate) has_overlapped: bool,
     pub(crate) events: Vec<Event>,
@@ -187,8 +187,8 @@ impl Broker {
     pub(crate) fn unload(&mut self) {
         self.is_loaded = false;
         self.manager.unloaded();
-        for then in self.log.take_waiting() {
-            self.ready.push_back((then, Err(ErrorCode::NotCoordinator)));
+        for deferred in self.log.take_waiting() {
+            self.ready.push_back((deferred, Err(ErrorCode::NotCoordinator)));
         }
         self.run();
     }
@@ -208,15 +208,15 @@ impl Broker {
 
     /// Everything that was appended is committed now.
     pub(crate) fn commit(&mut self) {
-        self.ready.extend(self.log.commit().into_iter().map(|then| (then, Ok(()))));
+        self.ready.extend(self.log.commit().into_iter().map(|deferred| (deferred, Ok(()))));
         self.run();
     }
 
     /// Time goes by; writes that wait for longer than that fail, but stay in the log.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
-        for then in self.log.overdue(self.now) {
-            self.ready.push_back((then, Err(ErrorCode::RequestTimedOut)));
+        for deferred in self.log.overdue(self.now) {
+            self.ready.push_back((deferred, Err(ErrorCode::RequestTimedOut)));
         }
         self.run();
     }
@@ -242,12 +242,14 @@ impl Broker {
     }
 
     /// Appends these states of groups, or waits for what was appended before.
-    fn write(&mut self, changes: Vec<(String, Option<Group>)>, then: Then) {
+    fn write(&mut self, changes: Vec<(String, Option<Group>)>, deferred: Deferred) {
         if !self.is_loaded {
-            return self.ready.push_back((then, Err(self.unloaded_error)));
+            return self.ready.push_back((deferred, Err(self.unloaded_error)));
         }
         if changes.is_empty() {
-            return self.ready.extend(self.log.await_commit(then, self.now).map(|it| (it, Ok(()))));
+            return self
+                .ready
+                .extend(self.log.await_commit(deferred, self.now).map(|it| (it, Ok(()))));
         }
         let error = self.log.next_error();
         let records = self.log.records(&changes);
@@ -255,15 +257,15 @@ impl Broker {
             self.events.push(Event::Append { error, records });
         }
         if !error.is_none() {
-            return self.ready.push_back((then, Err(error)));
+            return self.ready.push_back((deferred, Err(error)));
         }
         let streams = |group: &Option<Group>| group.as_ref().and_then(Group::streams);
         let observed: Vec<_> = changes.iter().map(|(id, it)| (id.clone(), streams(it))).collect();
-        let done = self.log.append(changes, then, self.now);
+        let done = self.log.append(changes, deferred, self.now);
         for (group_id, streams) in &observed {
             self.manager.observe(group_id, streams.as_ref());
         }
-        self.ready.extend(done.into_iter().map(|then| (then, Ok(()))));
+        self.ready.extend(done.into_iter().map(|deferred| (deferred, Ok(()))));
     }
 
     /// Writes the first record of several in a batch of its own.
@@ -275,33 +277,36 @@ impl Broker {
         self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
     }
 
-    /// Goes on until nothing can continue.
+    /// Runs until nothing can continue.
     fn run(&mut self) {
         loop {
             while let Some(effect) = self.manager.poll_effect() {
                 self.execute(effect);
             }
-            let Some((then, result)) = self.ready.pop_front() else { return };
-            self.go_on(then, result);
+            let Some((deferred, result)) = self.ready.pop_front() else { return };
+            self.complete_deferred(deferred, result);
         }
     }
 
-    fn go_on(&mut self, then: Then, result: Result<(), ErrorCode>) {
-        match (then, result) {
-            (Then::Operation(operation), result) => {
+    fn complete_deferred(&mut self, deferred: Deferred, result: Result<(), ErrorCode>) {
+        match (deferred, result) {
+            (Deferred::Operation(operation), result) => {
                 let groups = self.log.groups();
                 self.manager.written(operation, result, &groups, &mut Least, self.now);
             }
-            (Then::Heartbeat { request, group_id, beat }, Ok(())) => {
-                let is_asked = self.ask(&group_id, beat);
-                let Beat { error, gate, .. } = beat;
-                self.respond(request, Response::Heartbeat { error, gate, is_asked });
+            (Deferred::Heartbeat { request, group_id, heartbeat_input }, Ok(())) => {
+                let is_requested = self.request_description(&group_id, heartbeat_input);
+                let HeartbeatInput { error, gate, .. } = heartbeat_input;
+                self.respond(request, Response::Heartbeat { error, gate, is_requested });
             }
-            (Then::Heartbeat { request, .. }, Err(error)) => {
+            (Deferred::Heartbeat { request, .. }, Err(error)) => {
                 let error = answered(error);
-                self.respond(request, Response::Heartbeat { error, gate: None, is_asked: false });
+                self.respond(
+                    request,
+                    Response::Heartbeat { error, gate: None, is_requested: false },
+                );
             }
-            (Then::DeleteGroups { request, group_ids }, Ok(())) => {
+            (Deferred::DeleteGroups { request, group_ids }, Ok(())) => {
                 let groups = self.log.groups();
                 for group_id in &group_ids {
                     self.note_overlap(group_id);
@@ -310,30 +315,32 @@ impl Broker {
                 let operation = self.manager.delete_groups(ids, &groups, self.now);
                 self.requests.insert(operation, request);
             }
-            (Then::DeleteGroups { request, group_ids }, Err(error)) => {
+            (Deferred::DeleteGroups { request, group_ids }, Err(error)) => {
                 let results = group_ids.into_iter().map(|id| (id, answered(error))).collect();
                 self.respond(request, Response::DeleteGroups { results });
             }
-            (Then::Tombstones { request, results }, Ok(())) => {
+            (Deferred::Tombstones { request, results }, Ok(())) => {
                 self.respond(request, Response::DeleteGroups { results });
             }
-            (Then::Tombstones { request, mut results }, Err(error)) => {
+            (Deferred::Tombstones { request, mut results }, Err(error)) => {
                 // Groups that were refused before the write keep their own response.
                 let kept = ErrorCode::GroupDeletionFailed;
                 let failed = results.values_mut().filter(|it| **it != kept);
                 failed.for_each(|it| *it = answered(error));
                 self.respond(request, Response::DeleteGroups { results });
             }
-            (Then::Sweep { request }, result) => {
+            (Deferred::Sweep { request }, result) => {
                 // A timer started the write, so the log's error reaches no client.
                 let error = result.err().unwrap_or(ErrorCode::None);
                 self.respond(request, Response::Other { error });
             }
-            (Then::ClassicJoin { request, group_id }, Ok(())) => self.convert(request, &group_id),
-            (Then::ClassicJoin { request, .. }, Err(error)) => {
+            (Deferred::ClassicJoin { request, group_id }, Ok(())) => {
+                self.convert(request, &group_id)
+            }
+            (Deferred::ClassicJoin { request, .. }, Err(error)) => {
                 self.respond(request, Response::Other { error: answered(error) });
             }
-            (Then::Join, _) => {}
+            (Deferred::Join, _) => {}
         }
     }
 
@@ -341,15 +348,15 @@ impl Broker {
         self.has_overlapped |= self.manager.is_busy(group_id);
     }
 
-    fn ask(&mut self, group_id: &str, beat: Beat) -> bool {
+    fn request_description(&mut self, group_id: &str, heartbeat_input: HeartbeatInput) -> bool {
         let heartbeat = Heartbeat {
             group_id,
-            version: beat.version,
-            member_epoch: beat.member_epoch,
-            error: beat.error,
+            version: heartbeat_input.version,
+            member_epoch: heartbeat_input.member_epoch,
+            error: heartbeat_input.error,
             statuses: &[],
-            current: beat.gate.and_then(|it| it.current),
-            belief: beat.gate.map(|it| it.belief).unwrap_or_default(),
+            current: heartbeat_input.gate.and_then(|it| it.current),
+            belief: heartbeat_input.gate.map(|it| it.belief).unwrap_or_default(),
         };
         self.manager.heartbeat(&heartbeat, &self.log.groups(), &mut Least, self.now)
     }
@@ -367,10 +374,10 @@ impl Broker {
                     (it.group_id.to_string(), Some(group))
                 });
                 let changes = changes.collect();
-                self.write(changes, Then::Operation(operation));
+                self.write(changes, Deferred::Operation(operation));
             }
             TopologyEffect::AwaitCommit { operation } => {
-                self.write(Vec::new(), Then::Operation(operation));
+                self.write(Vec::new(), Deferred::Operation(operation));
             }
             TopologyEffect::Set { call, .. } => {
                 let (group_id, epoch) = (call.group_id().to_string(), call.epoch().get());
@@ -397,7 +404,7 @@ impl Broker {
                 };
                 let message =
                     message.filter(|_| error == ErrorCode::StreamsTopologyDescriptionUpdateFailed);
-                self.answer(operation, Response::Push { error, message });
+                self.complete_operation(operation, Response::Push { error, message });
             }
             TopologyEffect::DeleteGroups { operation, failed, remaining } => {
                 let request = self.requests.remove(&operation).unwrap_or_default();
@@ -407,17 +414,17 @@ impl Broker {
                 let request = self.requests.get(&operation).copied().unwrap_or_default();
                 let requested = self.log.requested.remove(&request).unwrap_or_default();
                 let results = requested.into_iter().map(|id| (id, code)).collect();
-                self.answer(operation, Response::DeleteGroups { results });
+                self.complete_operation(operation, Response::DeleteGroups { results });
             }
             TopologyEffect::Join { operation, group_id } => {
                 let request = self.requests.remove(&operation).unwrap_or_default();
                 self.join(request, &group_id);
             }
             TopologyEffect::RefuseJoin { operation, code } => {
-                self.answer(operation, Response::Other { error: code });
+                self.complete_operation(operation, Response::Other { error: code });
             }
             TopologyEffect::CleanupEnded { operation } => {
-                self.answer(operation, Response::Other { error: ErrorCode::None });
+                self.complete_operation(operation, Response::Other { error: ErrorCode::None });
             }
             other => panic!("an effect that this broker does not know: {other:?}"),
         }
@@ -445,7 +452,7 @@ impl Broker {
         }
     }
 
-    fn answer(&mut self, operation: OperationId, response: Response) {
+    fn complete_operation(&mut self, operation: OperationId, response: Response) {
         if let Some(request) = self.requests.remove(&operation) {
             self.respond(request, response);
         }

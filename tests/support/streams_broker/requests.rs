@@ -1,7 +1,7 @@
 //! The requests and timers of the broker.
 
 use super::group::Group;
-use super::{Beat, Broker, Gate, Least, RequestNumber, Response, Then};
+use super::{Broker, Deferred, Gate, HeartbeatInput, Least, RequestNumber, Response};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, PushRequest, TopologyEpoch,
@@ -69,14 +69,15 @@ impl Broker {
         };
         let gate =
             after.as_ref().or(known).map(|it| Gate { current: it.current, belief: stored_epochs });
-        let beat = Beat { version, member_epoch, error, gate };
+        let heartbeat_input = HeartbeatInput { version, member_epoch, error, gate };
         if !error.is_none() {
             // Refused before anything is written, so the response is immediate.
-            self.respond(request, Response::Heartbeat { error, gate: None, is_asked: false });
+            self.respond(request, Response::Heartbeat { error, gate: None, is_requested: false });
             return;
         }
-        let then = Then::Heartbeat { request, group_id: group_id.to_owned(), beat };
-        self.write(after.map(|it| (group_id.to_owned(), Some(it))).into_iter().collect(), then);
+        let deferred =
+            Deferred::Heartbeat { request, group_id: group_id.to_owned(), heartbeat_input };
+        self.write(after.map(|it| (group_id.to_owned(), Some(it))).into_iter().collect(), deferred);
         self.run();
     }
 
@@ -95,8 +96,8 @@ impl Broker {
         let streams = self.log.latest.streams(group_id);
         if is_empty_streams && !self.manager.may_remove(group_id, streams.as_ref()) {
             // The state that it depends on may not be committed yet.
-            let then = Then::ClassicJoin { request, group_id: group_id.to_owned() };
-            self.write(Vec::new(), then);
+            let deferred = Deferred::ClassicJoin { request, group_id: group_id.to_owned() };
+            self.write(Vec::new(), deferred);
         } else {
             self.join(request, group_id);
         }
@@ -132,7 +133,7 @@ impl Broker {
             Some(group) if group.kind == "classic" => ErrorCode::MemberIdRequired,
             _ => {
                 let classic = Group::new("classic");
-                self.write(vec![(group_id.to_owned(), Some(classic))], Then::Join);
+                self.write(vec![(group_id.to_owned(), Some(classic))], Deferred::Join);
                 ErrorCode::MemberIdRequired
             }
         };
@@ -141,7 +142,7 @@ impl Broker {
 
     pub(crate) fn delete_groups(&mut self, request: RequestNumber, group_ids: Vec<String>) {
         self.log.requested.insert(request, group_ids.clone());
-        self.write(Vec::new(), Then::DeleteGroups { request, group_ids });
+        self.write(Vec::new(), Deferred::DeleteGroups { request, group_ids });
         self.run();
     }
 
@@ -173,7 +174,7 @@ impl Broker {
             results.insert(group_id.to_string(), result);
         }
         if self.is_loaded() && !remaining.is_empty() {
-            self.write(changes, Then::Tombstones { request, results });
+            self.write(changes, Deferred::Tombstones { request, results });
         } else {
             self.respond(request, Response::DeleteGroups { results });
         }
@@ -202,7 +203,7 @@ impl Broker {
                 && self.manager.may_remove(group_id, group.streams().as_ref())
         });
         let changes = expired.map(|(group_id, _)| (group_id.clone(), None)).collect();
-        self.write(changes, Then::Sweep { request });
+        self.write(changes, Deferred::Sweep { request });
         self.run();
     }
 }

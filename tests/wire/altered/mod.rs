@@ -92,7 +92,7 @@ fn replay(
         versions(key as i16).into_iter().flatten().map(move |version| (key as i16, version))
     });
     found.sort_unstable();
-    assert_eq!(found, known.collect::<Vec<_>>(), "an API needs its place in `Altered.java`");
+    assert_eq!(found, known.collect::<Vec<_>>(), "an API needs an entry in `Altered.java`");
 }
 
 #[test]

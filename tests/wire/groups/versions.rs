@@ -108,7 +108,7 @@ fn one_member_leaves_up_to_version_2() {
     let ResponseKind::LeaveGroup(response) = Host::new().serve(request.into(), 2) else { panic!() };
     assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());
     assert!(response.members.is_empty());
-    // The group's error stands in its place at every version.
+    // The group's error is in the right field at every version.
     for version in 0..=5 {
         let response = leave_group_response(Err(ClassicGroupError::NoGroupId), version);
         assert_eq!(response.error_code, ErrorCode::InvalidGroupId.code());

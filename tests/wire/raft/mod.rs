@@ -1,9 +1,9 @@
 //! The messages between replicas of the quorum, against the bytes that Kafka writes.
 
 mod api_versions;
-mod hostile;
 mod kafka;
 mod log;
+mod malformed;
 mod received;
 mod replies;
 mod responses;
@@ -46,7 +46,12 @@ fn preamble(api_key: i16, version: i16) -> Preamble {
 }
 
 /// A response for the partition: epoch 5 and, where the version has it, the leader's endpoint.
-fn answer<T>(error: ErrorCode, leader_id: Option<i32>, body: T, has_endpoints: bool) -> Answer<T> {
+fn response_with<T>(
+    error: ErrorCode,
+    leader_id: Option<i32>,
+    body: T,
+    has_endpoints: bool,
+) -> Answer<T> {
     let node = leader_id.map(|id| Node { id, host: "c".into(), port: u16::MAX });
     Answer {
         error: ErrorCode::None,

@@ -1,7 +1,7 @@
 //! Replies of every version: byte for byte what Kafka writes.
 
 use super::kafka::{self, Versions};
-use super::{answer, bytes, preamble};
+use super::{bytes, preamble, response_with};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -40,11 +40,11 @@ fn each_error(api_key: i16, expected: Versions, error: ErrorCode) {
 fn votes_are_granted_rejected_or_fail_at_the_top_level() {
     let none = Bytes::new();
     each(VOTE, kafka::VOTE_GRANTED, &none, |_| {
-        Reply::Vote(answer(ErrorCode::None, None, true, true))
+        Reply::Vote(response_with(ErrorCode::None, None, true, true))
     });
     // Where a version has no place for endpoints they are left out.
     each(VOTE, kafka::VOTE_FENCED, &none, |_| {
-        Reply::Vote(answer(ErrorCode::FencedLeaderEpoch, Some(3), false, true))
+        Reply::Vote(response_with(ErrorCode::FencedLeaderEpoch, Some(3), false, true))
     });
     each(VOTE, kafka::VOTE_OTHER_CLUSTER, &none, |_| {
         Reply::Vote(Answer::failed(ErrorCode::InconsistentClusterId))
@@ -56,10 +56,10 @@ fn votes_are_granted_rejected_or_fail_at_the_top_level() {
 fn quorum_epoch_responses_have_a_partition_or_a_top_level_error() {
     let none = Bytes::new();
     each(BEGIN, kafka::BEGUN, &none, |_| {
-        Reply::BeginQuorumEpoch(answer(ErrorCode::InvalidVoterKey, Some(3), (), true))
+        Reply::BeginQuorumEpoch(response_with(ErrorCode::InvalidVoterKey, Some(3), (), true))
     });
     each(END, kafka::ENDED, &none, |_| {
-        Reply::EndQuorumEpoch(answer(ErrorCode::None, Some(3), (), true))
+        Reply::EndQuorumEpoch(response_with(ErrorCode::None, Some(3), (), true))
     });
     each_error(BEGIN, kafka::BEGIN_INVALID, ErrorCode::InvalidRequest);
     each_error(END, kafka::END_INVALID, ErrorCode::InvalidRequest);
@@ -76,7 +76,12 @@ fn fetched() -> FetchedRecords<Option<ReadRecords>> {
 }
 
 fn served(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply {
-    Reply::Fetch(answer(ErrorCode::None, Some(3), body, version >= FIRST_FETCH_WITH_ENDPOINTS))
+    Reply::Fetch(response_with(
+        ErrorCode::None,
+        Some(3),
+        body,
+        version >= FIRST_FETCH_WITH_ENDPOINTS,
+    ))
 }
 
 #[test]
@@ -93,7 +98,7 @@ fn fetch_responses_have_the_fields_of_their_version() {
     });
     each(FETCH, kafka::FETCH_FENCED, &none, |_| {
         let body = FetchedRecords { high_watermark: None, ..fetched() };
-        Reply::Fetch(answer(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
+        Reply::Fetch(response_with(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
     });
     let batch = bytes(kafka::VALUES);
     let records =
@@ -114,10 +119,10 @@ fn part(position: i64) -> FetchedSnapshot<Option<ReadSnapshot>> {
 fn snapshot_responses_describe_the_chunk_unless_there_is_none() {
     let part_of_it = Bytes::from_static(&[1, 2, 3]);
     each(FETCH_SNAPSHOT, kafka::SNAPSHOT_PART, &part_of_it, |_| {
-        Reply::FetchSnapshot(answer(ErrorCode::None, Some(3), part(77), true))
+        Reply::FetchSnapshot(response_with(ErrorCode::None, Some(3), part(77), true))
     });
     each(FETCH_SNAPSHOT, kafka::SNAPSHOT_NOT_FOUND, &Bytes::new(), |_| {
-        Reply::FetchSnapshot(answer(ErrorCode::SnapshotNotFound, Some(3), part(77), true))
+        Reply::FetchSnapshot(response_with(ErrorCode::SnapshotNotFound, Some(3), part(77), true))
     });
     each_error(FETCH_SNAPSHOT, kafka::SNAPSHOT_INVALID, ErrorCode::InvalidRequest);
 }

@@ -1,7 +1,7 @@
 //! Decoding of Kafka's responses at every version.
 
 use super::kafka::{self, Versions};
-use super::{answer, bytes, listener, preamble};
+use super::{bytes, listener, preamble, response_with};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlRecord, LeaderChange, OffsetAndEpoch};
@@ -25,9 +25,11 @@ fn each(api_key: i16, responses: Versions, expected: impl Fn(i16) -> Response) {
 
 #[test]
 fn votes() {
-    each(52, kafka::VOTE_GRANTED, |_| Response::Vote(answer(ErrorCode::None, None, true, false)));
+    each(52, kafka::VOTE_GRANTED, |_| {
+        Response::Vote(response_with(ErrorCode::None, None, true, false))
+    });
     each(52, kafka::VOTE_FENCED, |version| {
-        Response::Vote(answer(ErrorCode::FencedLeaderEpoch, Some(3), false, version >= 1))
+        Response::Vote(response_with(ErrorCode::FencedLeaderEpoch, Some(3), false, version >= 1))
     });
     each(52, kafka::VOTE_OTHER_CLUSTER, |_| {
         Response::Vote(Answer::failed(ErrorCode::InconsistentClusterId))
@@ -37,14 +39,14 @@ fn votes() {
 #[test]
 fn messages_of_a_leader() {
     each(53, kafka::BEGUN, |version| {
-        let response = answer(ErrorCode::InvalidVoterKey, Some(3), (), version >= 1);
+        let response = response_with(ErrorCode::InvalidVoterKey, Some(3), (), version >= 1);
         Response::BeginQuorumEpoch(response)
     });
     each(53, kafka::BEGIN_INVALID, |_| {
         Response::BeginQuorumEpoch(Answer::failed(ErrorCode::InvalidRequest))
     });
     each(54, kafka::ENDED, |version| {
-        Response::EndQuorumEpoch(answer(ErrorCode::None, Some(3), (), version >= 1))
+        Response::EndQuorumEpoch(response_with(ErrorCode::None, Some(3), (), version >= 1))
     });
     each(54, kafka::END_INVALID, |_| {
         Response::EndQuorumEpoch(Answer::failed(ErrorCode::InvalidRequest))
@@ -64,7 +66,7 @@ fn fetched() -> FetchedRecords<Vec<LogBatch>> {
 #[test]
 fn fetches() {
     let served = |version, body| {
-        Response::Fetch(answer(
+        Response::Fetch(response_with(
             ErrorCode::None,
             Some(3),
             body,
@@ -82,7 +84,7 @@ fn fetches() {
     });
     each(1, kafka::FETCH_FENCED, |_| {
         let body = FetchedRecords { high_watermark: None, ..fetched() };
-        Response::Fetch(answer(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
+        Response::Fetch(response_with(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
     });
     each(1, kafka::FETCHED, |version| {
         served(version, FetchedRecords { records: batches(), ..fetched() })
@@ -139,11 +141,16 @@ fn parts_of_snapshots() {
     };
     each(59, kafka::SNAPSHOT_PART, |version| {
         let part = part(80, 77, &[1, 2, 3]);
-        Response::FetchSnapshot(answer(ErrorCode::None, Some(3), part, version >= 1))
+        Response::FetchSnapshot(response_with(ErrorCode::None, Some(3), part, version >= 1))
     });
     each(59, kafka::SNAPSHOT_NOT_FOUND, |version| {
         let part = part(0, 0, &[]);
-        Response::FetchSnapshot(answer(ErrorCode::SnapshotNotFound, Some(3), part, version >= 1))
+        Response::FetchSnapshot(response_with(
+            ErrorCode::SnapshotNotFound,
+            Some(3),
+            part,
+            version >= 1,
+        ))
     });
     each(59, kafka::SNAPSHOT_INVALID, |_| {
         Response::FetchSnapshot(Answer::failed(ErrorCode::InvalidRequest))

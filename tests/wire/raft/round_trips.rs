@@ -134,7 +134,7 @@ fn carried(request: Request, version: i16) -> Request {
     }
 }
 
-fn asked(received: &Received) -> Request {
+fn request_of(received: &Received) -> Request {
     let (header, request) = match received.asked(&listener()).unwrap() {
         Asked::Vote(header, request) => (header, Request::Vote(request)),
         Asked::BeginQuorumEpoch(header, request) => (header, Request::BeginQuorumEpoch(request)),
@@ -152,7 +152,9 @@ fn error() -> impl Strategy<Value = ErrorCode> {
     (-1..=136i16).prop_filter_map("an error", ErrorCode::from_code)
 }
 
-fn answer<T: core::fmt::Debug>(body: impl Strategy<Value = T>) -> impl Strategy<Value = Answer<T>> {
+fn response_with<T: core::fmt::Debug>(
+    body: impl Strategy<Value = T>,
+) -> impl Strategy<Value = Answer<T>> {
     let partition = (error(), option::of(0..=i32::MAX), any::<i32>(), body).prop_map(
         |(error, leader_id, epoch, body)| PartitionAnswer { error, leader_id, epoch, body },
     );
@@ -176,14 +178,18 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
     let fetched = (option::of(0..=i64::MAX), any::<i64>(), end(), end());
     let part = (log_end(), any::<i64>(), any::<i64>());
     prop_oneof![
-        answer(any::<bool>()).prop_map(|it| (52, Reply::Vote(it.clone()), Response::Vote(it))),
-        answer(Just(())).prop_map(|it| {
+        response_with(any::<bool>()).prop_map(|it| (
+            52,
+            Reply::Vote(it.clone()),
+            Response::Vote(it)
+        )),
+        response_with(Just(())).prop_map(|it| {
             (53, Reply::BeginQuorumEpoch(it.clone()), Response::BeginQuorumEpoch(it))
         }),
-        answer(Just(())).prop_map(|it| {
+        response_with(Just(())).prop_map(|it| {
             (54, Reply::EndQuorumEpoch(it.clone()), Response::EndQuorumEpoch(it))
         }),
-        answer(fetched).prop_map(|it| {
+        response_with(fetched).prop_map(|it| {
             let reply =
                 map(it.clone(), |(high_watermark, log_start_offset, diverging, snapshot)| {
                     let records = None;
@@ -201,7 +207,7 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
             });
             (1, Reply::Fetch(reply), Response::Fetch(response))
         }),
-        answer(part).prop_map(|it| {
+        response_with(part).prop_map(|it| {
             let reply = map(it.clone(), |(snapshot, size, position)| FetchedSnapshot {
                 snapshot,
                 size,
@@ -241,7 +247,7 @@ proptest! {
         match encode_request(&request, &SENDER, &peer, CORRELATION_ID) {
             Ok((sent, bytes)) => {
                 let received = Received::decode(bytes).unwrap();
-                prop_assert_eq!(asked(&received), carried(request, sent.api_version));
+                prop_assert_eq!(request_of(&received), carried(request, sent.api_version));
             }
             Err(error) => {
                 prop_assert_eq!(error.code(), ErrorCode::UnsupportedVersion);

@@ -2,7 +2,7 @@
 //!
 //! `kafka.txt` has a request and a response of each API at each version: the side, API key,
 //! version, and the bytes from the header on. `Transactions.java` writes it, as
-//! `../altered/README.md` says for its neighbour.
+//! `../altered/README.md` describes for its neighbour.
 
 use bytes::BytesMut;
 use kafka_coordination::producer::ProducerIdBlock;

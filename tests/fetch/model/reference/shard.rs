@@ -10,14 +10,14 @@ use std::rc::Rc;
 pub(crate) type SharedSession = Rc<RefCell<Session>>;
 
 /// Privilege, size, id.
-pub(crate) type Worth = (bool, i64, i32);
+pub(crate) type EvictionKey = (bool, i64, i32);
 
 /// The sorted maps, whose values are of no interest.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Orders {
     pub(crate) last_used: BTreeSet<(i64, i32)>,
-    pub(crate) evictable_by_all: BTreeSet<Worth>,
-    pub(crate) evictable_by_privileged: BTreeSet<Worth>,
+    pub(crate) evictable_by_all: BTreeSet<EvictionKey>,
+    pub(crate) evictable_by_privileged: BTreeSet<EvictionKey>,
 }
 
 /// An independent slice of the cache.

@@ -6,7 +6,7 @@ use super::fetcher::{
 };
 use super::log::{FOLLOWERS, FollowerProgress, Log};
 use super::progress::Progress;
-use super::read::{Outcome, Pass, Who};
+use super::read::{FetchOrigin, Outcome, Pass};
 use super::row::Row;
 use super::world::{Event, World};
 use crate::model::driver::visit;
@@ -36,7 +36,7 @@ struct Side {
 
 /// A fetch that waits for data.
 struct Waiting {
-    identity: Who,
+    identity: FetchOrigin,
     fetcher: usize,
     session_id: i32,
     epoch: i32,
@@ -84,7 +84,7 @@ impl Side {
     fn read(
         &mut self,
         world: &World,
-        identity: Who,
+        identity: FetchOrigin,
         context: &FetchContext,
         max_bytes: i64,
     ) -> Pass {
@@ -122,11 +122,11 @@ impl CachePair {
     }
 
     pub(crate) fn run(&mut self, operations: &[TimedOperation]) -> Difference {
-        for (number, (ms, operation)) in operations.iter().enumerate() {
+        for (step, (ms, operation)) in operations.iter().enumerate() {
             self.now += ms;
             self.step(operation)
                 .and_then(|()| self.compare())
-                .map_err(|difference| format!("step {number}: {difference}"))?;
+                .map_err(|difference| format!("step {step}: {difference}"))?;
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl CachePair {
     fn step(&mut self, operation: &Operation) -> Difference {
         match operation {
             Operation::Fetch(plan) => self.fetch(plan),
-            Operation::Event(event) => self.happen(*event),
+            Operation::Event(event) => self.apply_event(*event),
             Operation::Expire(at, end) => {
                 let Some(at) = usize::from(*at).checked_rem(self.waiting.len()) else {
                     return Ok(());
@@ -258,7 +258,7 @@ impl CachePair {
         let waits = plan.waits && !self.is_reimported();
         if Self::is_due(&waiting, &passes, waits)? || self.is_reimported() {
             if let Some(event) = plan.during {
-                self.happen(event)?;
+                self.apply_event(event)?;
             }
             self.conclude(waiting, &passes, plan.end)?;
         } else {
@@ -284,7 +284,7 @@ impl CachePair {
     }
 
     /// Records the quiet time of a partition before the tracked cache drops it.
-    fn put_down(&mut self, session_id: i32, key: &Key) {
+    fn record_quiet_time(&mut self, session_id: i32, key: &Key) {
         let Some(&broker) = self.owners.get(&session_id) else { return };
         let log = self.world.logs.get(&(key.name.clone(), key.partition));
         let Side { cache, progress, .. } = &mut self.tracked;
@@ -306,11 +306,11 @@ impl CachePair {
                 partition: *partition,
             });
             for key in keys.collect::<Vec<_>>() {
-                self.put_down(session_id, &key);
+                self.record_quiet_time(session_id, &key);
             }
         }
         for key in request.wanted.iter().map(|(key, _)| key).chain(&request.forgotten) {
-            self.put_down(session_id, key);
+            self.record_quiet_time(session_id, key);
         }
     }
 
@@ -319,14 +319,14 @@ impl CachePair {
         let full = self.full.read(world, identity, &waiting.full, max_bytes);
         let tracked = self.tracked.read(world, identity, &waiting.tracked, max_bytes);
         for outcome in &tracked.outcomes {
-            self.put_down(waiting.session_id, &outcome.visited.key);
+            self.record_quiet_time(waiting.session_id, &outcome.visited.key);
         }
         (full, tracked)
     }
 
     /// What the leader records at the first read of a follower's fetch.
-    fn record(&mut self, identity: Who, passes: &(Pass, Pass)) -> Difference {
-        let Who::Follower { broker, .. } = identity else {
+    fn record(&mut self, identity: FetchOrigin, passes: &(Pass, Pass)) -> Difference {
+        let FetchOrigin::Follower { broker, .. } = identity else {
             return Ok(());
         };
         for (side, pass) in [(&mut self.full, &passes.0), (&mut self.tracked, &passes.1)] {
@@ -379,15 +379,15 @@ impl CachePair {
         if end == End::Drop {
             return Ok(());
         }
-        let full = self.full.answer(full, full_reads, end, now);
-        let tracked = self.tracked.answer(tracked, tracked_reads, end, now);
+        let full = self.full.respond(full, full_reads, end, now);
+        let tracked = self.tracked.respond(tracked, tracked_reads, end, now);
         equal("answer", &full.0, &tracked.0)?;
         equal("carried", &full.1, &tracked.1)?;
         let response = full.0;
         let fetcher = &mut self.fetchers[waiting.fetcher];
         if kind == ContextKind::Full && response.session_id != 0 && end == End::Answer {
             fetcher.metadata = FetchMetadata::new_incremental(response.session_id);
-            if let Who::Follower { broker, .. } = waiting.identity {
+            if let FetchOrigin::Follower { broker, .. } = waiting.identity {
                 self.owners.insert(response.session_id, broker);
             }
             self.follow_eviction(&response);
@@ -400,7 +400,7 @@ impl CachePair {
             fetcher.next.push((key.clone(), *next));
         }
         if end == End::Answer && kind == ContextKind::Incremental && self.is_reimported() {
-            self.settle(response.session_id, &tracked.2);
+            self.forget_omitted_state(response.session_id, &tracked.2);
         }
         Ok(())
     }
@@ -437,7 +437,7 @@ impl CachePair {
     }
 
     /// Applies an event: first the marks, then the event, then the delayed fetches are checked.
-    fn happen(&mut self, event: Event) -> Difference {
+    fn apply_event(&mut self, event: Event) -> Difference {
         let mut notified = BTreeSet::new();
         let mut expected = BTreeSet::new();
         for mark in self.world.marks(event) {
@@ -488,7 +488,9 @@ impl CachePair {
                 (Change::Appended | Change::FollowerState, identity) => {
                     identity.kind() == FetcherKind::Follower
                 }
-                (Change::LastStableOffset, Who::Consumer { read_committed, .. }) => read_committed,
+                (Change::LastStableOffset, FetchOrigin::Consumer { read_committed, .. }) => {
+                    read_committed
+                }
                 (Change::LastStableOffset | Change::ReplicaSelection, identity) => {
                     identity.kind() == FetcherKind::Consumer
                 }
@@ -534,8 +536,8 @@ impl CachePair {
     /// A new log, or a new leader, knows nothing of its followers yet.
     fn restart_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
         let id = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
-        let places: BTreeSet<_> = before.keys().chain(self.world.logs.keys()).collect();
-        for index in places {
+        let keys: BTreeSet<_> = before.keys().chain(self.world.logs.keys()).collect();
+        for index in keys {
             let log = self.world.logs.get(index);
             if id(log) == id(before.get(index)) {
                 continue;
@@ -585,7 +587,7 @@ impl CachePair {
     }
 
     /// Removes from the tracked session the state that only the omitted rule keeps.
-    fn settle(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
+    fn forget_omitted_state(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
         let row = self.omitted;
         let is_kept_by_it = |session: &SessionState, it: &CachedPartition| {
             let read = answered.iter().find(|(key, _)| is_it(session, it, key));
@@ -637,7 +639,7 @@ impl CachePair {
 type Carried = Vec<(Key, Reading, Option<i64>)>;
 
 impl Side {
-    fn answer(
+    fn respond(
         &mut self,
         context: FetchContext,
         reads: Vec<(PartitionRead, &Outcome)>,

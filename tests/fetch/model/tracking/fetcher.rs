@@ -1,7 +1,7 @@
 //! The fetchers of the simulated broker, and their requests.
 
 use super::log::FOLLOWERS;
-use super::read::Who;
+use super::read::FetchOrigin;
 use super::world::{Event, FEW, PARTITIONS, TOPICS, World, event};
 use crate::model::request::Key;
 use kafka_coordination::TopicId;
@@ -26,7 +26,7 @@ pub(crate) enum OffsetPlan {
 /// A partition that a request lists. Topics beyond those of the world are one that never exists
 /// and the one that is created next.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WantedPlan {
+pub(crate) struct PartitionPlan {
     pub(crate) topic: usize,
     pub(crate) partition: i32,
     pub(crate) offset: OffsetPlan,
@@ -52,7 +52,7 @@ pub(crate) struct FetchPlan {
     pub(crate) sender: Option<usize>,
     pub(crate) restarts: bool,
     pub(crate) by_id: bool,
-    pub(crate) wanted: Vec<WantedPlan>,
+    pub(crate) wanted: Vec<PartitionPlan>,
     pub(crate) forgotten: Vec<(usize, i32)>,
     /// Whether it continues from the records that it received.
     pub(crate) advances: bool,
@@ -80,7 +80,7 @@ pub(crate) enum Operation {
 /// A fetcher, as far as it remembers.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetcher {
-    pub(crate) identity: Who,
+    pub(crate) identity: FetchOrigin,
     pub(crate) metadata: FetchMetadata,
     pub(crate) by_id: bool,
     pub(crate) offsets: Vec<(Key, i64)>,
@@ -91,9 +91,9 @@ pub(crate) struct Fetcher {
 impl Fetcher {
     pub(crate) const fn new(number: usize) -> Self {
         let identity = match number {
-            0 | 1 => Who::Follower { broker: FOLLOWERS[number], broker_epoch: 0 },
-            2 => Who::Consumer { read_committed: true, rack: Some(0), principal: 0 },
-            _ => Who::Consumer { read_committed: false, rack: None, principal: 1 },
+            0 | 1 => FetchOrigin::Follower { broker: FOLLOWERS[number], broker_epoch: 0 },
+            2 => FetchOrigin::Consumer { read_committed: true, rack: Some(0), principal: 0 },
+            _ => FetchOrigin::Consumer { read_committed: false, rack: None, principal: 1 },
         };
         Self {
             identity,
@@ -107,10 +107,10 @@ impl Fetcher {
     /// Reads another way from now on.
     pub(crate) fn renew(&mut self, world: &World, how: u8) {
         self.identity = match self.identity {
-            Who::Follower { broker, .. } => {
-                Who::Follower { broker, broker_epoch: world.broker_epochs[&broker] }
+            FetchOrigin::Follower { broker, .. } => {
+                FetchOrigin::Follower { broker, broker_epoch: world.broker_epochs[&broker] }
             }
-            Who::Consumer { .. } => Who::Consumer {
+            FetchOrigin::Consumer { .. } => FetchOrigin::Consumer {
                 read_committed: how & 1 != 0,
                 rack: [None, Some(0), Some(1), Some(0)][usize::from(how >> 1 & 3)],
                 principal: how >> 3 & 1,
@@ -137,7 +137,7 @@ impl Fetcher {
         self.next.retain(|(it, _)| !it.is_same(key, by_id));
     }
 
-    /// Goes on without a session.
+    /// Continues without a session.
     pub(crate) fn restart(&mut self) {
         self.metadata.epoch = FetchMetadata::INITIAL_EPOCH;
         self.offsets.clear();
@@ -145,7 +145,7 @@ impl Fetcher {
     }
 }
 
-impl Who {
+impl FetchOrigin {
     pub(crate) const fn kind(self) -> FetcherKind {
         match self {
             Self::Follower { .. } => FetcherKind::Follower,
@@ -186,7 +186,7 @@ pub(crate) fn key(world: &World, topic: usize, partition: i32) -> Key {
 }
 
 /// The parameters of a partition that a request lists.
-pub(crate) fn params(world: &World, key: &Key, offset: i64, plan: &WantedPlan) -> FetchParams {
+pub(crate) fn params(world: &World, key: &Key, offset: i64, plan: &PartitionPlan) -> FetchParams {
     let log = world.logs.get(&(key.name.clone(), key.partition));
     let epoch = log.map_or(0, |log| log.leader_epoch);
     FetchParams {
@@ -247,7 +247,7 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
     ];
     let behind = prop_oneof![9 => Just(None), 1 => (0..3_i32).prop_map(Some)];
     let wanted = (topic, partition(), offset, prop::bool::weighted(0.1), behind).prop_map(
-        |(topic, partition, offset, names_leader_epoch, last_epoch_behind)| WantedPlan {
+        |(topic, partition, offset, names_leader_epoch, last_epoch_behind)| PartitionPlan {
             topic,
             partition,
             offset,

@@ -17,7 +17,7 @@ pub(crate) enum Throttled {
     Followers,
 }
 
-/// A log, its replica state, and the broker's settings for it.
+/// A log, its replica state, and the broker's configs for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     pub(crate) topic_id: TopicId,

@@ -9,7 +9,7 @@ use kafka_coordination::ErrorCode;
 
 /// What a fetch depends on, beside its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum FetchOrigin {
     Follower { broker: i32, broker_epoch: u64 },
     Consumer { read_committed: bool, rack: Option<u8>, principal: u8 },
 }
@@ -51,7 +51,12 @@ pub(crate) struct Pass {
 
 impl Pass {
     /// Reads what a visit shows, in its order and within the budget.
-    pub(crate) fn new(world: &World, identity: Who, visited: Vec<Visited>, max_bytes: i64) -> Self {
+    pub(crate) fn new(
+        world: &World,
+        identity: FetchOrigin,
+        visited: Vec<Visited>,
+        max_bytes: i64,
+    ) -> Self {
         let mut pass = Self::default();
         let mut refused = Vec::new();
         let mut budget = Budget { limit: max_bytes, min_one: true };
@@ -69,7 +74,7 @@ impl Pass {
                 pass.outcomes.push(outcome);
             }
         }
-        if matches!(identity, Who::Consumer { .. }) {
+        if matches!(identity, FetchOrigin::Consumer { .. }) {
             refused.sort_by_key(|it| it.reading.error != ErrorCode::UnknownTopicId);
         }
         pass.refused = refused.len();
@@ -80,7 +85,7 @@ impl Pass {
     fn read(
         &mut self,
         world: &World,
-        identity: Who,
+        identity: FetchOrigin,
         visited: Visited,
         budget: &mut Budget,
     ) -> Outcome {
@@ -101,12 +106,12 @@ impl Pass {
         };
         outcome.reading = Reading::of(log.high_watermark, log.start);
         let params = outcome.visited.params;
-        if let Who::Follower { broker, .. } = identity {
+        if let FetchOrigin::Follower { broker, .. } = identity {
             outcome.revisit.is_out_of_sync = !log.in_sync.contains(&broker);
         }
         let rack = match identity {
-            Who::Consumer { rack, .. } => rack,
-            Who::Follower { .. } => None,
+            FetchOrigin::Consumer { rack, .. } => rack,
+            FetchOrigin::Follower { .. } => None,
         };
         if rack.is_some() && log.closer_in == rack {
             self.is_urgent = true;
@@ -127,7 +132,7 @@ impl Pass {
             outcome.reading = Reading::failed(ErrorCode::OffsetOutOfRange);
             return outcome;
         }
-        if let Who::Follower { .. } = identity {
+        if let FetchOrigin::Follower { .. } = identity {
             if params.fetch_offset < log.remote_end {
                 self.is_urgent = true;
                 outcome.reading.error = ErrorCode::OffsetMovedToTieredStorage;
@@ -139,12 +144,18 @@ impl Pass {
         outcome
     }
 
-    fn fetch(&mut self, log: &Log, identity: Who, outcome: &mut Outcome, budget: &mut Budget) {
+    fn fetch(
+        &mut self,
+        log: &Log,
+        identity: FetchOrigin,
+        outcome: &mut Outcome,
+        budget: &mut Budget,
+    ) {
         let params = outcome.visited.params;
         let readable = match identity {
-            Who::Follower { .. } => log.end,
-            Who::Consumer { read_committed: true, .. } => log.last_stable,
-            Who::Consumer { .. } => log.high_watermark,
+            FetchOrigin::Follower { .. } => log.end,
+            FetchOrigin::Consumer { read_committed: true, .. } => log.last_stable,
+            FetchOrigin::Consumer { .. } => log.high_watermark,
         };
         if params.fetch_offset >= readable {
             return;
@@ -160,7 +171,7 @@ impl Pass {
         let is_throttled = match log.throttled {
             Throttled::NoFollower => false,
             Throttled::OutOfSync => outcome.revisit.is_out_of_sync,
-            Throttled::Followers => matches!(identity, Who::Follower { .. }),
+            Throttled::Followers => matches!(identity, FetchOrigin::Follower { .. }),
         };
         if is_throttled {
             outcome.revisit.is_throttled = true;
@@ -197,14 +208,16 @@ impl Budget {
 }
 
 /// Why a partition is not even read.
-fn refusal(world: &World, identity: Who, visited: &Visited) -> Option<ErrorCode> {
+fn refusal(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match identity {
-        Who::Follower { .. } if !world.followers_are_authorised => {
+        FetchOrigin::Follower { .. } if !world.followers_are_authorised => {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         _ if !visited.is_named => return Some(ErrorCode::UnknownTopicId),
-        Who::Consumer { principal, .. } if world.denied.contains(&(principal, name.clone())) => {
+        FetchOrigin::Consumer { principal, .. }
+            if world.denied.contains(&(principal, name.clone())) =>
+        {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         _ => {}
@@ -215,7 +228,11 @@ fn refusal(world: &World, identity: Who, visited: &Visited) -> Option<ErrorCode>
 }
 
 /// The log that serves the read, or why none does.
-fn leader<'a>(world: &'a World, identity: Who, visited: &Visited) -> Result<&'a Log, ErrorCode> {
+fn leader<'a>(
+    world: &'a World,
+    identity: FetchOrigin,
+    visited: &Visited,
+) -> Result<&'a Log, ErrorCode> {
     let key = &visited.key;
     let log = world.logs.get(&(key.name.clone(), key.partition));
     let log = log.ok_or(ErrorCode::NotLeaderOrFollower)?;
@@ -233,7 +250,7 @@ fn leader<'a>(world: &'a World, identity: Who, visited: &Visited) -> Result<&'a 
     if !log.is_leader {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    if let Who::Follower { broker, broker_epoch } = identity {
+    if let FetchOrigin::Follower { broker, broker_epoch } = identity {
         if world.broker_epochs.get(&broker) != Some(&broker_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }

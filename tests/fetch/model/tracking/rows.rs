@@ -36,30 +36,30 @@ macro_rules! noticed {
 }
 
 noticed! {
-    row_e1_off_is_noticed: E1;
-    row_e2_off_is_noticed: E2;
-    row_e3_off_is_noticed: E3;
-    row_e4_off_is_noticed: E4;
-    row_e5_off_is_noticed: E5;
-    row_e6_off_is_noticed: E6;
-    row_e7_off_is_noticed: E7;
-    row_e8_off_is_noticed: E8;
-    row_e9_off_is_noticed: E9;
-    row_e10_off_is_noticed: E10;
-    row_e11_off_is_noticed: E11;
-    row_e12_off_is_noticed: E12;
-    row_e13_off_is_noticed: E13;
-    row_r1_returned_off_is_noticed: R1Returned;
-    row_r1_withheld_off_is_noticed: R1Withheld;
-    row_r2_off_is_noticed: R2;
-    row_r3_off_is_noticed: R3;
-    row_r5_off_is_noticed: R5;
-    row_r6_off_is_noticed: R6;
+    row_e1_off_is_detected: E1;
+    row_e2_off_is_detected: E2;
+    row_e3_off_is_detected: E3;
+    row_e4_off_is_detected: E4;
+    row_e5_off_is_detected: E5;
+    row_e6_off_is_detected: E6;
+    row_e7_off_is_detected: E7;
+    row_e8_off_is_detected: E8;
+    row_e9_off_is_detected: E9;
+    row_e10_off_is_detected: E10;
+    row_e11_off_is_detected: E11;
+    row_e12_off_is_detected: E12;
+    row_e13_off_is_detected: E13;
+    row_r1_returned_off_is_detected: R1Returned;
+    row_r1_withheld_off_is_detected: R1Withheld;
+    row_r2_off_is_detected: R2;
+    row_r3_off_is_detected: R3;
+    row_r5_off_is_detected: R5;
+    row_r6_off_is_detected: R6;
 }
 
 /// What the tests above see is the rule's absence, and not the way in which it is left out.
 #[test]
-fn leaving_nothing_out_is_not_noticed() {
+fn leaving_nothing_out_is_not_detected() {
     assert_eq!(difference_without(Row::Nothing, 100), None);
 }
 
@@ -68,7 +68,7 @@ fn leaving_nothing_out_is_not_noticed() {
 /// differs. So no run shows its absence, and this test checks the rule itself, for hosts that apply
 /// it to responses of their own.
 #[test]
-fn row_r4_off_is_noticed() {
+fn row_r4_off_is_detected() {
     let slot = any_slot();
     let read = PartitionRead::new(slot, 7, 3);
     let reported = |high_watermark, log_start_offset| Reported { high_watermark, log_start_offset };

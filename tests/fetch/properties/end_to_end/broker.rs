@@ -48,7 +48,7 @@ impl Broker {
     }
 
     /// Responds to a request, and returns how it was classified.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &mut self,
         broker_state: &BrokerState,
         request: &Request,
@@ -91,7 +91,7 @@ impl Broker {
     }
 
     /// A follower opens a session of its own, which may evict another.
-    pub(crate) fn crowd(&mut self, broker_state: &BrokerState) {
+    pub(crate) fn open_other_session(&mut self, broker_state: &BrokerState) {
         let request = Request {
             version: 12,
             metadata: FetchMetadata::INITIAL,
@@ -102,6 +102,6 @@ impl Broker {
             forgotten: Vec::new(),
             names: crate::model::universe::NOTHING,
         };
-        self.answer(broker_state, &request, 0);
+        self.respond(broker_state, &request, 0);
     }
 }

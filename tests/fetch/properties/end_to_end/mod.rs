@@ -36,7 +36,7 @@ enum Operation {
     /// The fetcher sends a request for its partitions.
     Fetch(Delivery),
     /// The fetcher adds a partition, changes its offset, or removes it.
-    Want(usize, i32, i64),
+    SetPartition(usize, i32, i64),
     Drop(usize, i32),
     /// The fetcher learns a topic's id, or forgets it.
     Learn(usize),
@@ -45,7 +45,7 @@ enum Operation {
     /// A request that was sent before arrives once more.
     Again(u8),
     /// Another session is created.
-    Crowd,
+    OtherSession,
     Close,
 }
 
@@ -61,14 +61,14 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let operation = prop_oneof![
         10 => delivery.prop_map(Operation::Fetch),
         5 => (at(), 0..3_i64).prop_map(|((topic, partition), offset)| {
-            Operation::Want(topic, partition, offset)
+            Operation::SetPartition(topic, partition, offset)
         }),
         2 => at().prop_map(|(topic, partition)| Operation::Drop(topic, partition)),
         2 => (0..TOPICS.len()).prop_map(Operation::Learn),
         1 => (0..TOPICS.len()).prop_map(Operation::Unlearn),
         5 => change().prop_map(Operation::Change),
         1 => any::<u8>().prop_map(Operation::Again),
-        1 => Just(Operation::Crowd),
+        1 => Just(Operation::OtherSession),
         1 => Just(Operation::Close),
     ];
     vec(operation, 1..80)
@@ -114,7 +114,7 @@ impl Run {
         self.broker.pass(30);
         match *operation {
             Operation::Fetch(delivery) => drop(self.fetch(delivery)?),
-            Operation::Want(topic, partition, offset) => {
+            Operation::SetPartition(topic, partition, offset) => {
                 self.wanted.insert((TOPICS[topic].to_owned(), partition), offset);
             }
             Operation::Drop(topic, partition) => {
@@ -130,10 +130,10 @@ impl Run {
             Operation::Again(at) => {
                 if let Some(at) = usize::from(at).checked_rem(self.sent.len()) {
                     let request = self.sent[at].clone();
-                    self.broker.answer(&self.broker_state, &request, 0);
+                    self.broker.respond(&self.broker_state, &request, 0);
                 }
             }
-            Operation::Crowd => self.broker.crowd(&self.broker_state),
+            Operation::OtherSession => self.broker.open_other_session(&self.broker_state),
             Operation::Close => self.session.notify_close(),
         }
         Ok(())
@@ -194,7 +194,7 @@ impl Run {
         }
         self.sent.push(request.clone());
         let throttle = if delivery == Delivery::Throttled { 50 } else { 0 };
-        let (kind, response) = self.broker.answer(&self.broker_state, &request, throttle);
+        let (kind, response) = self.broker.respond(&self.broker_state, &request, throttle);
         if kind == ContextKind::Incremental && self.invariant == Invariant::SameKeys {
             let session = self.broker.session(request.metadata.session_id).unwrap();
             let keys = session.partitions.iter().map(|it| Key {
@@ -208,7 +208,7 @@ impl Run {
             prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &requested);
         }
         if delivery == Delivery::Twice {
-            self.broker.answer(&self.broker_state, &request, 0);
+            self.broker.respond(&self.broker_state, &request, 0);
         }
         if delivery == Delivery::ResponseLost {
             self.session.handle_error();

@@ -82,7 +82,7 @@ struct Client {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Asked {
+enum RequestType {
     Join,
     Sync,
     Heartbeat,
@@ -107,7 +107,7 @@ pub(crate) struct World {
     /// How often another broker has taken over.
     moves: u64,
     clients: Vec<Client>,
-    asked: BTreeMap<u64, (usize, Asked)>,
+    sent_requests: BTreeMap<u64, (usize, RequestType)>,
     requests: u64,
     draws: u64,
     /// The member ids that were handed out.
@@ -150,7 +150,7 @@ impl World {
             uncertain: BTreeSet::new(),
             moves: 0,
             clients: vec![Client::default(); CLIENTS],
-            asked: BTreeMap::new(),
+            sent_requests: BTreeMap::new(),
             requests: 0,
             draws: 0,
             owners: BTreeMap::new(),
@@ -162,14 +162,14 @@ impl World {
         world
     }
 
-    fn seen(&mut self) -> BTreeMap<String, Snapshot> {
+    fn snapshots(&mut self) -> BTreeMap<String, Snapshot> {
         let groups = self.coordinator.inspect();
         groups.classic().map(|group| (group.group_id.to_owned(), Snapshot::of(&group))).collect()
     }
 
     /// Calls the coordinator, collects its effects, and checks the resulting groups.
     fn call(&mut self, mut call: Call, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
-        let before = self.seen();
+        let before = self.snapshots();
         (call.now, call.delay_ms, call.is_late) = (self.now, DELAY_MS.into(), self.is_late);
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
@@ -186,12 +186,12 @@ impl World {
                     self.busy_since.get_or_insert(self.now);
                 }
                 GroupEffect::Answer { request, answer: response } => {
-                    self.answered(request.0, response, &mut call);
+                    self.handle_response(request.0, response, &mut call);
                 }
                 GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
             }
         }
-        let after = self.seen();
+        let after = self.snapshots();
         if call.is_refused && !call.removes {
             assert_eq!(before, after, "GC-19: {call:?}");
         }
@@ -211,18 +211,21 @@ impl World {
     fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_writes: bool) {
         let members = groups.values().flat_map(|group| &group.members);
         let parked: BTreeSet<u64> = members.filter_map(|member| member.parked).collect();
-        for (request, (_, requested)) in &self.asked {
+        for (request, (_, requested)) in &self.sent_requests {
             let may_wait = match requested {
-                Asked::Join | Asked::Sync => parked.contains(request),
-                Asked::Heartbeat | Asked::Other => has_writes,
+                RequestType::Join | RequestType::Sync => parked.contains(request),
+                RequestType::Heartbeat | RequestType::Other => has_writes,
             };
             assert!(may_wait, "GC-14: no response to {request} ({requested:?})");
         }
-        assert!(parked.iter().all(|it| self.asked.contains_key(it)), "GC-14: {parked:?} twice");
+        assert!(
+            parked.iter().all(|it| self.sent_requests.contains_key(it)),
+            "GC-14: {parked:?} twice"
+        );
     }
 
-    pub(crate) fn happen(&mut self, op: Op) {
-        let client = |number: u8| usize::from(number) % CLIENTS;
+    pub(crate) fn apply_op(&mut self, op: Op) {
+        let client = |client_index: u8| usize::from(client_index) % CLIENTS;
         match op {
             Op::Act(who) if self.clients[client(who)].waits_for.is_none() => self.act(client(who)),
             Op::Act(_) => {}
@@ -240,11 +243,11 @@ impl World {
             Op::Leave(who) => self.leave(client(who)),
             Op::InvalidRequest(who, kind) => self.invalid_request(client(who), kind),
             Op::Pass(ms) if ms < 0 => self.now += i64::from(ms),
-            Op::Pass(ms) => self.pass(ms.into()),
+            Op::Pass(ms) => self.advance(ms.into()),
             Op::Late(ms) => {
                 self.is_late = true;
                 self.now += i64::from(ms);
-                self.pass(0);
+                self.advance(0);
             }
             Op::Written => self.written(None),
             Op::Refused(code) => {
@@ -255,16 +258,16 @@ impl World {
             Op::Failover => self.fail_over(),
             Op::Delete(group) => {
                 let group = usize::from(group) % 2;
-                let request = self.ask(group, Asked::Other);
+                let request = self.new_request(group, RequestType::Other);
                 let ids = [GROUPS[group]];
                 self.call(Call::default(), |it, env| it.delete_groups(request, &ids, env));
             }
             Op::Converge => {
                 for client in (0..5 * CLIENTS).map(|at| at % CLIENTS) {
-                    self.happen(Op::Act(client as u8));
+                    self.apply_op(Op::Act(client as u8));
                     if client + 1 == CLIENTS {
                         self.catch_up();
-                        self.pass(DELAY_MS.into());
+                        self.advance(DELAY_MS.into());
                     }
                 }
             }
@@ -273,7 +276,7 @@ impl World {
     }
 
     /// Time passes from deadline to deadline.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         let goal = self.now + ms;
         if self.fault == Fault::StaleTimer {
             self.remember_phase();
@@ -300,14 +303,14 @@ impl World {
     }
 
     fn remember_phase(&mut self) {
-        let groups = self.seen();
+        let groups = self.snapshots();
         let group = groups.get(GROUPS[0]);
         let joins = group.filter(|it| it.state == ClassicGroupState::PreparingRebalance);
         self.stale = self.stale.or_else(|| joins.and_then(|it| it.phase));
     }
 
     fn heartbeat_static_members(&mut self) {
-        for group in self.seen().into_values() {
+        for group in self.snapshots().into_values() {
             for member in group.members.iter().filter(|it| it.instance.is_some()) {
                 let heartbeat = Heartbeat {
                     group_id: &group.id,
@@ -315,7 +318,7 @@ impl World {
                     instance_id: None,
                     generation: group.generation,
                 };
-                let request = self.ask(0, Asked::Heartbeat);
+                let request = self.new_request(0, RequestType::Heartbeat);
                 self.call(Call::default(), |it, env| it.heartbeat(request, &heartbeat, env));
             }
         }
@@ -360,13 +363,13 @@ impl World {
     }
 
     fn fail_over(&mut self) {
-        let before = self.seen();
+        let before = self.snapshots();
         let is_idle = self.out.is_none() && self.replicated == self.log.len();
         let call = Call { is_last: true, ..Call::default() };
         self.out = None;
         self.replicated = self.log.len();
         self.call(call, GroupCoordinator::close);
-        assert!(self.asked.is_empty(), "GC-14: {:?} after the end", self.asked);
+        assert!(self.sent_requests.is_empty(), "GC-14: {:?} after the end", self.sent_requests);
         self.busy_since = None;
         self.moves += 1;
         self.coordinator = GroupCoordinator::new(self.config.clone());
@@ -374,7 +377,7 @@ impl World {
             self.coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
         self.call(Call { renews: true, ..Call::default() }, GroupCoordinator::loaded);
-        let after = self.seen();
+        let after = self.snapshots();
         for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.uncertain.contains(*id))
         {
             let is_converging =
@@ -387,22 +390,25 @@ impl World {
         }
     }
 
-    fn answered(&mut self, request: u64, response: GroupAnswer, call: &mut Call) {
-        let (number, requested) = self.asked.remove(&request).expect("GC-14: exactly one response");
-        let group = group_of(number);
-        self.transcript.entry(group).or_default().push(format!("{number} {response:?}"));
-        call.answered.insert(request);
+    fn handle_response(&mut self, request: u64, response: GroupAnswer, call: &mut Call) {
+        let (client_index, requested) =
+            self.sent_requests.remove(&request).expect("GC-14: exactly one response");
+        let group = group_of(client_index);
+        self.transcript.entry(group).or_default().push(format!("{client_index} {response:?}"));
+        call.completed.insert(request);
         let is_own = call.request == Some(request);
         let error = match response {
-            GroupAnswer::Join(response) => self.on_join_response(number, request, response, call),
+            GroupAnswer::Join(response) => {
+                self.on_join_response(client_index, request, response, call)
+            }
             GroupAnswer::Sync(Ok(response)) => {
-                self.on_sync_response(number, request, &response.assignment);
+                self.on_sync_response(client_index, request, &response.assignment);
                 None
             }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => Some(error),
             _ => None,
         };
-        let client = &mut self.clients[number];
+        let client = &mut self.clients[client_index];
         let is_latest = client.waits_for.take_if(|it| *it == request).is_some();
         let Some(error) = error else { return };
         call.is_refused |= is_own
@@ -412,7 +418,7 @@ impl World {
                     | ClassicGroupError::Full { .. }
                     | ClassicGroupError::Coordinator { .. }
             )
-            && !(requested == Asked::Heartbeat && error == ClassicGroupError::Rebalancing);
+            && !(requested == RequestType::Heartbeat && error == ClassicGroupError::Rebalancing);
         if !is_latest {
             return;
         }
@@ -430,20 +436,20 @@ impl World {
 
     fn on_join_response(
         &mut self,
-        number: usize,
+        client_index: usize,
         request: u64,
         response: JoinAnswer,
         call: &mut Call,
     ) -> Option<ClassicGroupError> {
-        let client = &mut self.clients[number];
+        let client = &mut self.clients[client_index];
         let is_latest = client.waits_for == Some(request);
         let error = response.result.err();
         let gives_id = error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
         if let Some(id) = response.member_id.as_deref().filter(|_| gives_id) {
-            let owner = *self.owners.entry(id.into()).or_insert(number);
-            let is_same = owner == number
-                || instance_of(owner).is_some() && instance_of(owner) == instance_of(number);
-            assert!(is_same, "{number} is taken for {owner}");
+            let owner = *self.owners.entry(id.into()).or_insert(client_index);
+            let is_same = owner == client_index
+                || instance_of(owner).is_some() && instance_of(owner) == instance_of(client_index);
+            assert!(is_same, "{client_index} is taken for {owner}");
             if is_latest {
                 client.member_id = id.into();
             }
@@ -454,21 +460,21 @@ impl World {
                 let members = response.members.iter().filter(|_| !response.skip_assignment);
                 client.joined = Some(members.map(|it| it.member_id.to_string()).collect());
             }
-            call.joined.push((group_of(number).into(), response));
+            call.joined.push((group_of(client_index).into(), response));
         }
         error
     }
 
-    fn on_sync_response(&mut self, number: usize, request: u64, received: &Bytes) {
-        let group = group_of(number);
-        let client = &mut self.clients[number];
+    fn on_sync_response(&mut self, client_index: usize, request: u64, received: &Bytes) {
+        let group = group_of(client_index);
+        let client = &mut self.clients[client_index];
         if client.waits_for != Some(request) {
             return;
         }
         (client.joined, client.has_synced) = (None, true);
         let (generation, id) = (client.generation, client.member_id.clone());
-        let name = instance_of(number).unwrap_or(id);
-        let incarnation = self.seen().get(group).map_or(0, |it| it.born);
+        let name = instance_of(client_index).unwrap_or(id);
+        let incarnation = self.snapshots().get(group).map_or(0, |it| it.born);
         let incarnation = (self.moves, incarnation);
         self.checker.synced(group, incarnation, generation, &name, received);
         let is_logged = self.log[..self.replicated].iter().any(|(key, value)| {
@@ -490,14 +496,14 @@ impl World {
     }
 
     /// GC-18: without further faults and requests, every group becomes empty.
-    pub(crate) fn fall_silent(&mut self) {
+    pub(crate) fn expire_all(&mut self) {
         for _ in 0..8 {
             self.catch_up();
-            self.pass(300_000);
+            self.advance(300_000);
         }
-        for group in self.seen().into_values() {
+        for group in self.snapshots().into_values() {
             assert_eq!(group.state, ClassicGroupState::Empty, "GC-18: {group:?}");
         }
-        assert!(self.asked.is_empty(), "GC-14: {:?} at the end", self.asked);
+        assert!(self.sent_requests.is_empty(), "GC-14: {:?} at the end", self.sent_requests);
     }
 }

@@ -1,6 +1,6 @@
 //! Valid and invalid requests of clients.
 
-use super::{Asked, CLIENTS, Client, Fault, PROTOCOLS, World, group_of, instance_of};
+use super::{CLIENTS, Client, Fault, PROTOCOLS, RequestType, World, group_of, instance_of};
 use crate::classic::checker::Assigned;
 use crate::classic::snapshot::Call;
 use bytes::Bytes;
@@ -11,9 +11,9 @@ use kafka_coordination::group::{
 };
 
 impl World {
-    pub(super) fn ask(&mut self, client: usize, requested: Asked) -> RequestId {
+    pub(super) fn new_request(&mut self, client: usize, requested: RequestType) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, (client, requested));
+        self.sent_requests.insert(self.requests, (client, requested));
         self.clients[client].waits_for = Some(self.requests);
         RequestId(self.requests)
     }
@@ -35,7 +35,7 @@ impl World {
             protocols.map(|(&name, metadata)| GroupProtocol { name, metadata }).collect();
         // Two clients of a group share a client id.
         let client_id = ["one", "one", "two", "three"][client / 2];
-        let request = self.ask(client, Asked::Join);
+        let request = self.new_request(client, RequestType::Join);
         let mut call = self.by(client, member_id);
         // A full group may reject a member.
         call.removes = self.max_size < CLIENTS;
@@ -68,16 +68,16 @@ impl World {
         generation: i32,
         members: &[String],
     ) {
-        let request = self.ask(client, Asked::Sync);
+        let request = self.new_request(client, RequestType::Sync);
         let word = &mut self.clients[client].words;
         *word = word.wrapping_add(1);
         let word = *word;
         // Some members get nothing.
-        let given: Vec<_> = { members.iter().enumerate() }
+        let assigned: Vec<_> = { members.iter().enumerate() }
             .filter(|(at, _)| (usize::from(word) + at) % 5 > 0)
             .map(|(at, id)| (id, Bytes::from(vec![client as u8, word, at as u8])))
             .collect();
-        let assignments: Vec<_> = { given.iter() }
+        let assignments: Vec<_> = { assigned.iter() }
             .map(|(member_id, assignment)| MemberAssignment { member_id, assignment })
             .collect();
         let instance = instance_of(client);
@@ -90,7 +90,7 @@ impl World {
             protocol: None,
             assignments: &assignments,
         };
-        let groups = self.seen();
+        let groups = self.snapshots();
         let group = groups.get(group_of(client));
         let is_leader = group.is_some_and(|it| it.leader.as_deref() == Some(member_id));
         if is_leader {
@@ -99,7 +99,7 @@ impl World {
                 member.and_then(|it| it.instance.clone()).unwrap_or_else(|| id.clone())
             };
             let sent: Assigned =
-                given.iter().map(|(id, given)| (name(id), given.clone())).collect();
+                assigned.iter().map(|(id, assigned)| (name(id), assigned.clone())).collect();
             self.checker.leader_syncs(group_of(client), generation, sent);
         }
         if self.fault == Fault::EarlySync && !is_leader {
@@ -108,14 +108,18 @@ impl World {
                 protocol: None,
                 assignment: Bytes::new(),
             };
-            return self.answered(request.0, GroupAnswer::Sync(Ok(empty)), &mut Call::default());
+            return self.handle_response(
+                request.0,
+                GroupAnswer::Sync(Ok(empty)),
+                &mut Call::default(),
+            );
         }
         let call = self.by(client, member_id);
         self.call(call, |it, env| it.sync(request, &sync, env));
     }
 
     pub(super) fn heartbeat(&mut self, client: usize, member_id: &str, generation: i32) {
-        let request = self.ask(client, Asked::Heartbeat);
+        let request = self.new_request(client, RequestType::Heartbeat);
         let instance = instance_of(client);
         let heartbeat = Heartbeat {
             group_id: group_of(client),
@@ -169,7 +173,7 @@ impl World {
     pub(super) fn leave(&mut self, client: usize) {
         let member_id = std::mem::take(&mut self.clients[client].member_id);
         (self.clients[client].joined, self.clients[client].has_synced) = (None, false);
-        let request = self.ask(client, Asked::Other);
+        let request = self.new_request(client, RequestType::Other);
         let instance = instance_of(client);
         let members = [LeavingMember { member_id: &member_id, instance_id: instance.as_deref() }];
         let leave = LeaveGroup { group_id: group_of(client), members: &members };

@@ -106,13 +106,13 @@ impl World {
     /// What holds when a consumer group responds to a classic member.
     pub(super) fn check_response(
         &mut self,
-        number: usize,
+        client_index: usize,
         request: u64,
         response: &GroupAnswer,
         has_waited: bool,
     ) {
-        let client = &self.clients[number];
-        let members = self.coordinator.inspect().consumer_members(group_of(number));
+        let client = &self.clients[client_index];
+        let members = self.coordinator.inspect().consumer_members(group_of(client_index));
         // A migration since the request has cancelled the member's timers.
         let member = |id: &str| {
             members.iter().find(|it| *it.member_id == *id && request > self.requests_at_migration)

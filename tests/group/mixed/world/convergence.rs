@@ -12,17 +12,17 @@ use kafka_coordination::{
 
 impl World {
     /// All clients run, and nothing fails.
-    pub(crate) fn settle(&mut self, rounds: usize) {
+    pub(crate) fn stabilize(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            for number in 0..CLIENTS {
-                self.act(number);
+            for client_index in 0..CLIENTS {
+                self.act(client_index);
                 self.catch_up();
                 while !self.resolutions.is_empty() {
                     self.resolve(true);
                     self.catch_up();
                 }
             }
-            self.pass(1_500);
+            self.advance(1_500);
         }
     }
 
@@ -33,14 +33,15 @@ impl World {
             client.waits_for = None;
             client.sends_full_heartbeat = true;
         }
-        self.settle(30);
+        self.stabilize(30);
         checker::log(&self.log);
         let groups = groups(&mut self.coordinator, &self.image);
         for &id in self.served {
             let members: Vec<&Client> = { self.clients.iter().enumerate() }
-                .filter(|(number, client)| {
+                .filter(|(client_index, client)| {
                     let group = groups.get(id);
-                    group_of(*number) == id && group.is_some_and(|it| it.has(&client.member_id))
+                    group_of(*client_index) == id
+                        && group.is_some_and(|it| it.has(&client.member_id))
                 })
                 .map(|(_, client)| client)
                 .collect();
@@ -75,9 +76,9 @@ impl World {
             }
         }
         let records = self.log.len();
-        self.settle(1);
+        self.stabilize(1);
         assert_eq!(self.log.len(), records, "GN-11: {:?}", &self.log[records..]);
-        assert!(self.asked.is_empty(), "GM-11: {:?} at the end", self.asked);
+        assert!(self.sent_requests.is_empty(), "GM-11: {:?} at the end", self.sent_requests);
     }
 
     /// Whether a group refuses to delete offsets of a topic because it subscribes to that.

@@ -40,7 +40,7 @@ pub(crate) enum Op {
     /// A client does what it has to do next.
     Act(u8),
     /// The same, and the log catches up.
-    GoOn(u8),
+    Step(u8),
     /// A client sends a heartbeat, whatever its next step should be.
     Heartbeat(u8),
     /// The response that a client waits for is lost.
@@ -129,7 +129,7 @@ pub(crate) struct World {
     served: &'static [&'static str],
     /// The cluster state for which groups were last assigned, unless a partition was withheld.
     made: BTreeMap<&'static str, Option<i64>>,
-    asked: BTreeMap<u64, usize>,
+    sent_requests: BTreeMap<u64, usize>,
     requests: u64,
     /// How many requests there had been when a group last changed its type.
     requests_at_migration: u64,
@@ -174,7 +174,7 @@ impl World {
                 .collect(),
             served,
             made: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            sent_requests: BTreeMap::new(),
             requests: 0,
             requests_at_migration: 0,
             lives: 0,
@@ -256,7 +256,7 @@ impl World {
         }
         for (request, response) in responses {
             self.transcript.push(format!("{request} {response:?}"));
-            let client = self.asked.remove(&request).expect("GM-11: exactly one response");
+            let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
                 let has_waited = waiting.iter().any(|(it, _)| it.0 == request);
@@ -272,8 +272,10 @@ impl World {
         before: &BTreeMap<String, Snapshot>,
         after: &BTreeMap<String, Snapshot>,
     ) {
-        for (number, client) in self.clients.iter_mut().enumerate().filter(|(_, it)| it.epoch > 0) {
-            let id = group_of(number);
+        for (client_index, client) in
+            self.clients.iter_mut().enumerate().filter(|(_, it)| it.epoch > 0)
+        {
+            let id = group_of(client_index);
             let is_member = after.get(id).is_some_and(|group| group.has(&client.member_id));
             let is_late = match (before.get(id), after.get(id)) {
                 (Some(Snapshot::Classic(before)), Some(Snapshot::Classic(after))) => {
@@ -297,11 +299,11 @@ impl World {
 
     fn handle_response(
         &mut self,
-        number: usize,
+        client_index: usize,
         response: GroupAnswer,
         groups: &BTreeMap<String, Snapshot>,
     ) {
-        let client = &mut self.clients[number];
+        let client = &mut self.clients[client_index];
         match response {
             GroupAnswer::ConsumerHeartbeat(mut response) => {
                 let has_lost = client.sends_full_heartbeat && client.epoch > 0;
@@ -313,7 +315,7 @@ impl World {
                 let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
                 // GN-12 covers the present epoch and the one before it, and only a client that owns
                 // nothing which a lost response has revoked. Kafka fences the others too.
-                let group = groups.get(group_of(number));
+                let group = groups.get(group_of(client_index));
                 let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
                     !is_fenced || client.is_zombie || !is_known || client.holds().any(keeps),
@@ -325,19 +327,22 @@ impl World {
                 client.on_heartbeat_response(response);
             }
             GroupAnswer::Join(response) => {
-                let made = self.made.get(group_of(number)).copied().flatten();
-                let leader = response.leader.as_ref().zip(groups.get(group_of(number)));
+                let made = self.made.get(group_of(client_index)).copied().flatten();
+                let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
                 let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
                 client.on_join_response(response, made, &self.image);
                 // Before version 9 a static leader that rejoins does not learn that it leads, so no
                 // real client monitors the topics (KAFKA-13435). This one does.
-                if names_former_id && JOIN_VERSIONS[number] < 9 && instance_of(number).is_some() {
+                if names_former_id
+                    && JOIN_VERSIONS[client_index] < 9
+                    && instance_of(client_index).is_some()
+                {
                     client.leads = Some(made.unwrap_or(-1));
                 }
             }
             GroupAnswer::Sync(Ok(response)) => {
                 if client.completes.is_some() {
-                    self.made.insert(group_of(number), client.completes);
+                    self.made.insert(group_of(client_index), client.completes);
                 }
                 client.on_sync_response(&response.assignment, &self.image);
             }
@@ -350,57 +355,61 @@ impl World {
             | GroupAnswer::Delete(_)
             | GroupAnswer::Offsets(_) => {}
         }
-        let (id, held) = (group_of(number), self.clients[number].holds());
+        let (id, held) = (group_of(client_index), self.clients[client_index].holds());
         for partition in held.copied().collect::<Vec<_>>() {
             for (other, client) in self.clients.iter().enumerate() {
-                let counts = other != number && group_of(other) == id && !client.is_zombie;
+                let counts = other != client_index && group_of(other) == id && !client.is_zombie;
                 let reads = counts && client.holds().any(|held| *held == partition);
                 assert!(
-                    !reads || self.clients[number].is_zombie,
-                    "GN-8, GM-1: {number} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
-                    self.clients[number],
+                    !reads || self.clients[client_index].is_zombie,
+                    "GN-8, GM-1: {client_index} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
+                    self.clients[client_index],
                     groups.get(id),
                 );
             }
         }
     }
 
-    pub(crate) fn happen(&mut self, op: Op) {
-        let client = |number: u8| usize::from(number) % CLIENTS;
+    pub(crate) fn apply_op(&mut self, op: Op) {
+        let client = |client_index: u8| usize::from(client_index) % CLIENTS;
         match op {
-            Op::Act(number) => self.act(client(number)),
-            Op::GoOn(number) => self.go_on(client(number)),
-            Op::Heartbeat(number) => {
-                let number = client(number);
-                let client = &self.clients[number];
+            Op::Act(client_index) => self.act(client(client_index)),
+            Op::Step(client_index) => self.step_client(client(client_index)),
+            Op::Heartbeat(client_index) => {
+                let client_index = client(client_index);
+                let client = &self.clients[client_index];
                 let (epoch, may) =
                     (client.epoch, client.rebalance_protocol == RebalanceProtocol::Consumer);
                 if may && client.is_running && epoch > 0 && client.waits_for.is_none() {
-                    self.beat(number, epoch, false);
+                    self.consumer_heartbeat(client_index, epoch, false);
                 }
             }
-            Op::Lose(number) => {
-                let client = &mut self.clients[client(number)];
+            Op::Lose(client_index) => {
+                let client = &mut self.clients[client(client_index)];
                 client.sends_full_heartbeat |= client.waits_for.take().is_some();
             }
-            Op::Restart(number, rebalance_protocol) => {
-                let client = &mut self.clients[client(number)];
+            Op::Restart(client_index, rebalance_protocol) => {
+                let client = &mut self.clients[client(client_index)];
                 client.stop();
                 client.rebalance_protocol =
                     PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()];
             }
-            Op::Leave(number) => self.leave(client(number)),
+            Op::Leave(client_index) => self.leave(client(client_index)),
             Op::Roll(group, rebalance_protocol, faults) => {
                 self.roll(GROUPS[usize::from(group) % 2], rebalance_protocol, faults)
             }
-            Op::Subscribe(number, to) => {
-                let client = &mut self.clients[client(number)];
+            Op::Subscribe(client_index, to) => {
+                let client = &mut self.clients[client(client_index)];
                 client.subscription = usize::from(to) % SUBSCRIPTIONS.len();
                 client.sends_full_heartbeat = true;
             }
-            Op::Commit(number, is_transactional) => self.commit(client(number), is_transactional),
-            Op::InvalidRequest(number, kind) => self.invalid_request(client(number), kind),
-            Op::Pass(ms) => self.pass(ms.into()),
+            Op::Commit(client_index, is_transactional) => {
+                self.commit(client(client_index), is_transactional)
+            }
+            Op::InvalidRequest(client_index, kind) => {
+                self.invalid_request(client(client_index), kind)
+            }
+            Op::Pass(ms) => self.advance(ms.into()),
             Op::SetClock(ms) => self.skew = i64::from(ms) * 100,
             Op::Written => self.written(None),
             Op::Refused(code) => {
@@ -417,18 +426,18 @@ impl World {
                 self.call(|it, env| it.delete_groups(request, &ids, env));
             }
             Op::ExpireOffsets => self.call(|it, env| it.inspect().sweep(env)),
-            Op::Converge => self.settle(4),
+            Op::Converge => self.stabilize(4),
         }
     }
 
     /// Time passes from deadline to deadline.
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         // Deadlines beyond the last millisecond fall on it, so the clock stops just before.
         let goal = self.now.saturating_add(ms).min(i64::MAX - 1);
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
             self.now = self.now.max(due.as_millis());
-            if !self.is_prompt() {
+            if !self.has_no_timeouts() {
                 self.uncertain.extend(GROUPS.map(str::to_owned));
             }
             self.time_out();
@@ -438,7 +447,7 @@ impl World {
     }
 
     /// Whether no write has timed out.
-    fn is_prompt(&self) -> bool {
+    fn has_no_timeouts(&self) -> bool {
         self.busy_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
 
@@ -454,7 +463,7 @@ impl World {
             self.logged.replay(key, value).expect("the coordinator wrote it");
             self.log.push((key.into(), value.map(Into::into)));
             if let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
-                && self.is_prompt()
+                && self.has_no_timeouts()
             {
                 self.uncertain.retain(|id| group_id != **id);
             }
@@ -576,36 +585,36 @@ impl World {
             }
         }
         for (request, response) in responses {
-            let client = self.asked.remove(&request).expect("GM-11: exactly one response");
+            let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
                 self.handle_response(client, response, &BTreeMap::new());
             }
         }
-        assert!(self.asked.is_empty(), "GM-11: {:?} after the end", self.asked);
+        assert!(self.sent_requests.is_empty(), "GM-11: {:?} after the end", self.sent_requests);
     }
 
     /// A client leaves for good.
-    pub(crate) fn retire(&mut self, number: usize) {
-        self.leave(number);
-        self.clients[number].is_retired = true;
+    pub(crate) fn retire(&mut self, client_index: usize) {
+        self.leave(client_index);
+        self.clients[client_index].is_retired = true;
     }
 
     /// A client shuts down cleanly, and restarts with another protocol.
-    pub(crate) fn change(&mut self, number: usize, rebalance_protocol: RebalanceProtocol) {
-        self.leave(number);
-        self.clients[number].rebalance_protocol = rebalance_protocol;
+    pub(crate) fn change(&mut self, client_index: usize, rebalance_protocol: RebalanceProtocol) {
+        self.leave(client_index);
+        self.clients[client_index].rebalance_protocol = rebalance_protocol;
     }
 
     /// Whether the client is a member of a consumer group, also by uncommitted records.
-    pub(crate) fn has_member(&mut self, number: usize) -> bool {
-        let members = self.coordinator.inspect().consumer_members(group_of(number));
-        members.iter().any(|it| *it.member_id == *self.clients[number].member_id)
+    pub(crate) fn has_member(&mut self, client_index: usize) -> bool {
+        let members = self.coordinator.inspect().consumer_members(group_of(client_index));
+        members.iter().any(|it| *it.member_id == *self.clients[client_index].member_id)
     }
 
     /// Appends and commits all pending writes, and runs one step of the client.
-    pub(crate) fn go_on(&mut self, number: usize) {
-        self.act(number);
+    pub(crate) fn step_client(&mut self, client_index: usize) {
+        self.act(client_index);
         self.catch_up();
     }
 }

@@ -16,16 +16,21 @@ use kafka_coordination::{ErrorCode, RequestId, TopicId, TopicIdPartition};
 use std::collections::BTreeMap;
 
 impl World {
-    pub(super) fn ask(&mut self, client: usize) -> RequestId {
+    pub(super) fn new_request(&mut self, client: usize) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, client);
+        self.sent_requests.insert(self.requests, client);
         self.clients[client].waits_for = Some(self.requests);
         RequestId(self.requests)
     }
 
-    pub(super) fn beat(&mut self, number: usize, epoch: i32, has_started_consuming: bool) {
-        let request = self.ask(number);
-        let client = self.clients[number].clone();
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        client_index: usize,
+        epoch: i32,
+        has_started_consuming: bool,
+    ) {
+        let request = self.new_request(client_index);
+        let client = self.clients[client_index].clone();
         let joins = epoch == 0;
         let sends_full_heartbeat = joins || client.sends_full_heartbeat;
         let mut reads: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
@@ -37,16 +42,19 @@ impl World {
         let reads: Vec<(TopicId, &[i32])> = reads.iter().map(|(id, it)| (*id, &**it)).collect();
         let (topics, string) = SUBSCRIPTIONS[client.subscription];
         let heartbeat = ConsumerHeartbeat {
-            group_id: group_of(number),
+            group_id: group_of(client_index),
             member_id: &client.member_id,
             member_epoch: epoch,
-            instance_id: instance_of(number),
+            instance_id: instance_of(client_index),
             rack_id: None,
             rebalance_timeout_ms: if sends_full_heartbeat { REBALANCE_MS } else { -1 },
             topics: sends_full_heartbeat.then_some(topics),
             expression: sends_full_heartbeat
                 .then_some(TopicExpression { text: string, compiles: true }),
-            assignor: ["uniform", "range"].get(number).copied().filter(|_| sends_full_heartbeat),
+            assignor: ["uniform", "range"]
+                .get(client_index)
+                .copied()
+                .filter(|_| sends_full_heartbeat),
             owned: (sends_full_heartbeat || has_started_consuming).then_some(&reads),
             client_id: "c",
             client_host: "/10.0.0.1",
@@ -55,9 +63,9 @@ impl World {
         self.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
     }
 
-    pub(super) fn join(&mut self, number: usize) {
-        let request = self.ask(number);
-        let client = &mut self.clients[number];
+    pub(super) fn join(&mut self, client_index: usize) {
+        let request = self.new_request(client_index);
+        let client = &mut self.clients[client_index];
         if client.rebalance_protocol == RebalanceProtocol::Eager {
             client.reads.clear();
         }
@@ -70,10 +78,10 @@ impl World {
         }
         let protocols = protocols.map(|(name, metadata)| GroupProtocol { name, metadata });
         let join = JoinGroup {
-            version: JOIN_VERSIONS[number],
-            group_id: group_of(number),
+            version: JOIN_VERSIONS[client_index],
+            group_id: group_of(client_index),
             member_id: &client.member_id,
-            instance_id: instance_of(number),
+            instance_id: instance_of(client_index),
             client_id: "c",
             client_host: "/10.0.0.1",
             session_timeout_ms: SESSION_MS,
@@ -84,20 +92,20 @@ impl World {
         self.call(|it, env| it.join(request, &join, env));
     }
 
-    pub(super) fn sync(&mut self, number: usize, members: Option<&[(String, bytes::Bytes)]>) {
-        let request = self.ask(number);
-        let client = self.clients[number].clone();
-        let all = self.coordinator.inspect().consumer_members(group_of(number));
+    pub(super) fn sync(&mut self, client_index: usize, members: Option<&[(String, bytes::Bytes)]>) {
+        let request = self.new_request(client_index);
+        let client = self.clients[client_index].clone();
+        let all = self.coordinator.inspect().consumer_members(group_of(client_index));
         let others = all.iter().filter(|it| *it.member_id != *client.member_id);
-        self.clients[number].others_own =
+        self.clients[client_index].others_own =
             others.flat_map(|it| it.assignment.owned()).map(|it| it.partition).collect();
-        self.clients[number].completes = None;
+        self.clients[client_index].completes = None;
         let assignments = members.map(|members| {
             let (assignments, is_complete) = lead(members, &self.image);
             if is_complete {
-                self.clients[number].completes = Some(self.image.offset());
+                self.clients[client_index].completes = Some(self.image.offset());
             } else {
-                self.made.insert(group_of(number), None);
+                self.made.insert(group_of(client_index), None);
             }
             assignments
         });
@@ -106,9 +114,9 @@ impl World {
             .map(|(member_id, assignment)| MemberAssignment { member_id, assignment })
             .collect();
         let sync = SyncGroup {
-            group_id: group_of(number),
+            group_id: group_of(client_index),
             member_id: &client.member_id,
-            instance_id: instance_of(number),
+            instance_id: instance_of(client_index),
             generation: client.epoch,
             protocol_type: Some("consumer"),
             protocol: client.protocol.as_deref(),
@@ -119,13 +127,13 @@ impl World {
 
     /// Transactions have a partition of their own, so that a pending transactional offset is always
     /// the latest one.
-    pub(super) fn commit(&mut self, number: usize, is_transactional: bool) {
-        let client = self.clients[number].clone();
+    pub(super) fn commit(&mut self, client_index: usize, is_transactional: bool) {
+        let client = self.clients[client_index].clone();
         let request = self.admin_request();
         let caller = Caller {
             version: if is_transactional { 5 } else { 9 },
             member_id: &client.member_id,
-            instance_id: instance_of(number),
+            instance_id: instance_of(client_index),
             epoch: client.epoch,
         };
         let offsets = &[OffsetToCommit {
@@ -137,7 +145,7 @@ impl World {
             metadata: "",
         }];
         let commit =
-            CommitOffsets { group_id: group_of(number), caller, retention_ms: None, offsets };
+            CommitOffsets { group_id: group_of(client_index), caller, retention_ms: None, offsets };
         if is_transactional {
             self.call(|it, env| {
                 it.stage_offsets(request, Producer { id: 1, epoch: 0 }, &commit, env)
@@ -148,9 +156,9 @@ impl World {
     }
 
     /// A client does what it has to do next. If it does not run, it starts.
-    pub(super) fn act(&mut self, number: usize) {
-        let client = &mut self.clients[number];
-        let is_here = !client.is_retired && self.served.contains(&group_of(number));
+    pub(super) fn act(&mut self, client_index: usize) {
+        let client = &mut self.clients[client_index];
+        let is_here = !client.is_retired && self.served.contains(&group_of(client_index));
         if client.waits_for.is_some() || !is_here {
             return;
         }
@@ -160,16 +168,16 @@ impl World {
             self.lives += 1;
             client.member_id.clear();
             if client.rebalance_protocol == RebalanceProtocol::Consumer {
-                client.member_id = format!("m{number}-{}", self.lives);
+                client.member_id = format!("m{client_index}-{}", self.lives);
             }
         }
         if client.rebalance_protocol == RebalanceProtocol::Consumer {
-            let has_started_consuming = client.take_up();
+            let has_started_consuming = client.adopt_assignment();
             let epoch = client.epoch;
             if has_started_consuming && self.fault == Fault::ReadsOn {
-                return self.read_on(number, epoch);
+                return self.read_on(client_index, epoch);
             }
-            return self.beat(number, epoch, has_started_consuming);
+            return self.consumer_heartbeat(client_index, epoch, has_started_consuming);
         }
         let metadata_changed = client.leads.is_some_and(|offset| offset != self.image.offset())
             || client.sent != client.topics(&self.image);
@@ -177,15 +185,15 @@ impl World {
             client.phase = Phase::Out;
         }
         match client.phase.clone() {
-            Phase::Out => self.join(number),
-            Phase::Joined(members) => self.sync(number, members.as_deref()),
+            Phase::Out => self.join(client_index),
+            Phase::Joined(members) => self.sync(client_index, members.as_deref()),
             Phase::Synced => {
-                let request = self.ask(number);
-                let client = self.clients[number].clone();
+                let request = self.new_request(client_index);
+                let client = self.clients[client_index].clone();
                 let heartbeat = Heartbeat {
-                    group_id: group_of(number),
+                    group_id: group_of(client_index),
                     member_id: &client.member_id,
-                    instance_id: instance_of(number),
+                    instance_id: instance_of(client_index),
                     generation: client.epoch,
                 };
                 self.call(|it, env| it.heartbeat(request, &heartbeat, env));
@@ -193,15 +201,15 @@ impl World {
         }
     }
 
-    pub(super) fn read_on(&mut self, number: usize, epoch: i32) {
+    pub(super) fn read_on(&mut self, client_index: usize, epoch: i32) {
         let all: Vec<TopicIdPartition> = { self.image.topics() }
             .flat_map(|topic| {
                 let id = topic.id();
                 (0..topic.partition_count()).map(move |it| TopicIdPartition::new(id, it))
             })
             .collect();
-        self.beat(number, epoch, true);
-        self.clients[number].reads.extend(all);
+        self.consumer_heartbeat(client_index, epoch, true);
+        self.clients[client_index].reads.extend(all);
     }
 
     pub(super) fn roll(&mut self, id: &str, rebalance_protocol: u8, faults: u64) {
@@ -209,59 +217,59 @@ impl World {
         if faults % 2 == 0 {
             clients.reverse();
         }
-        for (round, &number) in clients.iter().enumerate() {
-            self.change(number, PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()]);
+        for (round, &client_index) in clients.iter().enumerate() {
+            self.change(client_index, PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()]);
             for (index, &client) in clients.iter().enumerate() {
                 self.act(client);
                 match faults.rotate_right((round * 5 + index) as u32 * 3) % 16 {
                     0 | 1 => self.written(Some(ErrorCode::NotEnoughReplicas)),
-                    2 | 3 => self.happen(Op::Lose(client as u8)),
+                    2 | 3 => self.apply_op(Op::Lose(client as u8)),
                     4 => self.fail_over(faults),
-                    5 => self.pass(3_000),
+                    5 => self.advance(3_000),
                     6 | 7 => {}
                     _ => self.catch_up(),
                 }
             }
-            self.settle(usize::from(faults % 3 > 0));
+            self.stabilize(usize::from(faults % 3 > 0));
         }
     }
 
     /// A request of which no client waits for the response.
     pub(super) fn admin_request(&mut self) -> RequestId {
         self.requests += 1;
-        self.asked.insert(self.requests, 0);
+        self.sent_requests.insert(self.requests, 0);
         RequestId(self.requests)
     }
 
-    pub(super) fn leave(&mut self, number: usize) {
-        let client = self.clients[number].clone();
+    pub(super) fn leave(&mut self, client_index: usize) {
+        let client = self.clients[client_index].clone();
         if !client.is_running {
             return;
         }
-        let is_static = instance_of(number).is_some();
-        self.clients[number].forget();
+        let is_static = instance_of(client_index).is_some();
+        self.clients[client_index].forget();
         match client.rebalance_protocol {
             RebalanceProtocol::Consumer => {
-                self.beat(number, if is_static { -2 } else { -1 }, false)
+                self.consumer_heartbeat(client_index, if is_static { -2 } else { -1 }, false)
             }
             // Static members of the classic protocol send no `LeaveGroup`.
             RebalanceProtocol::Eager | RebalanceProtocol::Cooperative if is_static => {}
             RebalanceProtocol::Eager | RebalanceProtocol::Cooperative => {
-                let request = self.ask(number);
+                let request = self.new_request(client_index);
                 let members = [LeavingMember { member_id: &client.member_id, instance_id: None }];
-                let leave = LeaveGroup { group_id: group_of(number), members: &members };
+                let leave = LeaveGroup { group_id: group_of(client_index), members: &members };
                 self.call(|it, env| it.leave(request, &leave, env));
             }
         }
-        self.clients[number].stop();
+        self.clients[client_index].stop();
     }
 
     /// Requests with wrong numbers or of the wrong kind. They are refused, and nothing happens.
-    pub(super) fn invalid_request(&mut self, number: usize, kind: u8) {
+    pub(super) fn invalid_request(&mut self, client_index: usize, kind: u8) {
         let before = groups(&mut self.coordinator, &self.image);
-        let client = self.clients[number].clone();
+        let client = self.clients[client_index].clone();
         let request = self.admin_request();
-        let group_id = group_of(number);
+        let group_id = group_of(client_index);
         let mut heartbeat = ConsumerHeartbeat {
             group_id,
             member_id: &client.member_id,
@@ -306,7 +314,7 @@ impl World {
         if kind % 5 < 3 {
             self.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
         }
-        assert!(!self.asked.contains_key(&request.0), "GN-5: it is refused at once");
+        assert!(!self.sent_requests.contains_key(&request.0), "GN-5: it is refused at once");
         let after = groups(&mut self.coordinator, &self.image);
         assert_eq!(before, after, "GN-5, GM-10: {kind}");
     }

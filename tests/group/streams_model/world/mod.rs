@@ -49,9 +49,9 @@ pub(super) enum Op {
     /// A client sends a heartbeat, unless it waits for a response.
     Heartbeat(u8),
     /// A client revokes what it has to, sends a heartbeat, and the log catches up.
-    GoOn(u8),
-    /// Time passes, topics are created, and each client goes on. The bits select the clients whose
-    /// responses are lost.
+    Step(u8),
+    /// Time passes, topics are created, and each client takes a step. The bits select the clients
+    /// whose responses are lost.
     Round(u8),
     /// The response that a client waits for is lost.
     Lose(u8),
@@ -207,11 +207,11 @@ impl World {
         world
     }
 
-    /// Goes on with empty groups at this epoch, and a clock that is about to overflow.
+    /// Continues with empty groups at this epoch, and a clock that is about to overflow.
     pub(super) fn begin_near_the_end(&mut self, epoch: i32) {
         for group in 0..GROUPS.len() as u8 {
-            self.happen(Op::GoOn(group * 5));
-            self.happen(Op::Stop(group));
+            self.apply_op(Op::Step(group * 5));
+            self.apply_op(Op::Stop(group));
         }
         for (key, value) in &mut self.log {
             let mut record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
@@ -227,12 +227,12 @@ impl World {
         (0..CLIENTS.len()).for_each(|client| self.restart(client, None));
     }
 
-    pub(super) fn happen(&mut self, operation: Op) {
+    pub(super) fn apply_op(&mut self, operation: Op) {
         let client = |index: u8| usize::from(index) % CLIENTS.len();
         let group = |index: u8| usize::from(index) % GROUPS.len();
         match operation {
             Op::Heartbeat(index) => self.heartbeat(client(index)),
-            Op::GoOn(index) => self.go_on(client(index), false),
+            Op::Step(index) => self.step_client(client(index), false),
             Op::Round(losses) => self.round(600, losses),
             Op::Lose(index) => self.clients[client(index)].on_failure(),
             Op::Restart(index, process) => self.restart(client(index), process),
@@ -245,7 +245,7 @@ impl World {
             }
             Op::Commit(index) => self.commit(client(index)),
             Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
-            Op::Pass(ms) => self.pass(ms.into()),
+            Op::Pass(ms) => self.advance(ms.into()),
             Op::SetClock(ms) => self.skew = self.skew.saturating_add(ms.into()),
             Op::Written => self.append(Ok(())),
             Op::Refused(code) => {
@@ -410,7 +410,7 @@ impl World {
         }
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         let goal = self.now + ms;
         while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= goal) {
             self.now = self.now.max(due.as_millis());

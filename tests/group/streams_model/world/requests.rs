@@ -70,7 +70,7 @@ impl World {
         });
     }
 
-    pub(super) fn go_on(&mut self, index: usize, loses_response: bool) {
+    pub(super) fn step_client(&mut self, index: usize, loses_response: bool) {
         let client = &mut self.clients[index];
         if self.fault != Fault::RunsOn {
             client.running = client.assigned.clone();
@@ -83,9 +83,9 @@ impl World {
     }
 
     pub(super) fn round(&mut self, ms: i64, losses: u8) {
-        self.pass(ms);
+        self.advance(ms);
         self.create_internal_topics();
-        (0..CLIENTS.len()).for_each(|client| self.go_on(client, losses >> client & 1 == 1));
+        (0..CLIENTS.len()).for_each(|client| self.step_client(client, losses >> client & 1 == 1));
     }
 
     /// The client stops its tasks first, and does not wait for the response.
@@ -229,7 +229,7 @@ impl World {
         assert!(has_converged, "GS-4: {:?}\n{:?}", self.live, self.clients);
         self.check_member_records();
 
-        self.pass(1);
+        self.advance(1);
         self.catch_up();
         let mut expected = self.observable_state();
         let session = Some(Monotonic::from_millis(self.now + i64::from(SESSION_MS)));

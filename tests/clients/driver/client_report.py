@@ -7,7 +7,7 @@ from pathlib import Path
 from report import Report
 
 
-class SeenReport(Report):
+class ClientReport(Report):
     def __init__(self):
         super().__init__()
         self._seen = {}

@@ -30,7 +30,7 @@ fn messages() -> impl Iterator<Item = (i16, i16, Bytes)> {
     requests.into_iter().flatten().map(|(version, hex)| (0, *version, bytes(hex)))
 }
 
-fn answers() -> impl Iterator<Item = (i16, i16, Bytes)> {
+fn response_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let responses = [
         (52, kafka::VOTE_FENCED),
         (53, kafka::BEGUN),
@@ -58,7 +58,7 @@ fn messages_that_are_cut_are_refused_and_what_follows_is_left_unread() {
         let expected = Received::decode(message).unwrap();
         assert_eq!(Received::decode(longer.into()), Ok(expected), "version {version}");
     }
-    for (api_key, version, response) in answers() {
+    for (api_key, version, response) in response_frames() {
         let sent = preamble(api_key, version);
         for end in 0..response.len() {
             let cut = decode_answer(sent, response.slice(..end), &listener());
@@ -94,7 +94,7 @@ fn no_byte_makes_decoding_take_more_than_the_bound() {
             }
         }
     }
-    for (api_key, version, response) in answers() {
+    for (api_key, version, response) in response_frames() {
         let sent = preamble(api_key, version);
         for at in 4..response.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
