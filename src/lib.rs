@@ -47,7 +47,7 @@
 //!
 //! 1. **Query**: a method on `&self` that returns a value.
 //! 2. **Decide, then commit**: where the host does one I/O between a decision and its effect. A log
-//!    is asked about a batch, writes it, and commits the append ([`producer`]). A fetch is begun,
+//!    validates a batch, writes it, and commits the append ([`producer`]). A fetch is begun,
 //!    the host reads its logs, and the fetch is finished ([`fetch`]). A refresh of a group is
 //!    decided, the host writes the group's record, and the refresh is committed ([`group`]). The
 //!    decision is an owned value that borrows nothing and may be sent to another thread. Dropping

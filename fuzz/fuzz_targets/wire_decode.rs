@@ -23,9 +23,9 @@ enum Decoder {
     Request,
     Response,
     /// A request of the quorum.
-    Asked,
+    QuorumRequest,
     /// A response to one.
-    Answer,
+    QuorumResponse,
     Batches,
     /// A request of a streams group.
     Streams,
@@ -54,13 +54,13 @@ fuzz_target!(|input: &[u8]| {
         Decoder::Response => {
             bounded(rest.to_vec(), |bytes| drop(decode_response(bytes, key, version)));
         }
-        Decoder::Asked => bounded([&start, rest].concat(), |bytes| {
+        Decoder::QuorumRequest => bounded([&start, rest].concat(), |bytes| {
             if let Ok(received) = Received::decode(bytes) {
                 drop(received.asked(&listener));
                 received.reply_to().encode_error(ErrorCode::InvalidRequest).unwrap();
             }
         }),
-        Decoder::Answer => {
+        Decoder::QuorumResponse => {
             let sent = [&start[..], &rest.first_chunk().copied().unwrap_or([0; 4])].concat();
             let sent = Preamble::read(&sent).unwrap();
             bounded(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
@@ -87,8 +87,9 @@ fn table() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
     let requests = keys().filter_map(|key| Some((Decoder::Request, key, request_versions(key)?)));
     let responses =
         keys().filter_map(|key| Some((Decoder::Response, key, supported_response_versions(key)?)));
-    let requested = served_versions().map(|(key, versions)| (Decoder::Asked, key, versions));
-    let results = served_versions().map(|(key, versions)| (Decoder::Answer, key, versions));
+    let requested =
+        served_versions().map(|(key, versions)| (Decoder::QuorumRequest, key, versions));
+    let results = served_versions().map(|(key, versions)| (Decoder::QuorumResponse, key, versions));
     let batches = [(Decoder::Batches, 0, 0..=0)];
     let streams = StreamsApi::ALL.iter().map(|&api| (Decoder::Streams, api as i16, api.versions()));
     requests

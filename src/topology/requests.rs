@@ -157,8 +157,8 @@ impl Described {
 
 impl TopologyManager {
     /// Handles a heartbeat whose records are committed. Returns whether its response sets
-    /// `TopologyDescriptionRequired`. If so, a window begins in which no other member of the group
-    /// is asked.
+    /// `TopologyDescriptionRequired`. If so, a window begins in which it is not set for another
+    /// member of the group.
     ///
     /// O(1). Nothing is looked up if the plugin has the current description. The first window of a
     /// group allocates.

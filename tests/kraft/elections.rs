@@ -224,7 +224,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     host.effects.clear();
     host.tick();
     let (correlation, to, _) = host.only_sent();
-    assert!(to.id < 0, "a bootstrap server is asked, not {to:?}");
+    assert!(to.id < 0, "it fetches from a bootstrap server, not {to:?}");
 
     // It is that leader, and has nothing new.
     host.respond(correlation, fetched(4, 5, nothing_fetched(Some(10))));
