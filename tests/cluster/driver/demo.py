@@ -1,6 +1,7 @@
 """Starts a local cluster: a controller and a broker of Apache Kafka, and two example brokers."""
 
 import argparse
+import os
 import shlex
 import signal
 import sys
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
-from nodes import Site
+from nodes import Broker, Site
 from process import Died, kill_all
 from programs import Missing, build, limit
 
@@ -23,7 +24,7 @@ The topic demo has three replicas, and each broker leads one partition. In anoth
   seq 1000 | kafka-console-producer.sh --bootstrap-server {first.address} --topic demo
   kill {first.process.pid}    # a controlled shutdown of broker {first.id}
   kafka-console-consumer.sh --bootstrap-server {kafka.address} --topic demo --from-beginning --max-messages 1000
-  broker-{first.id} &    # starts it again
+  broker-{first.id}    # starts it again
   curl http://127.0.0.1:{second.metrics_port}/metrics
 
 The logs are in {directory}. Ctrl-C stops the cluster and removes it.
@@ -35,6 +36,15 @@ def write_script(path: Path, command: list[str]) -> None:
     path.chmod(0o755)
 
 
+def start_again(broker: Broker) -> None:
+    """As a child of this process, so that it ends with the cluster."""
+    if broker.process.running():
+        print(f"Broker {broker.id} is still running, as process {broker.process.pid}", flush=True)
+    else:
+        broker.start()
+        print(f"Broker {broker.id} is starting, as process {broker.process.pid}", flush=True)
+
+
 def run(directory: Path, program: Path) -> None:
     print("Starting the cluster", flush=True)
     configs = {"default.replication.factor": 3, "min.insync.replicas": 2}
@@ -44,7 +54,8 @@ def run(directory: Path, program: Path) -> None:
     (directory / "bin").mkdir()
     for name, tool in java.TOOLS.items():
         write_script(directory / "bin" / f"kafka-{name}.sh", java.command(tool, level="warn"))
-    write_script(directory / "bin" / f"broker-{first.id}", first.command())
+    signal.signal(signal.SIGUSR1, lambda *_: start_again(first))
+    write_script(directory / "bin" / f"broker-{first.id}", ["kill", "-USR1", str(os.getpid())])
     print(SUGGESTIONS.format(directory=directory, kafka=kafka, first=first, second=second), flush=True)
     while True:
         signal.pause()
