@@ -41,7 +41,7 @@ BROKER: Configs = {
     "log.cleaner.backoff.ms": 1000,
     "log.segment.bytes": 1 << 20,
 }
-REPLICATED: Configs = {"default.replication.factor": 3, "min.insync.replicas": 2}
+REPLICATED: Configs = {"num.partitions": 3, "default.replication.factor": 3, "min.insync.replicas": 2}
 
 
 def main() -> int:

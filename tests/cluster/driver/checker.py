@@ -14,6 +14,8 @@ from report import Report
 
 Records = list[tuple[int, str, int]]
 CONTROL, GZIP = 0x20, 1
+# How many keys a producer of `Load.java` cycles through.
+KEYS = 16
 
 
 def violations(acknowledged: int, records: Records) -> list[str]:
@@ -104,3 +106,12 @@ def check_records(report: Report, cluster: Cluster, topic: str, count: int) -> N
     finally:
         found = violations(count, cluster.load.read(topic))
         report.check(what, count > 0 and not found, found)
+
+
+def check_last_values(report: Report, cluster: Cluster, topic: str, count: int) -> None:
+    """Checks a compacted topic to which a producer has written so many records."""
+    records = cluster.load.read(topic)
+    latest = sorted({key: value for _, key, value in records}.values())
+    found = [it for it in violations(count, records) if "lost" not in it]
+    holds = latest == list(range(count - KEYS, count)) and not found
+    report.check(f"{topic} has the last value of each key", holds, [latest, found])

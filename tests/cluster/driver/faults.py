@@ -8,12 +8,22 @@ import time
 from collections.abc import Callable
 
 import wire
-from checker import batches, check_records, check_replicas, differing_replicas, stop_producer, violations
+from checker import (
+    batches,
+    check_last_values,
+    check_records,
+    check_replicas,
+    differing_replicas,
+    keys_and_values,
+    stop_producer,
+    violations,
+)
 from cluster import INTERNAL, Cluster
 from nodes import Broker, ExampleBroker, Node, wait
 from report import Report
 
 Fault = Callable[[Cluster, Broker, random.Random], None]
+PAGE = 4096
 
 
 def restart(node: Node) -> None:
@@ -41,10 +51,18 @@ def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
-    """As after a power failure: each log ends earlier, usually within a batch."""
+    """As after a power failure: each log ends earlier, usually within a batch, or has zeros for some of its pages."""
     broker.process.kill()
     for segment in broker.last_segments():
-        os.truncate(segment, int(segment.stat().st_size * rng.uniform(0.3, 1)))
+        size = segment.stat().st_size
+        kept = int(size * rng.uniform(0.3, 1))
+        zeros = rng.choice([0, size, PAGE]) if isinstance(broker, ExampleBroker) else 0
+        if zeros:
+            with segment.open("r+b") as file:
+                file.seek(kept)
+                file.write(bytes(min(zeros, size - kept)))
+        else:
+            os.truncate(segment, kept)
     restart(broker)
 
 
@@ -88,7 +106,9 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
     print(f"     --seed {seed}", flush=True)
     for topic in ("numbers", "numbers-copied"):
         cluster.create(topic)
+    cluster.create("updated", "cleanup.policy=compact", "segment.ms=1000")
     load("produce", "producer", "numbers")
+    load("produce", "updates", "updated")
     load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
     kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
     for number in range(1, count + 1):
@@ -97,40 +117,59 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
         # Kafka's broker is slow to start, so it has fewer faults.
         fault, broker = remaining.pop(), rng.choices(cluster.brokers, [1, 3, 3])[0]
         if rng.random() < 0.5:
-            cluster.lead(broker, "numbers", "numbers-copied", *INTERNAL)
+            cluster.lead(broker, "numbers", "numbers-copied", "updated", *INTERNAL)
         print(f"     {number}: {fault.__name__}{'' if fault is fail_over else f' {broker.id}'}", flush=True)
         fault(cluster, broker, rng)
         cluster.await_in_sync()
     cluster.progress("producer", "copier")
     check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
     load("stop", "copier")
-    check_replicas(report, cluster, "numbers", "numbers-copied", *INTERNAL)
+    updates = int(load("stop", "updates")["done"])
+    check_last_values(report, cluster, "updated", updates)
+    check_replicas(report, cluster, "numbers", "numbers-copied", *INTERNAL, compacted=("updated",))
+    topic_id, partitions = cluster.topic_ids()["updated"], cluster.metadata().of("updated")
+
+    def is_compacted(broker: Broker) -> bool:
+        logs = (batches(broker.log_directory(topic, topic_id, index)) for topic, index in partitions)
+        return sum(1 for log in logs for batch in log for _ in keys_and_values(batch)) < updates / 2
+
+    compacted = wait("updated is compacted", lambda: all(map(is_compacted, cluster.brokers)))
+    report.check("each broker has compacted away most of its records", compacted)
 
 
 def memory(report: Report, cluster: Cluster) -> None:
-    """A follower without room pauses."""
+    """A follower without room pauses, and leaves room for the partitions that its broker leads."""
     kafka, first, _ = cluster.brokers
     small = ExampleBroker(cluster.site, 23, cluster.program)
     small.options.append("--memory-bytes=1M")
     restart(small)
     cluster.brokers.insert(0, small)
     cluster.create("large", replicas=[[kafka.id, first.id, small.id]])
-    records = "--num-records", 3000, "--record-size", 1000, "--throughput", -1
-    cluster.tool("producer-perf-test", "--topic", "large", *records, "--command-property", "acks=all")
+    cluster.create("led-by-small", replicas=[[small.id, kafka.id, first.id]])
+
+    def produce(topic: str, count: int) -> None:
+        records = "--num-records", count, "--record-size", 1000, "--throughput", -1
+        cluster.tool("producer-perf-test", "--topic", topic, *records, "--command-property", "acks=all")
+
+    produce("large", 3000)
     isr = cluster.metadata().partitions["large", 0].isr
     report.check("a replica that does not fit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
     report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_output())
+    # More than a batch of the large topic, which is what a full broker could have left.
+    produce("led-by-small", 30)
+    end = cluster.tool("get-offsets", "--topic", "led-by-small")
+    report.check("a topic that it leads still takes writes", end.strip() == "led-by-small:0:30", end)
     offsets = {"version": 1, "partitions": [{"topic": "large", "partition": 0, "offset": 2700}]}
     cluster.tool("delete-records", "--offset-json-file", cluster.json_file(offsets))
     cluster.await_in_sync()
     topic_id = cluster.topic_ids()["large"]
     own, leaders = (batches(broker.log_directory("large", topic_id, 0)) for broker in (small, kafka))
     report.check("it catches up once there is room", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
-    cluster.tool("topics", "--delete", "--topic", "large")
+    cluster.tool("topics", "--delete", "--topic", "large|led-by-small")
     small.stop()
     cluster.brokers.remove(small)
     cluster.tool("cluster", "unregister", "--id", small.id)
-    wait("the topic is deleted", lambda: not cluster.metadata().of("large"))
+    wait("both topics are deleted", lambda: not cluster.metadata().of("large", "led-by-small"))
 
 
 def checker(report: Report, cluster: Cluster) -> None:

@@ -2,7 +2,7 @@
 
 import json
 
-from checker import check_records, check_replicas, stop_producer, violations
+from checker import check_last_values, check_records, check_replicas, stop_producer
 from cluster import INTERNAL, Cluster
 from nodes import Broker, wait
 from report import Report
@@ -88,12 +88,7 @@ def migration(report: Report, cluster: Cluster) -> None:
     for name in members:
         wait(f"{name} has read everything", lambda name=name: load.done(name) >= count)
         report.check(f"the {name} group has read each record once", int(load("stop", name)["done"]) == count)
-    updates = int(load("stop", "updates")["done"])
-    records = load.read("compacted")
-    latest = sorted({key: value for _, key, value in records}.values())
-    found = [it for it in violations(updates, records) if "lost" not in it]
-    holds = latest == list(range(updates - len(latest), updates)) and len(latest) == 16 and not found
-    report.check("the compacted topic has the last value of each key", holds, [latest, found])
+    check_last_values(report, cluster, "compacted", int(load("stop", "updates")["done"]))
     offsets = cluster.tool("consumer-groups", "--list").split()
     report.check(
         "Kafka has all groups", {*members, "copier"} <= set(offsets) and cluster.await_in_sync().of(*INTERNAL), offsets

@@ -137,28 +137,40 @@ def recreation(report: Report, cluster: Cluster) -> None:
     load, network = cluster.load, cluster.site.network
     for topic in ("steady", "recreated"):
         cluster.create(topic)
-        load("produce", topic, topic)
+    load("produce", "steady", "steady")
+    # An idempotent producer keeps its sequences for the new topic, and can then be out of order for ever.
+    load("produce", "recreated", "recreated", "enable.idempotence=false")
     load("consume", "reader", "recreated")
     cluster.progress("steady", "reader")
-    load("stop", "recreated")
     old = first.log_directory("recreated", cluster.topic_ids()["recreated"], 0)
     report.check("the lagging broker has a log of the old topic", old.exists())
 
+    def follower_fetches() -> list[dict[str, int]]:
+        """Those of Kafka's follower, which names no client software, and of the other example broker."""
+        by_software = {it["name"]: it["fetches"] for it in first.stats()["clients"]}
+        return [by_software[""], by_software["kafka-coordination"]]
+
+    fetches, before = follower_fetches(), kafka.logged().count("UNKNOWN_TOPIC_ID")
     # The others ask it for partitions of a topic id that it does not know yet.
     network.cut = {(first.id, controller.id) for controller in cluster.controllers}
     cluster.tool("topics", "--delete", "--topic", "recreated", via=kafka)
-    assignment = f"{first.id}:{kafka.id}:{second.id},{kafka.id}:{first.id}:{second.id}"
-    before = kafka.logged().count("UNKNOWN_TOPIC_ID")
-    cluster.tool("topics", "--create", "--topic", "recreated", "--replica-assignment", assignment, via=kafka)
+    # The producer may be first to create it. Either way each broker leads one partition.
+    cluster.tool("topics", "--create", "--if-not-exists", "--topic", "recreated", via=kafka)
     unresolved = wait("Kafka's follower fetches", lambda: kafka.logged().count("UNKNOWN_TOPIC_ID") > before)
     report.check("while its metadata lags, it responds UNKNOWN_TOPIC_ID to Kafka's follower", unresolved)
     network.cut = set()
 
-    wait("the new topic is in sync", lambda: len(cluster.await_in_sync().of("recreated")) == 2)
-    load("produce", "recreated", "recreated")
+    wait("the old log is deleted", lambda: not old.exists())
+    cluster.await_in_sync()
+    sent = int(load("status", "recreated")["sent"])
     cluster.progress("steady", "recreated", "reader")
-    report.check("the old log is deleted", not old.exists())
-    for topic in ("steady", "recreated"):
-        stop_producer(report, cluster, topic, topic)
+    later = follower_fetches()
+    pairs = zip(fetches, later, strict=True)
+    holds = all(then["incremental"] < now["incremental"] and then["full"] == now["full"] for then, now in pairs)
+    report.check("the sessions of its followers resolve the new id, without a full fetch", holds, [fetches, later])
+    stop_producer(report, cluster, "steady", "steady")
+    expected = set(range(sent, int(load("stop", "recreated")["sent"])))
+    lost = expected - {value for _, _, value in load.read("recreated")}
+    report.check("the same producer goes on, and the new topic has its records", expected and not lost, len(lost))
     load("stop", "reader")
     check_replicas(report, cluster, "steady", "recreated")

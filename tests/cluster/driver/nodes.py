@@ -1,5 +1,7 @@
 """The processes of a cluster: Kafka's controllers, Kafka's brokers and example brokers."""
 
+import json
+import re
 import shutil
 import signal
 import time
@@ -178,3 +180,13 @@ class ExampleBroker(Broker):
 
     def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
         return self.data / "topics" / topic_id / str(partition)
+
+    def stats(self) -> dict:
+        """The counters that it prints on SIGUSR1."""
+
+        def printed() -> list[str]:
+            return re.findall(r"stats (\{.*\})\n", self.logged())
+
+        count = len(printed())
+        self.process.signal(signal.SIGUSR1)
+        return json.loads(wait(f"node {self.id} prints its counters", lambda: printed()[count:])[-1])
