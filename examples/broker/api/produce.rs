@@ -114,8 +114,9 @@ pub(super) async fn append(
     if !unadmitted.is_empty() {
         let admissions: Vec<_> = unadmitted.iter().map(|it| &it.admission).collect();
         let codes = crate::coordinator::admit(broker, transactional_id, &admissions).await;
-        let decodes = unadmitted.iter().any(|it| it.batch.is_none());
-        let _decoder = if decodes { broker.network.decoders.acquire().await.ok() } else { None };
+        let has_reencoded = unadmitted.iter().any(|it| it.batch.is_none());
+        let _decoder =
+            if has_reencoded { broker.network.decoders.acquire().await.ok() } else { None };
         block_if_large(cost, || {
             unadmitted.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
         });
