@@ -55,7 +55,7 @@ def run(directory: Path, program: Path) -> None:
     for name, tool in java.TOOLS.items():
         write_script(directory / "bin" / f"kafka-{name}.sh", java.command(tool, level="warn"))
     signal.signal(signal.SIGUSR1, lambda *_: start_again(first))
-    write_script(directory / "bin" / f"broker-{first.id}", ["kill", "-USR1", str(os.getpid())])
+    write_script(directory / "bin" / f"broker-{first.id}", ["sh", "-c", f"kill -USR1 {os.getpid()}"])
     print(SUGGESTIONS.format(directory=directory, kafka=kafka, first=first, second=second), flush=True)
     while True:
         signal.pause()
