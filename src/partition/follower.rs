@@ -440,7 +440,8 @@ impl Partition {
             return self.fail("the leader has a newer epoch", cx);
         }
         if error == ErrorCode::OffsetMovedToTieredStorage {
-            return self.fail("the next records are in tiered storage, which is not supported", cx);
+            let (topic, partition) = (&self.topic, self.id.partition);
+            tracing::warn!(%topic, partition, "cannot fetch records that are in tiered storage");
         }
         tracing::debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
         self.back_off(cx, now);

@@ -162,11 +162,13 @@ fn read_committed_stops_at_the_last_stable_offset() {
 }
 
 #[test]
-fn a_follower_whose_next_records_are_in_tiered_storage_stops() {
+fn a_follower_whose_next_records_are_in_tiered_storage_backs_off() {
     let mut host = Host::new(1);
     host.register(2, (0, 0), &[2]);
     let mut moved = response(-1, -1);
     moved.error = ErrorCode::OffsetMovedToTieredStorage;
     host.follow(moved, &[]);
-    assert!(host.partition().is_failed());
+    assert!(host.manager.begin_fetch(2, host.now).is_none());
+    host.advance(host.manager.config().replica_fetch_backoff_ms);
+    assert!(host.manager.begin_fetch(2, host.now).is_some());
 }
