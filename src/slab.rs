@@ -77,6 +77,12 @@ impl<T> Slab<T> {
         self.slots.len()
     }
 
+    /// The memory that no entry uses. O(1).
+    pub(crate) const fn spare_bytes(&self) -> usize {
+        (self.slots.capacity() - self.slots.len() + self.free.len()) * size_of::<Option<T>>()
+            + self.free.capacity() * size_of::<u32>()
+    }
+
     /// All, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter().flatten()
@@ -137,9 +143,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
 
     /// The memory of the table, without what its entries keep on the heap. O(1).
     pub(crate) fn table_bytes(&self) -> usize {
-        self.entries.slots.capacity() * size_of::<Option<T>>()
-            + self.entries.free.capacity() * size_of::<u32>()
-            + self.index.allocation_size()
+        self.used_bytes() + self.spare_bytes()
     }
 
     /// The part of [`table_bytes`](Self::table_bytes) that its entries use.
@@ -149,7 +153,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
 
     /// The rest, which later entries will use.
     pub(crate) fn spare_bytes(&self) -> usize {
-        self.table_bytes() - self.used_bytes()
+        self.entries.spare_bytes() + self.index.allocation_size()
     }
 
     #[inline]

@@ -1,6 +1,7 @@
 //! A multiset.
 
 use alloc::collections::BTreeMap;
+use core::borrow::Borrow;
 
 /// How often each value occurs, in the order of the values. A change is O(log distinct values).
 #[derive(Clone, Debug)]
@@ -13,19 +14,23 @@ impl<K> Default for Counts<K> {
 }
 
 impl<K: Ord> Counts<K> {
-    pub(super) fn add(&mut self, value: K) {
-        *self.0.entry(value).or_default() += 1;
+    /// Returns whether the value is new.
+    pub(super) fn add(&mut self, value: K) -> bool {
+        *self.0.entry(value).and_modify(|count| *count += 1).or_insert(1) == 1
     }
 
-    pub(super) fn remove(&mut self, value: &K) {
+    /// Returns whether the value is gone.
+    pub(super) fn remove(&mut self, value: &K) -> bool {
         debug_assert!(self.0.contains_key(value), "a value is removed that was not added");
-        match self.0.get_mut(value) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.0.remove(value),
-        }
+        let Some(count) = self.0.get_mut(value) else { return false };
+        *count -= 1;
+        *count == 0 && self.0.remove(value).is_some()
     }
 
-    pub(super) fn of(&self, value: &K) -> u32 {
+    pub(super) fn of<Q: Ord + ?Sized>(&self, value: &Q) -> u32
+    where
+        K: Borrow<Q>,
+    {
         self.0.get(value).copied().unwrap_or_default()
     }
 

@@ -7,7 +7,7 @@ use core::ops::Deref;
 
 use super::heap::{self, HeapSize};
 
-/// What a client calls itself.
+/// The `client.id` of a request.
 pub(super) type ClientId = InlineString<40>;
 
 /// Where a client connects from. A slash and any IPv4 address fit.

@@ -13,7 +13,7 @@ pub(super) fn compare_names(a: &str, b: &str) -> Ordering {
 }
 
 /// A number that orders bytes of UTF-8 as the code units of their characters are ordered.
-pub(super) const fn rank(byte: u8) -> u8 {
+const fn rank(byte: u8) -> u8 {
     match byte {
         0xee | 0xef => byte + 0x10,
         _ => byte,

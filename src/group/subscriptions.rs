@@ -7,7 +7,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
-
 use thiserror::Error;
 use tracing::debug;
 
@@ -25,7 +24,7 @@ use crate::topic::TopicName;
 /// hash as often. Heartbeats need this value only to refresh:
 /// [`GroupMetadata`](super::GroupMetadata) is kept with the group.
 ///
-/// A subscription is the set of topic names that the members of a group ask for, by name or by
+/// A subscription is the set of topic names that the members of a group subscribe to, by name or by
 /// regular expressions, whether the topics exist or not. For a streams group it is all topics of
 /// its topology. The hash of a topic is computed on first use. It is dropped when the topic or the
 /// racks of its brokers change, or when its last group leaves.
@@ -37,7 +36,7 @@ pub struct Subscriptions {
     /// The image of the last update.
     offset: i64,
     computed: u64,
-    /// Numbers updates, so that each names a group once.
+    /// Counts updates, so that each names a group once.
     update: u64,
     // Buffers.
     wanted: Vec<u32>,
@@ -94,7 +93,7 @@ impl Topic {
         Self { name: name.into(), groups: BTreeSet::new(), known: Known::Nothing }
     }
 
-    /// Looks the topic up, and remembers the response unless the image is older than that of the
+    /// Looks the topic up, and caches the result unless the image is older than that of the
     /// last update.
     fn look_up(
         &mut self,
@@ -106,12 +105,9 @@ impl Topic {
         let known = image.topic_by_name(&self.name).map_or(Known::Missing, |topic| {
             *computed += 1;
             // The racks that the hasher knows are those of the last update's image.
-            let is_current = image.offset() == offset;
-            let (hash, brokers) = if is_current {
-                hasher.hash_with_known_racks(image, topic)
-            } else {
-                hasher.hash_with_other_racks(image, topic)
-            };
+            let mut other = TopicHasher::new();
+            let hasher = if image.offset() == offset { hasher } else { &mut other };
+            let (hash, brokers) = hasher.hash_with_known_racks(image, topic);
             Known::Exists { hash, brokers }
         });
         if image.offset() >= offset {
@@ -162,7 +158,7 @@ impl Subscriptions {
     ///
     /// O(names), and nothing is allocated if the topics are the same as before. If the names are
     /// not in the order of their UTF-16 code units, which for legal names is the order of their
-    /// bytes, also O(n log n) comparisons. O(log groups) for each topic that comes or goes.
+    /// bytes, also O(n log n) comparisons. A change costs O(log groups) for each topic.
     pub fn subscribe<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
         self.replace(group, topics, Unused::Dropped);
     }
@@ -195,8 +191,7 @@ impl Subscriptions {
         image: &(impl MetadataImage + ?Sized),
     ) -> MetadataHash {
         let Self { topics, groups, hasher, offset, computed, bytes, .. } = self;
-        let number = groups.find(group);
-        let Some(group) = number.and_then(|number| groups.get_mut(number)) else {
+        let Some((_, group)) = groups.find_mut(group) else {
             return MetadataHash::NONE;
         };
         if let Some(hash) = group.metadata_hash {
@@ -254,8 +249,7 @@ impl Subscriptions {
         racks: &[i32],
         image: &(impl MetadataImage + ?Sized),
     ) -> impl ExactSizeIterator<Item = &str> {
-        self.offset = image.offset();
-        self.start_update();
+        self.start_update(image.offset());
         for name in topics {
             if let Some(topic) = self.topics.find(name) {
                 self.change(topic);
@@ -273,17 +267,17 @@ impl Subscriptions {
         &mut self,
         image: &(impl MetadataImage + ?Sized),
     ) -> impl ExactSizeIterator<Item = &str> {
-        self.offset = image.offset();
-        self.start_update();
+        self.start_update(image.offset());
         self.hasher.forget_racks();
-        let topics: Vec<_> = self.topics.iter_mut().map(|(number, _)| number).collect();
+        let topics: Vec<_> = self.topics.iter_mut().map(|(key, _)| key).collect();
         for topic in topics {
             self.change(topic);
         }
         self.affected()
     }
 
-    fn start_update(&mut self) {
+    fn start_update(&mut self, offset: i64) {
+        self.offset = offset;
         self.update += 1;
         self.affected.clear();
     }
@@ -293,9 +287,9 @@ impl Subscriptions {
     }
 
     /// Removes a topic's hash, and adds its groups to those that must refresh.
-    fn change(&mut self, number: u32) {
+    fn change(&mut self, key: u32) {
         let Self { topics, groups, affected, update, .. } = self;
-        let Some(topic) = topics.get_mut(number) else { return };
+        let Some(topic) = topics.get_mut(key) else { return };
         topic.known = Known::Nothing;
         for &group in &topic.groups {
             if let Some(entry) = groups.get_mut(group).filter(|entry| entry.update != *update) {
@@ -305,7 +299,7 @@ impl Subscriptions {
             }
         }
         if topic.groups.is_empty() {
-            topics.remove(number);
+            topics.remove(key);
         }
     }
 
@@ -325,14 +319,14 @@ impl Subscriptions {
             })
         };
         let mut changed = Vec::new();
-        for (number, topic) in self.topics.iter_mut() {
+        for (key, topic) in self.topics.iter_mut() {
             let may_be_on_them = match topic.known {
                 Known::Nothing => true,
                 Known::Missing => false,
                 Known::Exists { brokers: on, .. } => on.may_meet(brokers),
             };
             if may_be_on_them && image.topic_by_name(&topic.name).is_some_and(has_replica) {
-                changed.push(number);
+                changed.push(key);
             }
         }
         debug!(brokers = racks.len(), topics = changed.len(), "racks changed");
@@ -343,15 +337,15 @@ impl Subscriptions {
 
     /// The topics of a group, existing or not, in the order of their UTF-16 code units.
     pub fn topics(&self, group: &str) -> impl Iterator<Item = &TopicName> {
-        let group = self.groups.find(group).and_then(|number| self.groups.get(number));
+        let group = self.groups.find(group).and_then(|key| self.groups.get(key));
         group.into_iter().flat_map(|group| self.names(group))
     }
 
     /// The groups of a topic, existing or not, in an order that is the same for the same calls.
     pub fn groups(&self, topic: &str) -> impl Iterator<Item = &str> {
-        let topic = self.topics.find(topic).and_then(|number| self.topics.get(number));
+        let topic = self.topics.find(topic).and_then(|key| self.topics.get(key));
         let groups = topic.into_iter().flat_map(|topic| &topic.groups);
-        groups.filter_map(|&number| self.groups.get(number)).map(Named::name)
+        groups.filter_map(|&key| self.groups.get(key)).map(Named::name)
     }
 
     /// The hash of a topic, if it is known.
@@ -438,11 +432,8 @@ impl Subscriptions {
             let name = name.as_ref();
             wanted.push(self.topics.find_or_insert(name, || Topic::new(name)));
         }
-        let by_name = |&a: &u32, &b: &u32| compare(&self.topics, a, b);
-        if !wanted.is_sorted_by(|a, b| by_name(a, b) == Ordering::Less) {
-            wanted.sort_unstable_by(by_name);
-            wanted.dedup();
-        }
+        wanted.sort_unstable_by(|&a, &b| compare(&self.topics, a, b));
+        wanted.dedup();
         self.exchange(group, &wanted, unused);
         self.wanted = wanted;
     }
@@ -452,37 +443,27 @@ impl Subscriptions {
         if wanted.is_empty() && self.groups.find(group).is_none() {
             return;
         }
-        let number = self.groups.find_or_insert(group, || Group::new(group));
-        let Some(entry) = self.groups.get_mut(number) else { return };
+        let key = self.groups.find_or_insert(group, || Group::new(group));
+        let Some(entry) = self.groups.get_mut(key) else { return };
         if entry.topics == wanted {
             return;
         }
         entry.metadata_hash = None;
         let before = mem::replace(&mut entry.topics, wanted.into());
-        let (mut before, mut after) = (before.into_iter().peekable(), wanted.iter().peekable());
-        loop {
-            match (before.peek().copied(), after.peek().copied().copied()) {
-                (Some(old), Some(new)) if old == new => {
-                    before.next();
-                    after.next();
-                }
-                (Some(old), new)
-                    if new.is_none_or(|new| compare(&self.topics, old, new) == Ordering::Less) =>
-                {
-                    before.next();
-                    self.leave(number, old, unused);
-                }
-                (_, Some(new)) => {
-                    after.next();
-                    if let Some(topic) = self.topics.get_mut(new) {
-                        topic.groups.insert(number);
-                    }
-                }
-                (_, None) => break,
+        let mut after = wanted.iter().copied().peekable();
+        for old in before {
+            while after.next_if(|&new| compare(&self.topics, new, old).is_lt()).is_some() {}
+            if after.next_if_eq(&old).is_none() {
+                self.leave(key, old, unused);
+            }
+        }
+        for &topic in wanted {
+            if let Some(topic) = self.topics.get_mut(topic) {
+                topic.groups.insert(key);
             }
         }
         if wanted.is_empty() {
-            self.groups.remove(number);
+            self.groups.remove(key);
         }
     }
 
@@ -502,10 +483,8 @@ impl Subscriptions {
 
 /// The order of two topics' names.
 fn compare(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
-    match (topics.get(a), topics.get(b)) {
-        (Some(a), Some(b)) => compare_names(&a.name, &b.name),
-        (a, b) => a.is_some().cmp(&b.is_some()),
-    }
+    let name = |key| topics.get(key).map_or("", Named::name);
+    compare_names(name(a), name(b))
 }
 
 /// The subscription of a group.

@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 use core::fmt;
 use core::hash::Hasher;
-
 use twox_hash::XxHash3_64;
 use twox_hash::xxhash3_64::{DEFAULT_SECRET_LENGTH, RawHasher, SecretBuffer};
 use uuid::Uuid;
@@ -196,14 +195,23 @@ impl TopicHasher {
         let mut brokers = Brokers::default();
         let mut large = None;
         self.buffer.clear();
-        self.put_head(topic, count);
+        let (high, low) = Uuid::from(topic.id()).as_u64_pair();
+        self.buffer.push(MAGIC);
+        self.buffer.extend_from_slice(&high.to_le_bytes());
+        self.buffer.extend_from_slice(&low.to_le_bytes());
+        put_string(&mut self.buffer, topic.name());
+        self.buffer.extend_from_slice(&count.to_le_bytes());
         for partition in 0..count {
             if self.buffer.len() >= CHUNK {
                 self.flush(&mut large);
             }
             self.buffer.extend_from_slice(&partition.to_le_bytes());
-            let replicas = topic.replicas(partition).unwrap_or_default();
-            self.put_racks(image, replicas, &mut brokers);
+            self.of_partition.clear();
+            for &broker in topic.replicas(partition).unwrap_or_default() {
+                brokers.insert(broker);
+                self.of_partition.extend(self.racks.of_broker(broker, image));
+            }
+            self.racks.put(&mut self.of_partition, &mut self.buffer);
         }
         let hash = large.map_or_else(
             || xxh3(&self.buffer),
@@ -215,45 +223,8 @@ impl TopicHasher {
         (TopicHash::from_i64(hash), brokers)
     }
 
-    /// The same for an image with other racks, which are dropped again.
-    pub(super) fn hash_with_other_racks(
-        &mut self,
-        image: &(impl MetadataImage + ?Sized),
-        topic: TopicView<'_>,
-    ) -> (TopicHash, Brokers) {
-        self.forget_racks();
-        let hash = self.hash_with_known_racks(image, topic);
-        self.forget_racks();
-        hash
-    }
-
     pub(super) fn forget_racks(&mut self) {
         self.racks.clear();
-    }
-
-    fn put_head(&mut self, topic: TopicView<'_>, count: i32) {
-        let (high, low) = Uuid::from(topic.id()).as_u64_pair();
-        self.buffer.push(MAGIC);
-        self.buffer.extend_from_slice(&high.to_le_bytes());
-        self.buffer.extend_from_slice(&low.to_le_bytes());
-        put_string(&mut self.buffer, topic.name());
-        self.buffer.extend_from_slice(&count.to_le_bytes());
-    }
-
-    #[inline]
-    fn put_racks(
-        &mut self,
-        image: &(impl MetadataImage + ?Sized),
-        replicas: &[i32],
-        brokers: &mut Brokers,
-    ) {
-        let Self { buffer, racks, of_partition } = self;
-        of_partition.clear();
-        for &broker in replicas {
-            brokers.insert(broker);
-            of_partition.extend(racks.of_broker(broker, |broker| image.rack(broker)));
-        }
-        racks.put(of_partition, buffer);
     }
 
     /// Hashes what is in the buffer, to which more will follow.

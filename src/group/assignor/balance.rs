@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::buckets::Buckets;
-use super::owners::NOBODY;
+use super::owners::NO_OWNER;
 use super::subscribers::MemberSet;
 
 /// Hands out and moves partitions, topic by topic, and keeps count of the members' sizes.
@@ -31,13 +31,13 @@ impl<'a> Balancer<'a> {
 
     /// Gives each free partition of a topic to the smallest subscriber.
     pub(super) fn give_out(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) {
-        if !owners.contains(&NOBODY) {
+        if !owners.contains(&NO_OWNER) {
             return;
         }
         let spread = self.spread(subscribers);
         self.sizes.line_up(subscribers, spread, &mut self.line);
         let mut least_loaded = LeastLoaded::new(spread);
-        for owner in owners.iter_mut().filter(|owner| **owner == NOBODY) {
+        for owner in owners.iter_mut().filter(|owner| **owner == NO_OWNER) {
             let Some(receiver) = least_loaded.next(&self.line, &self.sizes) else { break };
             self.sizes.transfer(owner, receiver);
         }
@@ -115,7 +115,7 @@ impl Sizes {
         Spread { least: least.min(most), most }
     }
 
-    /// Sorts members by size, and those of one size by place.
+    /// Sorts members by size, and those of one size by index.
     fn line_up(&self, members: MemberSet<'_>, spread: Spread, line: &mut Vec<u32>) {
         let level = |member| self.of(member) - spread.least;
         let levels = spread.most - spread.least + 1;
@@ -172,7 +172,7 @@ impl LeastLoaded {
 struct MostLoaded {
     start: usize,
     end: usize,
-    /// The place of the member that was named last.
+    /// The position of the member that was named last.
     last: usize,
     /// The size from which the members in `start..end` are being lowered.
     level: usize,

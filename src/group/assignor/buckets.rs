@@ -4,12 +4,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
+use crate::sort::sort;
+
 /// Lists whose lengths are known in advance, one after the other in one allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct Buckets<T> {
-    pub(in crate::group) items: Vec<T>,
+    pub(super) items: Vec<T>,
     /// Where the next item of each bucket goes; once the bucket is full, where it ends.
-    pub(in crate::group) ends: Vec<usize>,
+    pub(super) ends: Vec<usize>,
 }
 
 impl<T: Clone + Default> Buckets<T> {
@@ -28,6 +30,18 @@ impl<T: Clone + Default> Buckets<T> {
         }
     }
 
+    /// Adds a full bucket at the end, with these items sorted and each once.
+    pub(in crate::group) fn push_set(&mut self, items: impl IntoIterator<Item = T>)
+    where
+        T: Ord,
+    {
+        let mut items = Vec::from_iter(items);
+        sort(&mut items);
+        items.dedup();
+        self.items.append(&mut items);
+        self.ends.push(self.items.len());
+    }
+
     /// The items of one bucket; none if there is no such bucket.
     pub(in crate::group) fn get(&self, bucket: usize) -> &[T] {
         let start = bucket.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
@@ -37,9 +51,6 @@ impl<T: Clone + Default> Buckets<T> {
 
     /// The items of each bucket.
     pub(in crate::group) fn iter(&self) -> impl Iterator<Item = &[T]> {
-        let mut start = 0;
-        self.ends
-            .iter()
-            .map(move |&end| self.items.get(mem::replace(&mut start, end)..end).unwrap_or_default())
+        (0..self.ends.len()).map(|bucket| self.get(bucket))
     }
 }

@@ -16,7 +16,7 @@
 //! };
 //!
 //! let topics = [TopicSpec { id: TopicId::from_u128(1), partitions: Some(5) }];
-//! // Members name topics by their places in that list. `a` had everything until `b` came.
+//! // Members name topics by their indexes in that list. `a` had everything until `b` came.
 //! let had: &[(u32, &[i32])] = &[(0, &[0, 1, 2, 3, 4])];
 //! let a = MemberSpec { id: "a", instance_id: None, topics: &[0], owned: had };
 //! let b = MemberSpec { id: "b", instance_id: None, topics: &[0], owned: &[] };
@@ -44,10 +44,10 @@ mod range;
 mod subscribers;
 mod uniform;
 
-use alloc::vec::Vec;
 use thiserror::Error;
 
 use crate::topic::TopicId;
+use buckets::Buckets;
 
 /// A topic that members of the group subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub enum AssignorError {
     /// A member subscribes to a topic that does not exist.
     #[error("topic {id} does not exist")]
     UnknownTopic {
-        /// The topic's id; zero for a place that the group's topics do not have.
+        /// The topic's id; zero for an index that the group's topics do not have.
         id: TopicId,
     },
     /// An assignor of the host has failed.
@@ -118,46 +118,34 @@ pub enum AssignorError {
 
 /// The partitions of each member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupAssignment {
-    /// Topic and partition, by member, topic and partition.
-    partitions: Vec<(u32, i32)>,
-    /// Where each member's part ends.
-    ends: Vec<usize>,
-}
+pub struct GroupAssignment(Buckets<(u32, i32)>);
 
 impl GroupAssignment {
     /// An assignment from the part of each member, in their order; each part is a list of topic and
     /// partition. What a part lists twice counts once.
     pub fn new<P: IntoIterator<Item = (u32, i32)>>(parts: impl IntoIterator<Item = P>) -> Self {
         let mut assignment = Self::default();
-        let mut sorted = Vec::new();
         for part in parts {
-            sorted.extend(part);
-            sorted.sort_unstable();
-            sorted.dedup();
-            assignment.partitions.append(&mut sorted);
-            assignment.ends.push(assignment.partitions.len());
+            assignment.0.push_set(part);
         }
         assignment
     }
 
-    /// What the member at this place gets: places of topics and their partitions, in order.
+    /// What the member at this index gets: indexes of topics and their partitions, in order.
     pub fn of_member(&self, index: usize) -> &[(u32, i32)] {
-        let start = index.checked_sub(1).and_then(|before| self.ends.get(before)).copied();
-        let end = self.ends.get(index).copied().unwrap_or_default();
-        self.partitions.get(start.unwrap_or_default()..end).unwrap_or_default()
+        self.0.get(index)
     }
 
     /// How many members there are.
     pub fn members(&self) -> usize {
-        self.ends.len()
+        self.0.ends.len()
     }
 }
 
 /// Decides which member of a group reads which partition. Hosts may have their own beside
 /// [`UniformAssignor`] and [`RangeAssignor`].
 pub trait Assignor {
-    /// The name by which members ask for it.
+    /// The name by which members select it.
     fn name(&self) -> &str;
 
     /// A new assignment.

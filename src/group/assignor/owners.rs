@@ -8,9 +8,9 @@ use super::buckets::Buckets;
 use super::{GroupAssignment, TopicSpec};
 
 /// No member.
-pub(super) const NOBODY: u32 = u32::MAX;
+pub(super) const NO_OWNER: u32 = u32::MAX;
 
-/// The owner of each partition of the topics that members subscribe to, by the member's place.
+/// The owner of each partition of the topics that members subscribe to, by the member's index.
 pub(super) struct Owners {
     /// Where the partitions of each topic are in `owners`.
     topics: Vec<Range<usize>>,
@@ -29,7 +29,7 @@ impl Owners {
             }
             start..end
         });
-        Self { topics: topics.collect(), owners: vec![NOBODY; end] }
+        Self { topics: topics.collect(), owners: vec![NO_OWNER; end] }
     }
 
     /// How many partitions there are.
@@ -62,7 +62,7 @@ impl Owners {
                 parts.push(owner as usize, (topic, partition));
             }
         }
-        GroupAssignment { partitions: parts.items, ends: parts.ends }
+        GroupAssignment(parts)
     }
 }
 
@@ -71,6 +71,6 @@ impl Owners {
 pub(super) fn claim(owners: &mut [u32], partition: i32, member: u32) -> Option<usize> {
     // A negative number becomes too large for any topic.
     let partition = partition.cast_unsigned() as usize;
-    *owners.get_mut(partition).filter(|owner| **owner == NOBODY)? = member;
+    *owners.get_mut(partition).filter(|owner| **owner == NO_OWNER)? = member;
     Some(partition)
 }

@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::iter;
 
-use super::owners::{NOBODY, Owners, claim};
+use super::owners::{NO_OWNER, Owners, claim};
 use super::subscribers::count_subscribers;
 use super::{AssignorError, GroupAssignment, GroupSpec};
 
@@ -18,24 +18,24 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     let mut sizes = vec![share; members.len()];
     let mut surplus = Vec::new();
     let mut waiting = Vec::new();
-    for ((number, member), size) in (0..).zip(members).zip(&mut sizes) {
+    for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
         let most = share + usize::from(extra > 0);
-        let owned = keep(&mut owners, number, member.owned, most, &mut surplus);
-        // A member that does not need an extra place leaves it to a later one that may use it
-        // already, unless only as many members are left as there are places.
-        if extra > 0 && (owned > share || members.len() - number as usize <= extra) {
+        let owned = keep(&mut owners, index, member.owned, most, &mut surplus);
+        // A member that does not need an extra partition leaves it to a later one that may use it
+        // already, unless only as many members are left as there are extras.
+        if extra > 0 && (owned > share || members.len() - index as usize <= extra) {
             *size += 1;
             extra -= 1;
         }
         if owned < *size {
-            waiting.push((number, *size - owned));
+            waiting.push((index, *size - owned));
         }
     }
     fill(owners.all(), &waiting, &surplus);
     Ok(owners.into_assignment(sizes))
 }
 
-/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The places of
+/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The indexes of
 /// the others go to `surplus`.
 fn keep(
     owners: &mut Owners,
@@ -64,7 +64,7 @@ fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
     let room: usize = waiting.iter().map(|&(_, room)| room).sum();
     let mut least_loaded = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
     // The count ends the search at the last free partition.
-    let free = owners.iter_mut().filter(|owner| **owner == NOBODY).take(room - surplus.len());
+    let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(room - surplus.len());
     for (owner, receiver) in free.zip(&mut least_loaded) {
         *owner = receiver;
     }

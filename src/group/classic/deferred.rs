@@ -64,7 +64,7 @@ impl ClassicGroupMut<'_> {
             awaiting.has_response = true;
             self.group.members.set_join(key, Some(awaiting));
             ClassicResponse::Join(JoinAnswer::refused(error, None))
-        } else if let Some(mut awaiting) = member.sync().filter(is_it) {
+        } else if let Some(mut awaiting) = member.sync.filter(is_it) {
             awaiting.has_response = true;
             self.group.members.set_sync(key, Some(awaiting));
             ClassicResponse::Sync(Err(error))

@@ -22,7 +22,7 @@ pub struct ClassicMemberView<'a> {
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// What the client calls itself.
+    /// The client id of its requests.
     pub client_id: &'a str,
     /// Where it connects from.
     pub client_host: &'a str,
@@ -133,8 +133,8 @@ impl<'a> InspectedClassicMember<'a> {
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             is_new: member.is_new,
             awaits_join: member.join().is_some(),
-            awaits_sync: member.sync().is_some(),
-            parked: { member.join().or_else(|| member.sync()) }
+            awaits_sync: member.sync.is_some(),
+            parked: { member.join().or(member.sync) }
                 .filter(|awaiting| !awaiting.has_response)
                 .map(|awaiting| awaiting.request),
             owes_sync: member.is_sync_pending(),
@@ -157,7 +157,7 @@ impl<'a> InspectedClassicGroup<'a> {
             protocol: classic.protocol.as_deref(),
             leader: classic.leader_id(),
             phase: classic.phase.as_ref().map(Timer::at),
-            is_initial: classic.is_initial(),
+            is_initial: classic.initial.is_some(),
             members: classic
                 .members
                 .iter()

@@ -153,9 +153,7 @@ impl ClassicGroup {
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
         self.protocol_type.as_deref() == Some(protocol_type)
     }
-}
 
-impl ClassicGroup {
     /// Where the group holds a timer: the end of its phase, or of a session.
     pub(in crate::group) fn timer(&mut self, timer: TimerKey) -> Option<&mut Option<Timer>> {
         match timer {
@@ -245,10 +243,8 @@ impl ClassicGroupMut<'_> {
     /// Gives a member the whole of its session timeout again.
     #[inline]
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
-        let timer = session_timer(self.incarnation.key, key);
-        if let Some(slot) = self.group.members.slot_mut(key) {
-            let at = self.now.saturating_add(slot.session_timeout_ms.into());
-            self.runtime.timers().set(&mut slot.session, timer, at);
+        if let Some(slot) = self.group.members.slot(key) {
+            self.set_session(key, slot.session_timeout_ms);
         }
     }
 
@@ -257,12 +253,9 @@ impl ClassicGroupMut<'_> {
     pub(in crate::group) fn restore_sessions(&mut self) {
         self.group.members.each_slot(|key, slot| {
             if slot.session.is_none() {
+                let timer = session_timer(self.incarnation.key, key);
                 let at = self.now.saturating_add(slot.session_timeout_ms.into());
-                self.runtime.timers().set(
-                    &mut slot.session,
-                    session_timer(self.incarnation.key, key),
-                    at,
-                );
+                self.runtime.timers().set(&mut slot.session, timer, at);
             }
         });
     }

@@ -46,7 +46,7 @@ pub(in crate::group) struct StaticRejoin {
 }
 
 impl ClassicConfig {
-    /// Whether a request to join asks for what is allowed.
+    /// Whether a request to join has valid fields.
     pub(in crate::group) fn check_join(
         &self,
         join: &JoinGroup<'_>,
@@ -84,13 +84,13 @@ pub(in crate::group) const fn check_first_protocols(
     if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
 
-/// A new id: the client's name for itself, and a random UUID, so that no client can guess the id of
+/// A new id: the instance id or client id, and a random UUID, so that no client can guess the id of
 /// another.
 fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
     let id = draw_uuid(random);
     let name = join.instance_id.unwrap_or(join.client_id);
-    let mut text = [0; Hyphenated::LENGTH];
-    let id = &*id.hyphenated().encode_lower(&mut text);
+    let mut buffer = [0; Hyphenated::LENGTH];
+    let id = &*id.hyphenated().encode_lower(&mut buffer);
     format!("{name}-{id}").into()
 }
 
@@ -110,7 +110,7 @@ impl ClassicGroupMut<'_> {
         if self.group.state == ClassicGroupState::Empty {
             check_first_protocols(join)?;
         } else if !self.group.has_protocol_type(join.protocol_type)
-            || !self.group.members.share_one_of(join.protocols)
+            || !join.protocols.iter().any(|it| self.group.members.is_shared(it.name))
         {
             return Err(ClassicGroupError::Protocols);
         }
@@ -132,7 +132,7 @@ impl ClassicGroupMut<'_> {
             let id = slot.id.clone();
             return Ok(Some(self.add(&id, request, join)));
         }
-        let key = self.group.members.check_key(key, join.member_id, join.instance_id)?;
+        let key = self.group.members.check(join.member_id, join.instance_id)?;
         Ok(self.join_again(key, request, join))
     }
 
@@ -230,13 +230,13 @@ impl ClassicGroupMut<'_> {
     ) -> Option<ClassicEvent> {
         let is_leader = self.group.is_leader(key);
         let is_same = || self.group.members.member(key).is_some_and(|it| it.lists(join.protocols));
-        let knows_all = match self.group.state {
+        let is_unchanged = match self.group.state {
             ClassicGroupState::CompletingRebalance => is_same(),
             // The leader joins again if it has seen something that needs new assignments.
             ClassicGroupState::Stable => !is_leader && is_same(),
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
-        if knows_all {
+        if is_unchanged {
             let response = self.group.joined(key, is_leader);
             self.respond_to_join(Awaiting::new(request), response);
             return None;
@@ -260,7 +260,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Gives a static member another id, and with it the last place. Its former id is fenced, and
+    /// Gives a static member another id, and makes it the newest member. Its former id is fenced, and
     /// so is all that waits under it.
     ///
     /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id,
@@ -318,7 +318,7 @@ impl ClassicGroupMut<'_> {
         }
         self.write_group();
         let can_skip_assignment = join.version >= SKIP_ASSIGNMENT;
-        let complete_rejoin = StaticRejoin {
+        let rejoin = StaticRejoin {
             request,
             key,
             id,
@@ -328,7 +328,7 @@ impl ClassicGroupMut<'_> {
             former_leader,
             can_skip_assignment,
         };
-        ClassicEvent::Rejoined(self.incarnation, Box::new(complete_rejoin))
+        ClassicEvent::Rejoined(self.incarnation, Box::new(rejoin))
     }
 
     /// The record of a static member's rejoin is committed, or its write has failed.

@@ -5,12 +5,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter;
-use core::ptr;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::error::ClassicGroupError;
-use super::protocols::{Protocol, ProtocolCounts, is_same_list};
+use super::protocols::{Protocol, ProtocolCounts};
 use super::request::{GroupProtocol, JoinGroup};
 use crate::group::counts::{Counts, RECOUNTED_MAX};
 use crate::group::heap::{self, HeapSize};
@@ -18,8 +17,9 @@ use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::runtime::{MemberKey, Timer};
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
+use crate::sort::sort;
 
-/// Where no slot is.
+/// The key of no slot.
 const NONE: MemberKey = MemberKey(u32::MAX);
 
 /// A request that waits for its response.
@@ -55,7 +55,7 @@ pub(in crate::group) struct Member {
     /// on its way to the log.
     join: Option<Awaiting>,
     /// Its `SyncGroup`. Invariant: only in `CompletingRebalance`.
-    sync: Option<Awaiting>,
+    pub(super) sync: Option<Awaiting>,
     /// Its first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
     /// It has not sent the `SyncGroup` of this generation.
@@ -90,28 +90,21 @@ impl Member {
     /// Its metadata for a protocol.
     #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
-        // Names of protocols are shared within a group.
-        let is_it = |known: &&Protocol| {
-            ptr::eq::<str>(known.name.as_ref(), protocol) || *known.name == *protocol
-        };
-        let found = self.protocols.iter().find(is_it);
-        found.map(|known| &known.metadata)
+        self.protocols.iter().find(|it| *it.name == *protocol).map(|it| &it.metadata)
     }
 
     pub(in crate::group) const fn join(&self) -> Option<Awaiting> {
         self.join
     }
 
-    pub(in crate::group) const fn sync(&self) -> Option<Awaiting> {
-        self.sync
-    }
-
     pub(in crate::group) const fn is_sync_pending(&self) -> bool {
         self.is_sync_pending
     }
 
+    /// Whether it has listed these before: the same names and metadata, in the same order.
     pub(in crate::group) fn lists(&self, protocols: &[GroupProtocol<'_>]) -> bool {
-        is_same_list(&self.protocols, protocols)
+        let known = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
+        known.eq(protocols.iter().map(|it| (it.name, it.metadata)))
     }
 }
 
@@ -320,10 +313,10 @@ impl Members {
 
     /// Instance ids in order, each with the id that is found by it.
     pub(in crate::group) fn instances(&self) -> Vec<(&str, &str)> {
-        let mut instances: Vec<(&str, &str)> = { self.instances.iter() }
-            .filter_map(|(name, &key)| Some((&**name, &*self.slots.get(key.0)?.id)))
-            .collect();
-        instances.sort_unstable();
+        let ids =
+            self.instances.iter().filter_map(|(it, &key)| Some((&**it, &*self.slot(key)?.id)));
+        let mut instances: Vec<_> = ids.collect();
+        sort(&mut instances);
         instances
     }
 
@@ -334,37 +327,16 @@ impl Members {
         member_id: &str,
         instance_id: Option<&str>,
     ) -> Result<MemberKey, ClassicGroupError> {
-        self.check_key(self.find(member_id), member_id, instance_id)
-    }
-
-    /// The same for a member id whose key is known, if it has one.
-    #[inline]
-    pub(in crate::group) fn check_key(
-        &self,
-        key: Option<MemberKey>,
-        member_id: &str,
-        instance_id: Option<&str>,
-    ) -> Result<MemberKey, ClassicGroupError> {
+        let key = self.find(member_id);
         let member = key.and_then(|key| self.member(key));
         let is_known = |member: &Member| member.instance_id.as_deref() == instance_id;
         let owner = match instance_id {
             None => None,
             Some(_) if member.is_some_and(is_known) => Some(member_id),
-            Some(id) => self.owner(id),
+            Some(id) => self.find_instance(id).and_then(|key| Some(&*self.slot(key)?.id)),
         };
         validate_member(member_id, instance_id, owner, member.is_some())?;
         key.ok_or(ClassicGroupError::UnknownMember)
-    }
-
-    /// The id of the static member with this instance id.
-    fn owner(&self, instance_id: &str) -> Option<&str> {
-        self.slots.get(self.find_instance(instance_id)?.0).map(|slot| &*slot.id)
-    }
-
-    /// Whether a member with these protocols can take part: one of them is listed by all members.
-    /// O(protocols).
-    pub(in crate::group) fn share_one_of(&self, protocols: &[GroupProtocol<'_>]) -> bool {
-        protocols.iter().any(|protocol| self.is_shared(protocol.name))
     }
 
     /// Whether all members list a protocol. O(1).
@@ -407,7 +379,7 @@ impl Members {
     /// Adds a member, which stands last; its id may be pending. O(protocols).
     pub(in crate::group) fn add(&mut self, id: &Arc<str>, join: &JoinGroup<'_>) -> MemberKey {
         let client = (join.client_id, join.client_host);
-        let protocols = self.protocols.hold(join.protocols);
+        let protocols = self.protocols.to_protocols(join.protocols);
         let timeout_ms = join.rebalance_timeout();
         let instance_id = join.instance_id.map(Arc::from);
         let idle = Member::idle(instance_id, client, timeout_ms, protocols, Bytes::new());
@@ -462,10 +434,7 @@ impl Members {
         let member = self.vacate_slot(key);
         match &member {
             Some(member) => self.protocols.remove(&member.protocols),
-            None if self.slots.get(key.0).is_some() => {
-                self.pending.remove(&mut self.slots, key);
-            }
-            None => {}
+            None => self.pending.remove(&mut self.slots, key),
         }
         self.remove_slot(key);
         member
@@ -494,20 +463,15 @@ impl Members {
         join: &JoinGroup<'_>,
         awaiting: Awaiting,
     ) -> Option<Awaiting> {
-        let Self { slots, protocols, joining, bytes, .. } = self;
-        let slot = slots.get_mut(key.0)?;
-        slot.session_timeout_ms = join.session_timeout_ms;
-        let member = slot.member.as_deref_mut()?;
+        self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
+        let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
         member.synced_assignment = None;
-        *bytes -= member.metadata_bytes();
-        protocols.replace(&mut member.protocols, join.protocols);
-        *bytes += member.metadata_bytes();
-        let former = member.join.replace(awaiting);
-        *joining += usize::from(former.is_none());
-        if member.rebalance_timeout_ms != join.rebalance_timeout() {
-            self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
+        if !member.lists(join.protocols) {
+            self.bytes -= member.metadata_bytes();
+            self.protocols.replace(&mut member.protocols, join.protocols);
+            self.bytes += member.metadata_bytes();
         }
-        former
+        self.set_join(key, Some(awaiting))
     }
 
     /// Gives a member protocols that it has had before, unless the others have none of them in
@@ -528,21 +492,19 @@ impl Members {
         }
     }
 
-    /// Sets the timeouts of the session and of rebalances. Returns the former ones.
+    /// Sets the timeouts of the session and of rebalances.
     pub(in crate::group) fn set_timeouts(
         &mut self,
         key: MemberKey,
         (session_ms, rebalance_ms): (i32, i32),
-    ) -> Option<(i32, i32)> {
-        let slot = self.slots.get_mut(key.0)?;
-        let former_session_ms = core::mem::replace(&mut slot.session_timeout_ms, session_ms);
-        let member = slot.member.as_deref_mut()?;
-        let former_ms = core::mem::replace(&mut member.rebalance_timeout_ms, rebalance_ms);
-        if former_ms != rebalance_ms {
-            self.rebalance_timeouts.remove(&former_ms);
+    ) {
+        if let Some(slot) = self.slots.get_mut(key.0)
+            && let Some(member) = &mut slot.member
+        {
             self.rebalance_timeouts.add(rebalance_ms);
+            self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
+            (slot.session_timeout_ms, member.rebalance_timeout_ms) = (session_ms, rebalance_ms);
         }
-        Some((former_session_ms, former_ms))
     }
 
     /// How long members may take to join again: as long as the slowest of them wants.
@@ -555,7 +517,7 @@ impl Members {
         self.slots.iter_mut().for_each(|(key, slot)| each(MemberKey(key), slot));
     }
 
-    /// Holds a member's `JoinGroup`, or takes it. Returns the one that was waiting.
+    /// Sets a member's `JoinGroup`, or takes it. Returns the one that was waiting.
     pub(in crate::group) fn set_join(
         &mut self,
         key: MemberKey,
@@ -568,29 +530,7 @@ impl Members {
         former
     }
 
-    /// A member is in the next generation, and has to sync. Returns its `JoinGroup`, if that is
-    /// waiting, and its id.
-    pub(in crate::group) fn begin_generation(
-        &mut self,
-        key: MemberKey,
-    ) -> Option<(Awaiting, Arc<str>)> {
-        let slot = self.slots.get_mut(key.0)?;
-        let member = slot.member.as_deref_mut()?;
-        member.is_new = false;
-        self.pending_syncs += usize::from(!core::mem::replace(&mut member.is_sync_pending, true));
-        self.joining -= usize::from(member.join.is_some());
-        Some((member.join.take()?, slot.id.clone()))
-    }
-
-    /// What the leader has assigned to a member counts from now on. Returns its `SyncGroup`, if
-    /// that is waiting.
-    pub(in crate::group) fn commit_assignment(&mut self, key: MemberKey) -> Option<Awaiting> {
-        let member = self.member_mut(key)?;
-        member.assignment = core::mem::take(&mut member.next_assignment);
-        member.sync.take()
-    }
-
-    /// Holds a member's `SyncGroup`, or takes it. Returns the one that was waiting.
+    /// Sets a member's `SyncGroup`, or takes it. Returns the one that was waiting.
     pub(in crate::group) fn set_sync(
         &mut self,
         key: MemberKey,

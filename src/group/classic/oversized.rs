@@ -21,7 +21,7 @@ impl ClassicGroup {
     /// The size of a batch with the group's record, without members.
     fn empty_batch_bytes(&self, group_id: &str) -> usize {
         let strings = [&self.protocol_type, &self.protocol, &self.leader_id()];
-        let strings = strings.into_iter().flatten().map(|text| text.len()).sum::<usize>();
+        let strings = strings.into_iter().flatten().map(|string| string.len()).sum::<usize>();
         RecordsSize::record(28 + group_id.len() + strings).batch_bytes()
     }
 

@@ -37,18 +37,6 @@ pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, us
     lengths.map(|(name, metadata)| ENTRY + 2 * heap::allocation(name) + heap::bytes(metadata)).sum()
 }
 
-/// Whether a member lists what it listed before: the same names and metadata, in the same order.
-pub(in crate::group) fn is_same_list(known: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
-    have_same_names(known, listed)
-        && known.iter().zip(listed).all(|(known, listed)| known.metadata == listed.metadata)
-}
-
-#[inline]
-fn have_same_names(known: &[Protocol], listed: &[GroupProtocol<'_>]) -> bool {
-    known.len() == listed.len()
-        && known.iter().zip(listed).all(|(known, listed)| *known.name == *listed.name)
-}
-
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
     /// Members that list the name.
@@ -84,7 +72,7 @@ impl ProtocolCounts {
     }
 
     /// What a member lists, to be [counted](Self::add). Names that are known are shared.
-    pub(in crate::group) fn hold(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
+    pub(in crate::group) fn to_protocols(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
         let known = listed.iter().map(|&GroupProtocol { name, metadata }| {
             let known = self.counts.get_key_value(name).map(|(name, _)| name.clone());
             Protocol::new(known.unwrap_or_else(|| name.into()), metadata)
@@ -131,17 +119,9 @@ impl ProtocolCounts {
         known: &mut Vec<Protocol>,
         listed: &[GroupProtocol<'_>],
     ) {
-        if have_same_names(known, listed) {
-            for (known, listed) in known.iter_mut().zip(listed) {
-                if known.metadata != listed.metadata {
-                    known.metadata = Bytes::copy_from_slice(listed.metadata);
-                }
-            }
-        } else {
-            let new = self.hold(listed);
-            self.add(&new);
-            self.remove(&core::mem::replace(known, new));
-        }
+        let new = self.to_protocols(listed);
+        self.add(&new);
+        self.remove(&core::mem::replace(known, new));
     }
 }
 
@@ -175,57 +155,26 @@ where
     elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == seen))
 }
 
-/// How many names an election searches one by one.
-const FEW: usize = 8;
-
-/// Lets each member vote for the first of its names that is a candidate. O(names + members × log
-/// different votes).
+/// Lets each member vote for the first of its names that is a candidate. O(names × log different
+/// votes).
 pub(in crate::group) fn elect<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,
 ) -> Option<&'a str> {
-    let mut votes: Vec<(&str, usize)> = Vec::new();
-    let mut members = members.into_iter();
-    'few: while let Some(names) = members.next() {
-        for name in names {
-            // What has a vote is a candidate.
-            if let Some((_, votes)) = votes.iter_mut().find(|(chosen, _)| *chosen == name) {
-                *votes += 1;
-                break;
-            }
-            if is_candidate(name) {
-                votes.push((name, 1));
-                if votes.len() > FEW {
-                    count_many(&mut votes, members, is_candidate);
-                    break 'few;
-                }
-                break;
-            }
+    // For each name its votes, and how many other names had votes before it.
+    let mut votes = BTreeMap::<&str, (usize, usize)>::new();
+    for names in members {
+        let earlier = votes.len();
+        let choice = names.into_iter().find(|name| votes.contains_key(name) || is_candidate(name));
+        if let Some(name) = choice {
+            votes.entry(name).or_insert((0, earlier)).0 += 1;
         }
     }
-    // Of equal ones the last would win, but the first has to.
-    let first = votes.into_iter().rev().max_by_key(|&(name, votes)| (votes, Reverse(bucket(name))));
-    first.map(|(name, _)| name)
+    let rank = |&(name, (votes, earlier)): &_| (Reverse(votes), bucket(name), earlier);
+    votes.into_iter().min_by_key(rank).map(|(name, _)| name)
 }
 
-/// Adds the votes of the remaining members, with an index of the names.
-#[cold]
-fn count_many<'a>(
-    votes: &mut Vec<(&'a str, usize)>,
-    members: impl Iterator<Item: IntoIterator<Item = &'a str>>,
-    is_candidate: impl Fn(&str) -> bool,
-) {
-    let mut places: BTreeMap<&str, usize> = votes.iter().map(|&(name, _)| name).zip(0..).collect();
-    for name in members.filter_map(|names| names.into_iter().find(|name| is_candidate(name))) {
-        let place = *places.entry(name).or_insert(votes.len());
-        match votes.get_mut(place) {
-            Some((_, votes)) => *votes += 1,
-            None => votes.push((name, 1)),
-        }
-    }
-}
-
-/// The place of a name in Java's smallest hash table, whose order decides a tie in Kafka.
+/// The bucket of a name in Java's smallest hash table, whose order decides a tie in Kafka.
 fn bucket(name: &str) -> u32 {
     let hash = java_hash(name).cast_unsigned();
     (hash ^ (hash >> 16)) & 15
@@ -275,9 +224,9 @@ mod tests {
     fn names_are_counted_once_a_member_and_forgotten_with_the_last() {
         let metadata = Bytes::new();
         let mut counts = ProtocolCounts::new(3);
-        let mut one = counts.hold(&list(&["a", "b", "a"], &metadata));
+        let mut one = counts.to_protocols(&list(&["a", "b", "a"], &metadata));
         counts.add(&one);
-        let other = counts.hold(&list(&["a"], &metadata));
+        let other = counts.to_protocols(&list(&["a"], &metadata));
         counts.add(&other);
         assert!(counts.is_listed_by("a", 2) && counts.is_listed_by("b", 1));
         assert!(Arc::ptr_eq(&one[0].name, &other[0].name));

@@ -26,41 +26,28 @@ impl ClassicGroup {
         first.protocols.iter().find(|protocol| *protocol.name == *name).map(|it| it.name.clone())
     }
 
-    /// All members as the leader sees them.
-    fn joined_members(&self) -> Vec<JoinedMember> {
-        let protocol = self.protocol.as_deref().unwrap_or_default();
-        let members = self.members.iter().map(|(_, slot, member)| JoinedMember {
-            member_id: slot.id.clone(),
-            instance_id: member.instance_id.clone(),
-            metadata: member.metadata(protocol).cloned().unwrap_or_default(),
-        });
-        let mut all = Vec::with_capacity(self.members.len());
-        all.extend(members);
-        all
-    }
-
     /// The `JoinGroup` response for a member of the present generation. `with_members` is for the
     /// leader alone.
     pub(in crate::group) fn joined(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
-        let member_id = self.members.slot(key).map(|slot| slot.id.clone());
-        self.joined_as(member_id, self.leader_id(), with_members)
-    }
-
-    fn joined_as(
-        &self,
-        member_id: Option<Arc<str>>,
-        leader: Option<Arc<str>>,
-        with_members: bool,
-    ) -> JoinAnswer {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+        let mut members = Vec::new();
+        if with_members {
+            members.reserve_exact(self.members.len());
+            members.extend(self.members.iter().map(|(_, slot, member)| JoinedMember {
+                member_id: slot.id.clone(),
+                instance_id: member.instance_id.clone(),
+                metadata: member.metadata(protocol).cloned().unwrap_or_default(),
+            }));
+        }
         JoinAnswer {
             result: Ok(()),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
-            leader,
+            leader: self.leader_id(),
             skip_assignment: false,
-            member_id,
-            members: if with_members { self.joined_members() } else { Vec::new() },
+            member_id: self.members.slot(key).map(|slot| slot.id.clone()),
+            members,
         }
     }
 
@@ -86,45 +73,25 @@ impl ClassicGroup {
     pub(super) fn is_leader(&self, key: MemberKey) -> bool {
         self.leader == Some(key)
     }
-
-    /// Whether more members may come before the first generation after the group was empty.
-    pub(super) const fn is_initial(&self) -> bool {
-        self.initial.is_some()
-    }
 }
 
 impl ClassicGroupMut<'_> {
     pub(super) fn respond_to_join(&mut self, awaiting: Awaiting, response: JoinAnswer) {
         if !awaiting.has_response {
-            let response = ClassicResponse::Join(response);
-            self.runtime.respond(awaiting.request, response);
+            self.runtime.respond(awaiting.request, ClassicResponse::Join(response));
         }
     }
 
     pub(super) fn respond_to_sync(&mut self, awaiting: Awaiting, error: ClassicGroupError) {
         if !awaiting.has_response {
-            let response = ClassicResponse::Sync(Err(error));
-            self.runtime.respond(awaiting.request, response);
+            self.runtime.respond(awaiting.request, ClassicResponse::Sync(Err(error)));
         }
     }
 
-    /// Starts a rebalance, and logs why.
+    /// Begins to gather the members of the next generation, and logs why. O(1), if all members had
+    /// synced, else O(members).
     pub(in crate::group) fn rebalance(&mut self, reason: &'static str) {
         info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
-        self.prepare();
-    }
-
-    /// Removes a member or a pending member id, and logs why.
-    pub(super) fn evict(&mut self, key: MemberKey, reason: &'static str) {
-        if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
-            info!(group = self.id, member = &*slot.id, reason, "removed a member");
-        }
-        self.remove(key, ClassicGroupError::UnknownMember);
-    }
-
-    /// Begins to gather the members of the next generation. O(1), if all members had synced, else
-    /// O(members).
-    pub(in crate::group) fn prepare(&mut self) {
         if self.group.state == ClassicGroupState::CompletingRebalance {
             self.drop_assignments(ClassicGroupError::Rebalancing);
         }
@@ -175,7 +142,7 @@ impl ClassicGroupMut<'_> {
     /// was empty lasts its time.
     pub(super) fn try_complete(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
-            && !self.group.is_initial()
+            && self.group.initial.is_none()
             && self.group.members.have_all_joined()
             && !self.awaits_downgrade()
         {
@@ -238,11 +205,14 @@ impl ClassicGroupMut<'_> {
         self.group.protocol = self.group.elect_protocol();
         self.group.read_topics();
         self.enter(ClassicGroupState::CompletingRebalance);
-        let Some(leader_id) = self.group.leader_id() else { return };
         self.each_member(|handle, key| {
-            if let Some((awaiting, id)) = handle.group.members.begin_generation(key) {
-                let is_leader = handle.group.is_leader(key);
-                let response = handle.group.joined_as(Some(id), Some(leader_id.clone()), is_leader);
+            let members = &mut handle.group.members;
+            if let Some(member) = members.member_mut(key) {
+                member.is_new = false;
+            }
+            members.set_sync_pending(key, true);
+            if let Some(awaiting) = members.set_join(key, None) {
+                let response = handle.group.joined(key, handle.group.is_leader(key));
                 handle.respond_to_join(awaiting, response);
             }
             handle.renew_session(key);
@@ -272,15 +242,19 @@ impl ClassicGroupMut<'_> {
         self.group.leader = first.or(self.group.leader);
     }
 
-    /// Takes a member out, or a pending id. Its waiting requests fail with `error`. O(protocols).
-    fn remove(&mut self, key: MemberKey, error: ClassicGroupError) {
+    /// Removes a member or a pending id, and logs why. Its waiting requests fail. O(protocols).
+    pub(super) fn evict(&mut self, key: MemberKey, reason: &'static str) {
+        if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
+            info!(group = self.id, member = &*slot.id, reason, "removed a member");
+        }
         self.cancel_session(key);
         let Some(member) = self.group.members.remove(key) else { return };
+        let error = ClassicGroupError::UnknownMember;
         if let Some(awaiting) = member.join() {
             self.respond_to_join(awaiting, JoinAnswer::refused(error, None));
         }
         // Deviation: Kafka never responds to it.
-        if let Some(awaiting) = member.sync() {
+        if let Some(awaiting) = member.sync {
             self.respond_to_sync(awaiting, error);
         }
         if self.group.is_leader(key) {

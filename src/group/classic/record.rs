@@ -69,9 +69,7 @@ impl ClassicGroupMut<'_> {
         let record = GroupRecord::GroupMetadata { group_id: self.id.into(), value: Some(value) };
         self.runtime.records().reserve(1, (members.len() + 1) * MEMBER_BYTES);
         // Requests with strings that are too long for a record are refused before.
-        self.runtime
-            .records()
-            .put(|key| _ = record.encode_key(key), |value| _ = record.encode_value(value));
+        _ = self.runtime.records().put_record(&record);
     }
 }
 
@@ -81,13 +79,13 @@ pub(in crate::group) fn load_classic_group(
     record: &GroupMetadataValue<'_>,
     seed: u64,
 ) -> ClassicGroup {
-    let text = |text: Text<'_>| -> Arc<str> { text.to_str_lossy().into() };
-    let protocol = record.protocol.map(text);
+    let string = |string: Text<'_>| -> Arc<str> { string.to_str_lossy().into() };
+    let protocol = record.protocol.map(string);
     let mut members = Members::new(seed);
     // Without a protocol no client could join them any more.
     for member in record.members.iter().filter(|_| protocol.is_some()) {
-        let id = text(member.member_id);
-        let instance_id = member.instance_id.map(text);
+        let id = string(member.member_id);
+        let instance_id = member.instance_id.map(string);
         let twin = instance_id.as_ref().and_then(|id| members.find_instance(id));
         for key in members.find(&id).into_iter().chain(twin) {
             members.remove(key);
@@ -97,14 +95,14 @@ pub(in crate::group) fn load_classic_group(
         let session_ms = member.session_timeout_ms;
         let member = Member::idle(
             instance_id,
-            (&*text(member.client_id), &*text(member.client_host)),
+            (&*string(member.client_id), &*string(member.client_host)),
             rebalance_timeout(member.rebalance_timeout_ms, session_ms),
             protocols.collect(),
             Bytes::copy_from_slice(member.assignment),
         );
         members.insert(&id, session_ms, member);
     }
-    let leader = record.leader.map(text).and_then(|leader| members.find(&leader));
+    let leader = record.leader.map(string).and_then(|leader| members.find(&leader));
     let mut group = ClassicGroup {
         state: if members.is_empty() {
             ClassicGroupState::Empty
@@ -112,7 +110,7 @@ pub(in crate::group) fn load_classic_group(
             ClassicGroupState::Stable
         },
         changed: record.state_time,
-        protocol_type: Some(text(record.protocol_type)).filter(|it| !it.is_empty()),
+        protocol_type: Some(string(record.protocol_type)).filter(|it| !it.is_empty()),
         protocol,
         generation: record.generation,
         leader: leader.or_else(|| members.first()),

@@ -89,9 +89,9 @@ impl ClassicGroupMut<'_> {
                 // empty.
                 self.try_complete();
             }
-            // Its client waits for us. It gets a new session with the response.
+            // Its client waits for a response. It gets a new session with the response.
             Some(member)
-                if !member.is_new && (member.join().is_some() || member.sync().is_some()) => {}
+                if !member.is_new && (member.join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
                 self.evict(key, "its session has timed out");
                 self.after_removal("the session of a member has timed out");

@@ -62,8 +62,8 @@ impl ClassicGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let group = &*self.group;
-        let other = |given: Option<&str>, own: Option<&str>| {
-            given.zip(own).is_some_and(|(given, own)| given != own)
+        let other = |sent: Option<&str>, own: Option<&str>| {
+            sent.zip(own).is_some_and(|(sent, own)| sent != own)
         };
         if other(sync.protocol_type, group.protocol_type.as_deref()) {
             return Err(ClassicGroupError::Protocols);
@@ -132,7 +132,7 @@ impl ClassicGroupMut<'_> {
     }
 
     /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
-    /// requests that waited for them. Returns whether the members go to work.
+    /// requests that waited for them. Returns whether the group has become stable.
     pub(super) fn assigned(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;
@@ -151,7 +151,9 @@ impl ClassicGroupMut<'_> {
         }
         self.group.is_assigning = false;
         self.each_member(|handle, key| {
-            let Some(awaiting) = handle.group.members.commit_assignment(key) else { return };
+            let Some(member) = handle.group.members.member_mut(key) else { return };
+            member.assignment = core::mem::take(&mut member.next_assignment);
+            let Some(awaiting) = member.sync.take() else { return };
             handle.send_assignment(key, awaiting);
             handle.renew_session(key);
         });

@@ -11,6 +11,7 @@ use crate::group::protocol::{
 };
 use crate::group::runtime::MemberKey;
 use crate::group_record::{List, Text};
+use crate::sort::sort;
 use crate::topic::TopicName;
 
 impl ClassicGroup {
@@ -29,19 +30,8 @@ impl ClassicGroup {
 
     /// Reads what the members of a new generation subscribe to. O(bytes).
     pub(in crate::group) fn read_topics(&mut self) {
-        let topics = self.subscribed();
-        let is_same = |known: &Vec<TopicName>, topics: &Vec<Text<'_>>| {
-            known.len() == topics.len()
-                && known.iter().zip(topics).all(|(known, topic)| *topic == *known.as_str())
-        };
-        match (&self.topics, topics) {
-            (Some(known), Some(topics)) if is_same(known, &topics) => {}
-            (_, topics) => {
-                self.topics = topics.map(|topics| {
-                    topics.iter().map(|topic| TopicName::from(&*topic.to_str_lossy())).collect()
-                });
-            }
-        }
+        let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
+        self.topics = self.subscribed().map(|topics| topics.iter().map(name).collect());
         self.recount();
     }
 
@@ -98,7 +88,7 @@ impl ClassicGroup {
                 last = subscription;
             }
         }
-        topics.sort_unstable();
+        sort(&mut topics);
         topics.dedup();
         Some(topics)
     }

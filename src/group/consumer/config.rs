@@ -105,13 +105,13 @@ impl ConsumerConfig {
         self.assignors.0.get(self.preferred_index(group)?)
     }
 
-    /// Where it stands among the configured ones.
+    /// Its index among the configured ones.
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.0.is_empty()).then_some(0));
-        for (name, votes) in group.votes() {
-            let place = self.assignors.names().position(|known| known == name);
-            if place.is_some() && votes > most {
-                (most, preferred) = (votes, place);
+        for (name, votes) in group.own.votes.iter() {
+            let index = self.assignors.names().position(|known| known == &**name);
+            if index.is_some() && votes > most {
+                (most, preferred) = (votes, index);
             }
         }
         preferred

@@ -11,6 +11,7 @@ use crate::group::modern::GroupType;
 use crate::group::runtime::{TimeoutKind, Timer};
 use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
+use crate::sort::sort;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 
@@ -75,7 +76,7 @@ pub struct ConsumerMemberDescription {
     pub rack_id: Option<Box<str>>,
     /// Its epoch; -2 if it is away.
     pub epoch: i32,
-    /// What the client calls itself.
+    /// The client id of its requests.
     pub client_id: Box<str>,
     /// Where it connects from.
     pub client_host: Box<str>,
@@ -97,7 +98,7 @@ impl ConsumerMemberDescription {
         let metadata = member.metadata();
         let owned = member.assignment().owned().map(|owned| owned.partition);
         let mut assignment: Vec<TopicIdPartition> = owned.filter(exists).collect();
-        assignment.sort_unstable();
+        sort(&mut assignment);
         Self {
             member_id: member.id().into(),
             instance_id: metadata.instance_id.clone(),

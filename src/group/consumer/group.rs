@@ -143,14 +143,6 @@ pub(in crate::group) struct RegexEntry {
     pub(in crate::group) resolution: Option<Resolution>,
 }
 
-/// The subscribers of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Subscribers {
-    by_name: u32,
-    /// Regexes, not members.
-    by_regex: u32,
-}
-
 /// The [type](GroupType) of consumer groups. Each of its counts depends on what members and regexes
 /// are now, and not on how they came to be that.
 #[derive(Clone, Debug)]
@@ -159,23 +151,25 @@ pub(in crate::group) struct Consumer {
     has_epoch: bool,
     pub(super) has_legacy_record: bool,
     /// How many regexes members use.
-    subscribed_regexes: usize,
-    votes: Counts<Box<str>>,
-    classic_members: u32,
+    pub(super) subscribed_regexes: usize,
+    /// How many members vote for each assignor.
+    pub(super) votes: Counts<Box<str>>,
+    classic_members: usize,
     /// What they support.
     protocols: ProtocolCounts,
     /// How many members own a partition. More than one does only while a log is read that is being
     /// compacted: then a member has an old record, and its next one is still to come. Deviation:
     /// Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
-    topics: BTreeMap<TopicName, Subscribers>,
+    /// How many members name a topic, and how many regexes match it.
+    topics: Counts<TopicName>,
     /// The names that came to `topics` or went, since `Subscriptions` was updated. `None` if they
     /// are too many to be updated one by one.
     changed_topics: Option<Vec<TopicName>>,
     regex_entries: BTreeMap<Box<str>, RegexEntry>,
     /// On which image and when regexes were resolved: all at once, unless a write has failed.
     resolutions: Counts<(i64, Timestamp)>,
-    /// The memory of `topics` and of `expressions`.
+    /// The memory of `topics` and of `regex_entries`.
     bytes: usize,
     /// How many partitions are in the members' targets, and how many they own.
     target_partitions: usize,
@@ -188,7 +182,7 @@ pub(in crate::group) struct Consumer {
 impl HeapSize for Consumer {
     fn heap_size(&self) -> usize {
         const ROOTS: usize =
-            heap::tree::<(TopicName, Subscribers)>(0) + heap::tree::<(Box<str>, RegexEntry)>(0);
+            heap::tree::<(TopicName, u32)>(0) + heap::tree::<(Box<str>, RegexEntry)>(0);
         ROOTS + self.bytes + self.protocols.table_bytes() + self.peak_partitions * PARTITION_BYTES
     }
 }
@@ -209,7 +203,7 @@ impl GroupType for Consumer {
             classic_members: 0,
             protocols: ProtocolCounts::new(hash_seed),
             owners: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
-            topics: BTreeMap::new(),
+            topics: Counts::default(),
             changed_topics: Some(Vec::new()),
             bytes: 0,
             target_partitions: 0,
@@ -284,7 +278,7 @@ impl GroupType for Consumer {
     }
 
     fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.topics.keys()
+        self.topics.iter().map(|(topic, _)| topic)
     }
 
     /// O(log topics) and a move of memory for each topic that came or went.
@@ -293,7 +287,7 @@ impl GroupType for Consumer {
             return subscriptions.replace(id, self.topics(), unused);
         };
         for topic in changed {
-            subscriptions.set_topic(id, &topic, self.topics.contains_key(&topic), unused);
+            subscriptions.set_topic(id, &topic, self.topics.of(&topic) > 0, unused);
         }
     }
 
@@ -324,12 +318,7 @@ impl GroupType for Consumer {
             }
         }
         if !before.topics.is_shared_with(&now.topics) {
-            for topic in &now.topics {
-                self.count_topic(topic, |subscribers| subscribers.by_name += 1);
-            }
-            for topic in &before.topics {
-                self.count_topic(topic, |subscribers| subscribers.by_name -= 1);
-            }
+            self.replace_topics(&before.topics, &now.topics);
         }
     }
 
@@ -373,9 +362,7 @@ impl Consumer {
 
     /// Replaces the topics that a regex matches, and returns what they were.
     fn resolve(&mut self, regex: &str, resolution: Option<Resolution>) -> Option<Resolution> {
-        for topic in resolution.iter().flat_map(|now| &now.topics) {
-            self.count_topic(topic, |subscribers| subscribers.by_regex += 1);
-        }
+        let added = resolution.as_ref().map(|now| now.topics.clone()).unwrap_or_default();
         if let Some(now) = &resolution {
             self.bytes += now.heap_size();
             self.resolutions.add((now.version, now.time));
@@ -388,9 +375,7 @@ impl Consumer {
             self.bytes -= former.heap_size();
             self.resolutions.remove(&(former.version, former.time));
         }
-        for topic in former.iter().flat_map(|former| &former.topics) {
-            self.count_topic(topic, |subscribers| subscribers.by_regex -= 1);
-        }
+        self.replace_topics(former.as_ref().map_or(&[], |former| &former.topics), &added);
         former
     }
 
@@ -409,22 +394,19 @@ impl Consumer {
         }
     }
 
-    fn count_topic(&mut self, topic: &TopicName, change: impl FnOnce(&mut Subscribers)) {
-        let subscribers = self.topics.entry(topic.clone()).or_default();
-        let before = *subscribers;
-        change(subscribers);
-        let is_unused = *subscribers == Subscribers::default();
-        if is_unused {
-            self.topics.remove(topic);
-        }
-        match (before == Subscribers::default(), is_unused) {
-            (true, false) => self.bytes += topic_bytes(topic),
-            (false, true) => self.bytes -= topic_bytes(topic),
-            _ => return,
-        }
-        match &mut self.changed_topics {
+    /// Counts the topics that a member or a regex has now, in place of those that it had before.
+    fn replace_topics(&mut self, before: &[TopicName], now: &[TopicName]) {
+        let mut note = |topic: &TopicName| match &mut self.changed_topics {
             Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
             changed => *changed = None,
+        };
+        for topic in now.iter().filter(|&topic| self.topics.add(topic.clone())) {
+            self.bytes += topic_bytes(topic);
+            note(topic);
+        }
+        for topic in before.iter().filter(|topic| self.topics.remove(topic)) {
+            self.bytes -= topic_bytes(topic);
+            note(topic);
         }
     }
 }
@@ -432,7 +414,7 @@ impl Consumer {
 impl ConsumerGroup {
     /// How many of its members use the classic protocol.
     pub(in crate::group) const fn classic_members(&self) -> usize {
-        self.own.classic_members as usize
+        self.own.classic_members
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
@@ -451,15 +433,10 @@ impl ConsumerGroup {
         !self.own.owners.contains_key(&partition)
     }
 
-    /// The assignors that members vote for, by name, each with its votes.
-    pub(in crate::group) fn votes(&self) -> impl Iterator<Item = (&str, u32)> {
-        self.own.votes.iter().map(|(name, votes)| (&**name, votes))
-    }
-
     /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
     /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.own.topics.contains_key(topic)
+        self.own.topics.of(topic) > 0
     }
 
     pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
@@ -469,11 +446,6 @@ impl ConsumerGroup {
     /// All regexes, by their pattern.
     pub(super) fn regex_entries(&self) -> impl Iterator<Item = (&str, &RegexEntry)> {
         self.own.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
-    }
-
-    /// How many regexes members use.
-    pub(super) const fn subscribed_regexes(&self) -> usize {
-        self.own.subscribed_regexes
     }
 
     /// How many regexes have a resolution.
@@ -505,7 +477,7 @@ impl ConsumerGroup {
     /// needs it from before a request.
     pub(super) fn regexes(&self) -> GroupRegexes {
         GroupRegexes {
-            subscribed: self.subscribed_regexes(),
+            subscribed: self.own.subscribed_regexes,
             resolved: self.resolved(),
             last_resolution: self.last_resolution(),
             has_new: false,
@@ -520,6 +492,6 @@ impl ConsumerGroup {
 
     /// Whether all regular expressions of members have their topics.
     pub(in crate::group) fn knows_topics(&self) -> bool {
-        self.subscribed_regexes() == 0 || self.resolved() >= self.subscribed_regexes()
+        self.own.subscribed_regexes == 0 || self.resolved() >= self.own.subscribed_regexes
     }
 }

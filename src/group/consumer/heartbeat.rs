@@ -83,7 +83,7 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Replaces a static member that rejoins, and writes what `updated` makes of the member's
-    /// metadata unless that is `None`. Asks for a resolution of the group's regexes if one is due.
+    /// metadata unless that is `None`. Requests a resolution of the group's regexes if one is due.
     pub(in crate::group) fn update_metadata(
         &mut self,
         request: RequestId,
@@ -139,7 +139,7 @@ impl ConsumerGroupMut<'_> {
         }
         let member = key.or_else(|| self.group.find(member_id));
         let member = member.ok_or(ConsumerGroupError::NoMember)?;
-        if self.group.subscribed_regexes() > 0
+        if self.group.own.subscribed_regexes > 0
             && self.resolve_if_due(request, regexes)
             && self.group.has_stale_target(self.image, true)
         {
@@ -238,7 +238,7 @@ impl ConsumerGroup {
             (has_failed || self.matches(member.metadata()).is_some())
                 && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
         };
-        self.subscribed_regexes() > 0
+        self.own.subscribed_regexes > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
     }

@@ -34,7 +34,7 @@ pub struct MemberTarget<'a> {
 /// members have released. So no partition has two owners, and no member waits for another that it
 /// does not need.
 ///
-/// `reads` returns whether the member subscribes to a topic that exists; it is asked once for each
+/// `reads` returns whether the member subscribes to a topic that exists; it is called once for each
 /// run of partitions of a topic. `is_free` returns whether no member owns a partition. O(partitions
 /// of the member); allocates only what the member becomes.
 ///
@@ -68,35 +68,30 @@ pub fn reconcile(
     reads: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> Result<Option<CurrentAssignment>, UnknownMemberState> {
-    let has_new_subscription = target.has_new_subscription;
-    let next = match member.state {
-        MemberState::Stable if member.epoch == target.epoch => {
-            if !has_new_subscription {
-                return Ok(None);
-            }
-            trim(member, target, reads)
-        }
-        MemberState::Unrevoked if may_hold(target.owned, &member.pending) => {
-            if !has_new_subscription {
-                return Ok(None);
-            }
-            trim(member, target, reads)
-        }
+    let stays = match member.state {
+        MemberState::Stable => member.epoch == target.epoch,
+        MemberState::Unrevoked => may_hold(target.owned, &member.pending),
         MemberState::Unknown if target.owned.is_none_or(|owned| !owned.is_empty()) => {
             return Err(UnknownMemberState);
         }
-        _ => Some(advance(member, target, reads, is_free)),
+        MemberState::Unreleased | MemberState::Unknown => false,
+    };
+    let next = match (stays, target.has_new_subscription) {
+        (true, false) => None,
+        (true, true) => trim(member, target, reads),
+        (false, _) => Some(advance(member, target, reads, is_free)),
     };
     Ok(next.filter(|next| next != member))
 }
 
 /// What becomes of a partition.
-enum Fate {
-    Kept(OwnedPartition),
-    Dropped(OwnedPartition),
-    Gained(OwnedPartition),
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transition {
+    Kept,
+    Revoked,
+    Gained,
     /// Another member owns it.
-    Blocked,
+    Unreleased,
 }
 
 /// The next step towards the target.
@@ -109,36 +104,25 @@ fn advance(
     let is_free = |wanted: TopicIdPartition| {
         is_free(wanted) || find(&member.pending, wanted.topic_id, wanted.partition).is_some()
     };
-    let fates = || fates(member, target, &reads, &is_free);
-    let dropped: Vec<OwnedPartition> = { fates() }
-        .filter_map(|fate| match fate {
-            Fate::Dropped(owned) => Some(owned),
-            _ => None,
-        })
-        .collect();
-    if !dropped.is_empty() && may_hold(target.owned, &dropped) {
-        let kept = fates().filter_map(|fate| match fate {
-            Fate::Kept(owned) => Some(owned),
-            _ => None,
-        });
+    let those = |kinds: &'static [Transition]| {
+        let all = transitions(member, target, &reads, &is_free);
+        all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
+    };
+    let revoked: Vec<OwnedPartition> = those(&[Transition::Revoked]).collect();
+    if !revoked.is_empty() && may_hold(target.owned, &revoked) {
         return CurrentAssignment {
             state: MemberState::Unrevoked,
             epoch: member.epoch,
             former_epoch: member.epoch,
-            assigned: kept.collect(),
-            pending: dropped.into(),
+            assigned: those(&[Transition::Kept]).collect(),
+            pending: revoked.into(),
         };
     }
-    let waits = fates().any(|fate| matches!(fate, Fate::Blocked));
-    let gains = fates().any(|fate| matches!(fate, Fate::Gained(_)));
-    let assigned = if gains || !dropped.is_empty() {
-        let owned = fates().filter_map(|fate| match fate {
-            Fate::Kept(owned) | Fate::Gained(owned) => Some(owned),
-            Fate::Dropped(_) | Fate::Blocked => None,
-        });
-        owned.collect()
-    } else {
+    let waits = those(&[Transition::Unreleased]).next().is_some();
+    let assigned = if revoked.is_empty() && those(&[Transition::Gained]).next().is_none() {
         member.assigned.clone()
+    } else {
+        those(&[Transition::Kept, Transition::Gained]).collect()
     };
     CurrentAssignment {
         state: if waits { MemberState::Unreleased } else { MemberState::Stable },
@@ -150,12 +134,12 @@ fn advance(
 }
 
 /// What becomes of each partition that the member owns or shall own, in order.
-fn fates<'a>(
+fn transitions<'a>(
     member: &'a CurrentAssignment,
     target: &'a MemberTarget<'_>,
     reads: &'a impl Fn(TopicId) -> bool,
     is_free: &'a impl Fn(TopicIdPartition) -> bool,
-) -> impl Iterator<Item = Fate> + 'a {
+) -> impl Iterator<Item = (OwnedPartition, Transition)> + 'a {
     let topics = target.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
     let read = topics.filter(|topic| topic.first().is_some_and(|first| reads(first.topic_id)));
     let mut wanted = read.flatten().copied().peekable();
@@ -167,15 +151,12 @@ fn fates<'a>(
             assigned.next_if(|owned| next.is_none_or(|next| owned.partition <= next))
         {
             let is_wanted = wanted.next_if_eq(&owned.partition).is_some();
-            return Some(if is_wanted { Fate::Kept(owned) } else { Fate::Dropped(owned) });
+            return Some((owned, if is_wanted { Transition::Kept } else { Transition::Revoked }));
         }
         let partition = wanted.next()?;
-        let is_gained = is_free(partition);
-        Some(if is_gained {
-            Fate::Gained(OwnedPartition { partition, epoch })
-        } else {
-            Fate::Blocked
-        })
+        let transition =
+            if is_free(partition) { Transition::Gained } else { Transition::Unreleased };
+        Some((OwnedPartition { partition, epoch }, transition))
     })
 }
 
@@ -199,8 +180,8 @@ fn trim(
     }
     pending.extend(&member.pending);
     pending.sort_unstable();
-    let must_give_up = !pending.is_empty() && may_hold(target.owned, &pending);
-    let (state, pending) = if must_give_up {
+    let must_revoke = !pending.is_empty() && may_hold(target.owned, &pending);
+    let (state, pending) = if must_revoke {
         (MemberState::Unrevoked, pending.into())
     } else {
         (member.state, member.pending.clone())

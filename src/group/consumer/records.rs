@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
+use core::ops::Range;
 
 use super::assignment::{CurrentAssignment, OwnedPartition};
 use super::group::{ClassicMetadata, Consumer, ConsumerRecord, MemberMetadata, Resolution};
@@ -20,7 +20,8 @@ use crate::group_record::{
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataValue,
     GroupRecord, GroupRecordError, List, Text, TextTooLong,
 };
-use crate::topic::{TopicIdPartition, TopicName};
+use crate::sort::sort_by;
+use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 impl<'a> Change<'a, Consumer> {
     /// The change that a record of a consumer group makes; `None` for a record of another kind.
@@ -28,7 +29,7 @@ impl<'a> Change<'a, Consumer> {
     /// # Errors
     /// [`GroupRecordError::Text`], if an id or regex is not UTF-8: no client can name it.
     pub(in crate::group) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
-        let id = |text: &Text<'a>| text.as_str().ok_or(GroupRecordError::Text);
+        let id = |string: &Text<'a>| string.as_str().ok_or(GroupRecordError::Text);
         Ok(Some(match record {
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
                 let epoch = |value: &ConsumerGroupMetadataValue| {
@@ -81,157 +82,131 @@ impl<'a> Change<'a, Consumer> {
         }))
     }
 
+    /// Adds the record of this change.
     pub(super) fn put_record(
         &self,
         group_id: &str,
         records: &mut Records,
     ) -> Result<(), TextTooLong> {
         let group_id = Text::from(group_id);
-        match self {
+        // The lists that the record borrows.
+        let (names, protocols): (Vec<_>, Vec<_>);
+        let (columns, partitions, owned, lists);
+        records.put_record(&match *self {
             Self::Group(ConsumerRecord::Epoch(change)) => {
                 let value = change.map(|(epoch, hash)| ConsumerGroupMetadataValue {
                     epoch,
                     metadata_hash: hash.as_i64(),
                 });
-                records.put_record(&GroupRecord::ConsumerGroupMetadata { group_id, value })
+                GroupRecord::ConsumerGroupMetadata { group_id, value }
             }
-            &Self::Group(ConsumerRecord::Legacy(is_present)) => records
-                .put_record(&GroupRecord::ConsumerGroupPartitionMetadata { group_id, is_present }),
+            Self::Group(ConsumerRecord::Legacy(is_present)) => {
+                GroupRecord::ConsumerGroupPartitionMetadata { group_id, is_present }
+            }
             Self::Assigned(change) => {
-                let value = change.map(|(epoch, time)| {
-                    ConsumerGroupTargetAssignmentMetadataValue { epoch, time }
-                });
-                records.put_record(&GroupRecord::ConsumerGroupTargetAssignmentMetadata {
+                let value =
+                    |(epoch, time)| ConsumerGroupTargetAssignmentMetadataValue { epoch, time };
+                GroupRecord::ConsumerGroupTargetAssignmentMetadata {
                     group_id,
-                    value,
-                })
-            }
-            Self::Group(ConsumerRecord::Regex(regex, resolution)) => {
-                let topics = resolution.iter().flat_map(|resolution| &resolution.topics);
-                let topics: Vec<Text<'_>> = topics.map(|topic| topic.as_str().into()).collect();
-                let value = resolution.as_ref().map(|resolution| {
-                    let (version, time) = (resolution.version, resolution.time);
-                    ConsumerGroupRegularExpressionValue { topics: (&*topics).into(), version, time }
-                });
-                let regex = (&**regex).into();
-                records.put_record(&GroupRecord::ConsumerGroupRegularExpression {
-                    group_id,
-                    regex,
-                    value,
-                })
-            }
-            &Self::Metadata(member_id, ref metadata) => {
-                let mut add = |value: Option<ConsumerGroupMemberMetadataValue<'_>>| {
-                    let member_id = member_id.into();
-                    records.put_record(&GroupRecord::ConsumerGroupMemberMetadata {
-                        group_id,
-                        member_id,
-                        value,
-                    })
-                };
-                match metadata {
-                    Some(metadata) => metadata.with_value(|value| add(Some(value))),
-                    None => add(None),
+                    value: change.map(value),
                 }
             }
-            &Self::Target(member_id, ref target) => {
-                let partitions = target.as_deref().unwrap_or_default();
-                let numbers = numbers(partitions, |it| it.partition);
-                let topics = by_topic(partitions, &numbers, &[], |it| *it);
-                let value = target.as_ref().map(|_| ConsumerGroupTargetAssignmentMemberValue {
-                    partitions: (&*topics).into(),
+            Self::Group(ConsumerRecord::Regex(ref regex, ref resolution)) => {
+                names = resolution
+                    .iter()
+                    .flat_map(|it| &it.topics)
+                    .map(|it| it.as_str().into())
+                    .collect();
+                let value = resolution.as_ref().map(|&Resolution { version, time, .. }| {
+                    ConsumerGroupRegularExpressionValue { topics: (&*names).into(), version, time }
                 });
-                let member_id = member_id.into();
-                records.put_record(&GroupRecord::ConsumerGroupTargetAssignmentMember {
-                    group_id,
-                    member_id,
-                    value,
-                })
+                let regex = (&**regex).into();
+                GroupRecord::ConsumerGroupRegularExpression { group_id, regex, value }
             }
-            &Self::Assignment(member_id, ref assignment) => {
-                let member_id = member_id.into();
-                let Some(member) = assignment else {
-                    let value = None;
-                    return records.put_record(
-                        &GroupRecord::ConsumerGroupCurrentMemberAssignment {
-                            group_id,
-                            member_id,
-                            value,
-                        },
-                    );
+            Self::Metadata(id, ref metadata) => {
+                names = metadata
+                    .iter()
+                    .flat_map(|it| &it.topics)
+                    .map(|it| it.as_str().into())
+                    .collect();
+                let classic = metadata.iter().flat_map(|it| &it.classic);
+                protocols = { classic.flat_map(|it| &it.protocols) }
+                    .map(|it| ClassicProtocol { name: (&*it.name).into(), metadata: &it.metadata })
+                    .collect();
+                let value = metadata.as_ref().map(|it| it.value(&names, &protocols));
+                GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id: id.into(), value }
+            }
+            Self::Target(id, ref target) => {
+                columns = Columns::new(target.iter().flatten().map(|&it| (it, None)));
+                partitions = columns.by_topic();
+                let (member_id, partitions) = (id.into(), (&*partitions).into());
+                let value = target
+                    .as_ref()
+                    .map(|_| ConsumerGroupTargetAssignmentMemberValue { partitions });
+                GroupRecord::ConsumerGroupTargetAssignmentMember { group_id, member_id, value }
+            }
+            Self::Assignment(id, ref member) => {
+                let of = |list: &[OwnedPartition]| {
+                    Columns::new(list.iter().map(|it| (it.partition, Some(it.epoch))))
                 };
-                let lists = [&member.assigned, &member.pending].map(|owned| {
-                    let partitions = numbers(owned, |owned| owned.partition.partition);
-                    (owned, partitions, numbers(owned, |owned| owned.epoch))
-                });
-                let [assigned, revoking] = lists.each_ref().map(|(owned, partitions, epochs)| {
-                    by_topic(owned, partitions, epochs, |owned| owned.partition)
-                });
-                let value = Some(ConsumerGroupCurrentMemberAssignmentValue {
+                let (member_id, member) = (id.into(), member.as_ref());
+                owned = member.map(|it| [of(&it.assigned), of(&it.pending)]).unwrap_or_default();
+                lists = owned.each_ref().map(Columns::by_topic);
+                let [assigned, revoking] = lists.each_ref().map(|list| (&**list).into());
+                let value = member.map(|member| ConsumerGroupCurrentMemberAssignmentValue {
                     epoch: member.epoch,
                     former_epoch: member.former_epoch,
                     state: member.state.number(),
-                    assigned: (&*assigned).into(),
-                    revoking: (&*revoking).into(),
+                    assigned,
+                    revoking,
                 });
-                records.put_record(&GroupRecord::ConsumerGroupCurrentMemberAssignment {
-                    group_id,
-                    member_id,
-                    value,
-                })
+                GroupRecord::ConsumerGroupCurrentMemberAssignment { group_id, member_id, value }
             }
-        }
+        })
     }
 }
 
 impl MemberMetadata {
     fn read(value: &ConsumerGroupMemberMetadataValue<'_>) -> Self {
-        let text = |text: Text<'_>| Box::from(&*text.to_str_lossy());
+        let string = |string: Text<'_>| Box::from(&*string.to_str_lossy());
         let classic = |classic: &ClassicMemberMetadata<'_>| {
-            let protocols = classic.protocols.iter();
-            let protocols = protocols.map(|protocol| Protocol {
-                name: (&*protocol.name.to_str_lossy()).into(),
-                metadata: Bytes::copy_from_slice(protocol.metadata),
-            });
+            let protocols = { classic.protocols.iter() }
+                .map(|it| Protocol::new(it.name.to_str_lossy().into(), it.metadata));
             let session_timeout_ms = classic.session_timeout_ms;
             Arc::new(ClassicMetadata { session_timeout_ms, protocols: protocols.collect() })
         };
         Self {
-            instance_id: value.instance_id.map(text),
-            rack_id: value.rack_id.map(text),
+            instance_id: value.instance_id.map(string),
+            rack_id: value.rack_id.map(string),
             client_id: (*value.client_id.to_str_lossy()).into(),
             client_host: (*value.client_host.to_str_lossy()).into(),
             topics: topics(&value.topics),
-            regex: value.regex.map(text),
+            regex: value.regex.map(string),
             rebalance_timeout_ms: value.rebalance_timeout_ms,
-            assignor: value.assignor.map(text),
+            assignor: value.assignor.map(string),
             classic: value.classic.as_ref().map(classic),
         }
     }
 
-    fn with_value<T>(&self, put: impl FnOnce(ConsumerGroupMemberMetadataValue<'_>) -> T) -> T {
-        let topics: Vec<Text<'_>> = self.topics.iter().map(|topic| topic.as_str().into()).collect();
-        let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
-        let protocols: Vec<ClassicProtocol<'_>> = protocols
-            .map(|protocol| ClassicProtocol {
-                name: (&*protocol.name).into(),
-                metadata: &protocol.metadata,
-            })
-            .collect();
-        put(ConsumerGroupMemberMetadataValue {
+    fn value<'a>(
+        &'a self,
+        topics: &'a [Text<'a>],
+        protocols: &'a [ClassicProtocol<'a>],
+    ) -> ConsumerGroupMemberMetadataValue<'a> {
+        ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.as_deref().map(Text::from),
             rack_id: self.rack_id.as_deref().map(Text::from),
             client_id: (&*self.client_id).into(),
             client_host: (&*self.client_host).into(),
-            topics: (&*topics).into(),
+            topics: topics.into(),
             regex: self.regex.as_deref().map(Text::from),
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             assignor: self.assignor.as_deref().map(Text::from),
             classic: self.classic.as_ref().map(|classic| ClassicMemberMetadata {
                 session_timeout_ms: classic.session_timeout_ms,
-                protocols: (&*protocols).into(),
+                protocols: protocols.into(),
             }),
-        })
+        }
     }
 }
 
@@ -242,7 +217,7 @@ fn topics(names: &List<'_, Text<'_>>) -> SharedList<TopicName> {
 
 /// Topics in the order of their UTF-16, each once.
 pub(in crate::group) fn sorted_topics(mut topics: Vec<TopicName>) -> SharedList<TopicName> {
-    topics.sort_unstable_by(|one, other| compare_names(one, other));
+    sort_by(&mut topics, |one, other| compare_names(one, other));
     topics.dedup();
     topics.into()
 }
@@ -263,27 +238,35 @@ fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedLi
     owned.into()
 }
 
-fn numbers<T>(owned: &[T], number: fn(&T) -> i32) -> Vec<i32> {
-    owned.iter().map(number).collect()
+/// Partitions in the form of a record: their indexes and their epochs in a list each.
+#[derive(Default)]
+struct Columns {
+    topics: Vec<(TopicId, Range<usize>)>,
+    indexes: Vec<i32>,
+    epochs: Vec<i32>,
 }
 
-/// Partitions that are in order, with their indexes and epochs, topic by topic.
-fn by_topic<'n, T>(
-    owned: &[T],
-    numbers: &'n [i32],
-    epochs: &'n [i32],
-    partition: fn(&T) -> TopicIdPartition,
-) -> Vec<AssignedPartitions<'n>> {
-    let mut start = 0;
-    let topics = owned.chunk_by(|one, next| partition(one).topic_id == partition(next).topic_id);
-    let topics = topics.filter_map(|topic| {
-        let range = start..start + topic.len();
-        start = range.end;
-        Some(AssignedPartitions {
-            topic_id: partition(topic.first()?).topic_id,
-            partitions: numbers.get(range.clone())?.into(),
-            epochs: epochs.get(range).unwrap_or_default().into(),
-        })
-    });
-    topics.collect()
+impl Columns {
+    /// The partitions are in order. All have an epoch, or none has.
+    fn new(partitions: impl Iterator<Item = (TopicIdPartition, Option<i32>)>) -> Self {
+        let mut columns = Self::default();
+        for (at, (TopicIdPartition { topic_id, partition }, epoch)) in partitions.enumerate() {
+            match columns.topics.last_mut() {
+                Some((last, range)) if *last == topic_id => range.end += 1,
+                _ => columns.topics.push((topic_id, at..at + 1)),
+            }
+            columns.indexes.push(partition);
+            columns.epochs.extend(epoch);
+        }
+        columns
+    }
+
+    fn by_topic(&self) -> Vec<AssignedPartitions<'_>> {
+        let topics = self.topics.iter().map(|(topic_id, range)| AssignedPartitions {
+            topic_id: *topic_id,
+            partitions: self.indexes.get(range.clone()).unwrap_or_default().into(),
+            epochs: self.epochs.get(range.clone()).unwrap_or_default().into(),
+        });
+        topics.collect()
+    }
 }

@@ -1,4 +1,4 @@
-//! Regular expressions: their subscribers, and when the host is asked for their topics.
+//! Regular expressions: their subscribers, and when the host resolves them.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub struct ResolvedExpressions<'a> {
     pub image_offset: i64,
     /// When the lookup began.
     pub started: Timestamp,
-    /// Every regex that was asked for, in any order, with its topics. One that matches nothing
+    /// Every regex of the effect, in any order, with its topics. One that matches nothing
     /// has an empty list.
     pub topics: &'a [(&'a str, &'a [&'a str])],
 }
@@ -79,7 +79,7 @@ impl ConsumerGroupMut<'_> {
     /// Asks the host for the topics of all regexes of the group, if that is due. Returns whether it
     /// has repeated a resolution that failed.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
-        let subscribed = self.group.subscribed_regexes();
+        let subscribed = self.group.own.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
             return false;
         }
@@ -93,9 +93,9 @@ impl ConsumerGroupMut<'_> {
             return false;
         }
         let used = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
-        let expressions = used.map(|(regex, _)| regex.into()).collect();
+        let regexes = used.map(|(regex, _)| regex.into()).collect();
         self.context.resolutions.running.insert(self.id.into());
-        self.context.resolver.resolve(request, self.id.into(), expressions);
+        self.context.resolver.resolve(request, self.id.into(), regexes);
         self.backoff.take_failed_resolution()
     }
 

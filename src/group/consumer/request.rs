@@ -40,7 +40,7 @@ pub struct ConsumerHeartbeat<'a> {
     pub assignor: Option<&'a str>,
     /// The partitions that it owns.
     pub owned: Option<OwnedReport<'a>>,
-    /// What the client calls itself, in the header of the request.
+    /// The client id in the header of the request.
     pub client_id: &'a str,
     /// Where it connects from: `/` and the address.
     pub client_host: &'a str,
@@ -196,8 +196,8 @@ impl ConsumerHeartbeat<'_> {
     pub(in crate::group) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;
-        let not_blank = |field, text: Option<&str>| {
-            if text.is_some_and(is_blank) { error(field, "can't be empty") } else { Ok(()) }
+        let not_blank = |field, string: Option<&str>| {
+            if string.is_some_and(is_blank) { error(field, "can't be empty") } else { Ok(()) }
         };
         not_blank("MemberId", needs_id.then_some(self.member_id))?;
         not_blank("GroupId", Some(self.group_id))?;

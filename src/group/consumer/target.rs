@@ -3,10 +3,9 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::ops::Range;
 use tracing::warn;
 
-use super::group::{ConsumerGroup, ConsumerGroupMut, ConsumerMember};
+use super::group::{ConsumerGroup, ConsumerGroupMut, ConsumerMember, MemberMetadata};
 use super::heartbeat::Update;
 use super::request::ConsumerGroupError;
 use super::usage::PARTITION_BYTES;
@@ -16,7 +15,8 @@ use crate::group::assignor::{
 use crate::group::modern::{GroupType, TargetRecord};
 use crate::group::shared_list::SharedList;
 use crate::metadata::{MetadataImage, TopicView};
-use crate::topic::{TopicId, TopicIdPartition, TopicName};
+use crate::sort::sort_by_key;
+use crate::topic::{TopicId, TopicIdPartition};
 
 /// The partitions that a member shall own, in order.
 type Target = SharedList<TopicIdPartition>;
@@ -74,7 +74,10 @@ impl ConsumerGroupMut<'_> {
         let changed: Vec<(Box<str>, Target)> = { group.members() }
             .enumerate()
             .filter_map(|(index, (key, member))| {
-                let now = || input.partitions(&assignment, index);
+                let with_id = |&(topic, partition): &(u32, i32)| {
+                    Some(TopicIdPartition::new(input.topics.get(topic as usize)?.id, partition))
+                };
+                let now = || assignment.of_member(index).iter().filter_map(with_id);
                 let is_same = { member.target_record().filter(|_| without_target != Some(key)) }
                     .is_some_and(|before| before.iter().copied().eq(now()));
                 (!is_same).then(|| (member.id().into(), now().collect()))
@@ -90,132 +93,77 @@ impl ConsumerGroupMut<'_> {
 /// Deviation: whether members subscribe to the same is found out anew each time. Kafka may pass
 /// what held before a regex changed.
 struct Input<'g> {
+    group: &'g ConsumerGroup,
+    /// The subscribed topics that exist, by name.
+    existing: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
-    /// Lists of topics by their indexes. Members that subscribe to the same have the same list.
-    lists: Vec<Vec<u32>>,
-    members: Vec<MemberInput<'g>>,
-    subscriptions: Subscriptions,
-    /// What members have in the present target: the partitions of a topic, and where they stand in
-    /// `numbers`.
-    owned: Vec<(u32, Range<usize>)>,
-    numbers: Vec<i32>,
-}
-
-struct MemberInput<'g> {
-    id: &'g str,
-    instance_id: Option<&'g str>,
-    list: usize,
-    owned: Range<usize>,
 }
 
 impl<'g> Input<'g> {
-    fn new(group: &'g ConsumerGroup, image: &dyn MetadataImage) -> Self {
-        // Names with ids, by name, of those topics that exist.
-        let existing: Vec<(&str, TopicView<'_>)> = { group.own.topics() }
-            .filter_map(|name| Some((name.as_str(), image.topic_by_name(name)?)))
-            .collect();
-        let mut topics: Vec<TopicSpec> = { existing.iter() }
-            .map(|(_, topic)| {
-                let partitions = u32::try_from(topic.partition_count()).ok();
-                TopicSpec { id: topic.id(), partitions }
-            })
-            .collect();
-        topics.sort_unstable_by_key(|topic| topic.id);
-        let mut input = Self {
-            topics,
-            lists: Vec::new(),
-            members: Vec::with_capacity(group.len()),
-            subscriptions: Subscriptions::Same,
-            owned: Vec::new(),
-            numbers: Vec::new(),
+    fn new(group: &'g ConsumerGroup, image: &'g dyn MetadataImage) -> Self {
+        let existing: Vec<_> =
+            group.own.topics().filter_map(|it| image.topic_by_name(it)).collect();
+        let spec = |topic: &TopicView<'_>| TopicSpec {
+            id: topic.id(),
+            partitions: u32::try_from(topic.partition_count()).ok(),
         };
-        let mut known = BTreeMap::new();
-        let (mut before, mut list) = (None, 0);
-        for (_, member) in group.members() {
-            let (names, expression) = (&member.metadata().topics, member.metadata().regex());
-            // Most members subscribe to the same as the one before, which takes no search.
-            if before.replace((names, expression)) != Some((names, expression)) {
-                list = *known.entry((&**names, expression)).or_insert_with(|| {
-                    let matches = group.matches(member.metadata()).unwrap_or_default();
-                    input.add_list(names.iter().chain(matches), &existing)
-                });
-            }
-            if list > 0 || expression.is_some() && !names.is_empty() {
-                input.subscriptions = Subscriptions::Mixed;
-            }
-            input.add_member(member, list);
-        }
-        input
+        let mut topics: Vec<_> = existing.iter().map(spec).collect();
+        sort_by_key(&mut topics, |topic| topic.id);
+        Self { group, existing, topics }
     }
 
-    /// Adds the list of those of the named topics that exist. Returns its index.
-    fn add_list(
-        &mut self,
-        names: impl Iterator<Item = &'g TopicName>,
-        existing: &[(&str, TopicView<'_>)],
-    ) -> usize {
-        let indexes = names.filter_map(|name| {
-            let index = existing.binary_search_by_key(&name.as_str(), |(name, _)| name);
-            self.topic_index(existing.get(index.ok()?)?.1.id())
-        });
-        let mut indexes: Vec<u32> = indexes.collect();
-        indexes.sort_unstable();
-        indexes.dedup();
-        self.lists.push(indexes);
-        self.lists.len() - 1
-    }
-
-    fn add_member(&mut self, member: &'g ConsumerMember, list: usize) {
-        let start = self.owned.len();
-        for topic in member.target().chunk_by(|one, next| one.topic_id == next.topic_id) {
-            let Some(index) = topic.first().and_then(|first| self.topic_index(first.topic_id))
-            else {
-                continue;
-            };
-            let first = self.numbers.len();
-            self.numbers.extend(topic.iter().map(|partition| partition.partition));
-            self.owned.push((index, first..self.numbers.len()));
-        }
-        self.members.push(MemberInput {
-            id: member.id(),
-            instance_id: member.metadata().instance_id.as_deref(),
-            list,
-            owned: start..self.owned.len(),
-        });
-    }
-
-    /// Where a topic stands.
     fn topic_index(&self, id: TopicId) -> Option<u32> {
         let index = self.topics.binary_search_by_key(&id, |topic| topic.id).ok()?;
         u32::try_from(index).ok()
     }
 
-    fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {
-        let owned = self
-            .owned
-            .iter()
-            .map(|(topic, range)| (*topic, self.numbers.get(range.clone()).unwrap_or_default()));
-        let owned: Vec<(u32, &[i32])> = owned.collect();
-        let members = self.members.iter().map(|member| MemberSpec {
-            id: member.id,
-            instance_id: member.instance_id,
-            topics: self.lists.get(member.list).map(Vec::as_slice).unwrap_or_default(),
-            owned: owned.get(member.owned.clone()).unwrap_or_default(),
+    /// The indexes of the topics that a member subscribes to.
+    fn subscription(&self, member: &MemberMetadata) -> Vec<u32> {
+        let names = member.topics.iter().chain(self.group.matches(member).unwrap_or_default());
+        let indexes = names.filter_map(|name| {
+            let index = self.existing.binary_search_by(|topic| topic.name().cmp(name));
+            self.topic_index(self.existing.get(index.ok()?)?.id())
         });
-        let members: Vec<MemberSpec<'_>> = members.collect();
-        let (topics, subscriptions) = (&*self.topics, self.subscriptions);
-        assignor.assign(&GroupSpec { topics, members: &members, subscriptions })
+        let mut indexes: Vec<u32> = indexes.collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        indexes
     }
 
-    /// What the member at this index gets.
-    fn partitions(
-        &self,
-        assignment: &GroupAssignment,
-        index: usize,
-    ) -> impl Iterator<Item = TopicIdPartition> {
-        assignment.of_member(index).iter().filter_map(|&(topic, partition)| {
-            let topic = self.topics.get(topic as usize)?;
-            Some(TopicIdPartition::new(topic.id, partition))
-        })
+    fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {
+        let members = || self.group.members().map(|(_, member)| member);
+        let indexes: Vec<i32> =
+            members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
+        let (mut rest, mut owned) = (&*indexes, Vec::new());
+        // Members that subscribe to the same share a list of topics.
+        let (mut lists, mut known, mut parts) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut before, mut list, mut subscriptions) = (None, 0, Subscriptions::Same);
+        for member in members() {
+            let (names, regex) = (&member.metadata().topics, member.metadata().regex());
+            // Most members subscribe to the same as the one before, which takes no search.
+            if before.replace((names, regex)) != Some((names, regex)) {
+                list = *known.entry((&**names, regex)).or_insert_with(|| {
+                    lists.push(self.subscription(member.metadata()));
+                    lists.len() - 1
+                });
+            }
+            if list > 0 || regex.is_some() && !names.is_empty() {
+                subscriptions = Subscriptions::Mixed;
+            }
+            let start = owned.len();
+            for topic in member.target().chunk_by(|one, next| one.topic_id == next.topic_id) {
+                let index = topic.first().and_then(|first| self.topic_index(first.topic_id));
+                owned.extend(index.zip(rest.split_off(..topic.len())));
+            }
+            parts.push((list, start..owned.len()));
+        }
+        let members = members().zip(parts).map(|(member, (list, range))| MemberSpec {
+            id: member.id(),
+            instance_id: member.metadata().instance_id.as_deref(),
+            topics: lists.get(list).map(Vec::as_slice).unwrap_or_default(),
+            owned: owned.get(range).unwrap_or_default(),
+        });
+        let members: Vec<_> = members.collect();
+        assignor.assign(&GroupSpec { topics: &self.topics, members: &members, subscriptions })
     }
 }

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use thiserror::Error;
+use tracing::info;
 
 use super::committed::CommittedGroup;
 use super::output::GroupResponse;
@@ -167,14 +168,13 @@ impl GroupCoordinator {
             if result.is_ok()
                 && let Some(key) = self.groups.key(id)
             {
-                self.delete_offsets_of(id);
+                info!(group = &**id, "deleted a group on request");
+                self.runtime.journal.delete_group_offsets(id);
                 self.delete_group(key);
             }
         }
-        self.finish_operation(
-            Some(DeferredEvent::Respond(request, GroupResponse::DeleteGroups(results))),
-            env,
-        );
+        let response = GroupResponse::DeleteGroups(results);
+        self.finish_operation(Some(DeferredEvent::Respond(request, response)), env);
     }
 
     fn may_delete(&self, group_id: &str) -> Result<(), DeleteGroupError> {
@@ -201,10 +201,10 @@ impl GroupCoordinator {
             group.own.end(&mut self.runtime.timers);
         }
         match kind {
-            Kind::Consumer(group) => group.put_tombstones(id, self.runtime.journal.records()),
+            Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
             Kind::Streams(_) | Kind::Unsupported(_) => {
-                StreamsGroup::put_tombstones(id, self.runtime.journal.records());
+                StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
         }
         if let Some(undo) = self.remove_group(key) {

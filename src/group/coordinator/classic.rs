@@ -32,7 +32,7 @@ enum GroupLookup {
 
 impl ClassicRuntime for GroupRuntime {
     fn records(&mut self) -> &mut Records {
-        self.journal.records()
+        &mut self.journal.records
     }
 
     fn timers(&mut self) -> &mut Timers<TimerKey> {

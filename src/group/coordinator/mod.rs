@@ -328,7 +328,7 @@ impl GroupCoordinator {
 
     /// Completes the operations that have failed or are committed.
     fn complete_deferred(&mut self, env: &GroupEnv<'_>) {
-        while let Some((event, result)) = self.runtime.poll_completed() {
+        while let Some((event, result)) = self.runtime.journal.poll_completed() {
             // A timeout rolls nothing back: a member with the id of a removed one has joined again.
             let is_refused =
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));

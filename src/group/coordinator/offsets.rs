@@ -13,14 +13,14 @@ use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::assignment_epoch;
 use crate::group::modern::{AssignmentRecord, GroupType, MetadataRecord, ModernGroup};
 use crate::group::offsets::{
-    ClassicState, ClassicView, CommitContext, CommitOffsets, ConsumerView, DueCursor, FetchOffsets,
-    GroupView, MemberView, OffsetToCommit, OffsetsAnswer, OffsetsError, Producer, Topics,
-    TransactionEnd,
+    ClassicState, ClassicView, CommitContext, CommitOffsets, ConsumerView, FetchOffsets, GroupView,
+    MemberView, OffsetToCommit, OffsetsAnswer, Producer, Topics, TransactionEnd,
 };
 use crate::group::runtime::{GroupEnv, GroupWriteKind};
 use crate::group_record::{GroupRecord, GroupRecordError, Text};
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
+use crate::sort::sort;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicIdPartition};
 
@@ -69,45 +69,29 @@ impl GroupCoordinator {
         producer: Option<Producer>,
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.runtime.serve() {
-            let error = OffsetsError::NotWritten { code };
-            return self
-                .respond(request, GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error))));
-        }
         let caller = &commit.caller;
-        let context = CommitContext {
-            producer_id: producer.map(|producer| producer.id),
-            time: env.time,
-            quota: self.quota(),
-            new_group_bytes: Group::new_usage(commit.group_id).bytes,
-        };
+        let new_group_bytes = Group::new_usage(commit.group_id).bytes;
+        let context =
+            CommitContext { producer, time: env.time, quota: self.quota(), new_group_bytes };
         let (key, group) =
             self.groups.find(commit.group_id).map(|(key, it)| (key, &it.kind)).unzip();
-        let (store, records) = self.runtime.journal.store_and_records();
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
-            store.commit(commit, view, &context, records)
+            self.runtime.serve_offsets()?;
+            let journal = &mut self.runtime.journal;
+            journal.store.commit(commit, view, &context, &mut journal.records)
         });
-        let committed = match committed {
-            Ok(committed) => committed,
-            Err(error) => {
-                self.abandon();
-                let response = OffsetsAnswer::Commit(Err(error));
-                return self.respond(request, GroupResponse::Offsets(response));
-            }
-        };
-        if key.is_none() {
+        if committed.is_ok() && key.is_none() {
             let undo = self.put_simple_group(commit.group_id, env.time);
             self.runtime.journal.changed(undo);
         }
-        if committed.renews_session
+        if committed.as_ref().is_ok_and(|committed| committed.renews_session)
             && let Some(mut handle) = key.and_then(|key| self.classic(key, env))
-            && let Some(member_key) = handle.group.members.find(caller.member_id)
+            && let Some(member) = handle.group.members.find(caller.member_id)
         {
-            handle.renew_session(member_key);
+            handle.renew_session(member);
         }
-        let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
-        let response = OffsetsAnswer::Commit(Ok(committed.refused));
-        self.finish_offsets(kind, request, response, env);
+        let response = OffsetsAnswer::Commit(committed.map(|committed| committed.refused));
+        self.finish_offsets(context.batch(), request, response, env);
     }
 
     /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
@@ -119,12 +103,7 @@ impl GroupCoordinator {
         end: &TransactionEnd,
         env: &mut GroupEnv<'_>,
     ) {
-        let response = OffsetsAnswer::EndTransaction(Ok(()));
-        if let Err(code) = self.runtime.serve() {
-            let response = response.failed(OffsetsError::NotWritten { code });
-            return self.respond(request, GroupResponse::Offsets(response));
-        }
-        self.runtime.journal.store.end_transaction(end.producer.id, end.is_committed);
+        let response = self.runtime.end_transaction(end);
         self.finish_offsets(end.marker(), request, response, env);
     }
 
@@ -143,36 +122,29 @@ impl GroupCoordinator {
         } else {
             self.committed_group(fetch.group_id)
         };
-        let served = self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code });
-        let fetched = served.and_then(|()| {
-            let member_id = fetch.member_id.unwrap_or_default();
-            // A fetch depends on nothing but its member, so no more of the group is rolled back.
-            let member = match &group {
-                Some(committed @ CommittedGroup { kind: Kind::Consumer(group), .. }) => {
-                    group.member_before(member_id, committed.later())
-                }
-                Some(committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => {
-                    group.member_before(member_id, committed.later())
-                }
-                _ => {
-                    let kind = group.as_ref().map(|group| group.kind);
-                    return with_view(kind, member_id, None, |view| {
-                        self.runtime.journal.store.fetch(fetch, view, Some(env.image))
-                    });
-                }
-            };
+        let member_id = fetch.member_id.unwrap_or_default();
+        let read = |view: Option<&GroupView<'_>>| {
+            self.runtime.serve_offsets()?;
+            self.runtime.journal.store.fetch(fetch, view, Some(env.image))
+        };
+        // A fetch depends on nothing but its member, so no more of the group is rolled back.
+        let read_as = |member: Option<(i32, bool)>| {
+            let assignment_epoch = &|_: &OffsetToCommit<'_>| None;
             let member = member.map(|(epoch, is_classic)| MemberView {
                 epoch,
                 is_classic,
-                assignment_epoch: &|_| None,
+                assignment_epoch,
             });
             let view = ConsumerView { empty_since: None, topics: Topics::Unknown, member };
-            self.runtime.journal.store.fetch(
-                fetch,
-                Some(&GroupView::Consumer(view)),
-                Some(env.image),
-            )
-        });
+            read(Some(&GroupView::Consumer(view)))
+        };
+        let fetched = match group.as_ref().map(|group| (group, group.kind)) {
+            Some((it, Kind::Consumer(group))) => {
+                read_as(group.member_before(member_id, it.later()))
+            }
+            Some((it, Kind::Streams(group))) => read_as(group.member_before(member_id, it.later())),
+            other => with_view(other.map(|(_, kind)| kind), member_id, None, read),
+        };
         let waits = fetch.require_stable && fetched.is_ok();
         let response = GroupResponse::Offsets(OffsetsAnswer::Fetch(fetched));
         if waits {
@@ -190,20 +162,12 @@ impl GroupCoordinator {
         partitions: &[(&str, i32)],
         env: &mut GroupEnv<'_>,
     ) {
-        let served = self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code });
         let group = self.groups.find(group_id).map(|(_, group)| &group.kind);
-        let deleted = served.and_then(|()| {
-            with_view(group, "", None, |view| {
-                self.runtime.journal.delete_partitions(group_id, partitions, view)
-            })
+        let deleted = with_view(group, "", None, |view| {
+            self.runtime.serve_offsets()?;
+            self.runtime.journal.delete_partitions(group_id, partitions, view)
         });
-        let is_refused = deleted.is_err();
-        let response = OffsetsAnswer::Delete(deleted);
-        if is_refused {
-            self.abandon();
-            return self.respond(request, GroupResponse::Offsets(response));
-        }
-        self.finish_offsets(GroupWriteKind::Plain, request, response, env);
+        self.finish_offsets(GroupWriteKind::Plain, request, OffsetsAnswer::Delete(deleted), env);
     }
 
     /// Removes the offsets of topics that were deleted.
@@ -221,10 +185,7 @@ impl GroupCoordinator {
     fn delete_offsets_of_topics(&mut self, topics: &[ChangedTopic], or_unknown_id: bool) -> bool {
         let topics: Vec<(&str, TopicId)> =
             topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let tombstones = self.runtime.journal.store.of_deleted(&topics, or_unknown_id);
-        let has_offsets = !tombstones.is_empty();
-        self.runtime.journal.delete_offsets(tombstones);
-        has_offsets
+        self.runtime.journal.delete_topics(&topics, or_unknown_id)
     }
 
     /// Deletes the offsets of deleted topics again, in case the log has refused their tombstones.
@@ -258,16 +219,13 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes the control record that ends the transaction of a producer, in its place among the
-    /// others.
+    /// Takes the control record that ends the transaction of a producer, in the order of the
+    /// log.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.runtime.is_replaying() {
-            self.runtime.journal.store.end_transaction(producer_id, is_committed);
-            self.runtime.journal.store.keep_all();
-        }
+        self.runtime.replay_end(producer_id, is_committed);
     }
 
-    /// Replays the record of an offset, or the tombstone of a group. A simple group holds the place
+    /// Replays the record of an offset, or the tombstone of a group. A simple group is a placeholder
     /// until a record of the group comes.
     ///
     /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
@@ -328,7 +286,6 @@ impl GroupCoordinator {
                 Kind::Streams(group) if group.is_empty() => group.empty_since = Some(env.time),
                 _ => {}
             }
-            let Some(group) = self.groups.get(key) else { continue };
             with_view(Some(&group.kind), "", None, |view| {
                 if let Some(view) = view {
                     self.runtime.journal.store.emptied((*group.id).into(), view);
@@ -341,13 +298,26 @@ impl GroupCoordinator {
     /// do. One call takes a bounded number of groups; for the rest the expiration is due again at
     /// once.
     pub(super) fn expire_offsets(&mut self, env: &mut GroupEnv<'_>) {
-        let cursor = self.expiration_cursor.take();
+        let mut cursor = self.expiration_cursor.take();
         if cursor.is_none() && !self.deleted_topics.is_empty() {
             self.retry_topic_deletions(env);
         }
-        if !self.emptied.is_empty() || !self.runtime.journal.store.is_nothing_due(env.time) {
-            self.expire_due(cursor, env);
+        self.watch_emptied(env);
+        let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
+        for (next, id, offsets) in self.runtime.journal.store.due_groups(cursor, env.time) {
+            if work >= EXPIRATION_OFFSETS {
+                self.expiration_cursor = cursor;
+                break;
+            }
+            due.push(id.as_bytes().into());
+            work += EXPIRATION_OFFSETS_PER_GROUP + offsets;
+            cursor = Some(next);
         }
+        sort(&mut due);
+        for id in due {
+            self.expire(Text::from(&*id), env);
+        }
+        self.finish_operation(None, env);
         self.schedule_expiration(env);
     }
 
@@ -357,67 +327,25 @@ impl GroupCoordinator {
         self.next_expiration = Some(self.runtime.timers.due(env.now.saturating_add(delay_ms)));
     }
 
-    fn expire_due(&mut self, mut cursor: Option<DueCursor>, env: &mut GroupEnv<'_>) {
-        self.watch_emptied(env);
-        let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
-        while let Some((next, id, offsets)) = self.runtime.journal.store.next_due(cursor, env.time)
-        {
-            if work >= EXPIRATION_OFFSETS {
-                self.expiration_cursor = cursor;
-                break;
-            }
-            due.push(id.as_bytes().into());
-            work += EXPIRATION_OFFSETS_PER_GROUP + offsets;
-            cursor = Some(next);
-        }
-        due.sort_unstable();
-        for id in due {
-            self.expire(Text::from(&*id), env);
-        }
-        self.finish_operation(None, env);
-    }
-
     fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
         let key = id.as_str().and_then(|id| self.groups.key(id));
         let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
-        if group.is_none() && !self.runtime.journal.store.knows(id) {
-            // It has gone since it was empty.
-            return self.runtime.journal.store.forget(id);
-        }
         let may_go = match group {
             Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
             // Its own coordinator decides that.
             Some(Kind::Unsupported(_)) => false,
             Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
         };
-        let tombstones = with_view(group, "", None, |view| {
-            self.runtime.journal.store.expired(id, view.unwrap_or(&GroupView::SIMPLE), env.time)
-        });
-        let is_gone = tombstones.is_last && may_go;
-        self.runtime.journal.delete_offsets(tombstones);
-        if is_gone {
+        let journal = &mut self.runtime.journal;
+        if with_view(group, "", None, |view| journal.expire_offsets(id, view, may_go, env.time)) {
             info!(group = %id, "deleted a group that is empty and has no offsets");
-            self.runtime.journal.store.forget(id);
             if let Some(key) = key {
                 self.delete_group(key);
             }
-            return;
         }
-        let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
-        with_view(group, "", None, |view| {
-            self.runtime.journal.store.after_expiration(id, view.unwrap_or(&GroupView::SIMPLE));
-        });
     }
 
-    /// Removes all offsets of a group that is to be deleted, and writes the tombstones.
-    pub(super) fn delete_offsets_of(&mut self, group_id: &str) {
-        info!(group = group_id, "deleted a group on request");
-        let tombstones = self.runtime.journal.store.all_of(group_id.into());
-        self.runtime.journal.delete_offsets(tombstones);
-        self.runtime.journal.store.forget(group_id.into());
-    }
-
-    /// Ends an operation whose records are in a batch of this kind.
+    /// Ends an operation whose records are in a batch of this kind. A refused one is rolled back.
     fn finish_offsets(
         &mut self,
         kind: GroupWriteKind,
@@ -425,6 +353,10 @@ impl GroupCoordinator {
         response: OffsetsAnswer,
         env: &GroupEnv<'_>,
     ) {
+        if response.is_err() {
+            self.abandon();
+            return self.respond(request, GroupResponse::Offsets(response));
+        }
         self.watch_emptied(env);
         let event = DeferredEvent::Respond(request, GroupResponse::Offsets(response));
         self.runtime.finish(kind, Some(event), env.now, env.time);
@@ -474,9 +406,7 @@ fn with_classic<R>(
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     let members = &group.members;
-    let member_key = members.find(member_id).and_then(|member_key| members.member(member_key));
-    let instance = instance_id.and_then(|id| members.find_instance(id));
-    let instance = instance.and_then(|member_key| members.slot(member_key));
+    let instance = instance_id.and_then(|id| members.slot(members.find_instance(id)?));
     let is_subscribed = |topic: &str| group.is_subscribed(topic);
     with(Some(&GroupView::Classic(ClassicView {
         state: match group.state {
@@ -489,7 +419,7 @@ fn with_classic<R>(
         protocol_type: group.protocol_type.as_deref(),
         generation: group.generation,
         topics: if group.knows_topics() { Topics::Known(&is_subscribed) } else { Topics::Unknown },
-        has_member: member_key.is_some(),
+        has_member: members.find(member_id).is_some_and(|key| members.member(key).is_some()),
         instance_member: instance.map(|slot| &*slot.id),
         has_pending_members: members.pending() > 0,
     })))

@@ -46,20 +46,19 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, group: &Group) {
-        let (members, pending) = group.member_counts();
-        self.usage += Usage { groups: 1, members: members + pending, ..Usage::NONE };
-        self.usage.bytes += group.heap_size();
-        self.non_empty_groups += usize::from(members > 0);
-        self.pending_members += pending;
-    }
-
-    fn subtract(&mut self, group: &Group) {
-        let mut one = Self::default();
-        one.add(group);
-        self.usage -= one.usage;
-        self.non_empty_groups -= one.non_empty_groups;
-        self.pending_members -= one.pending_members;
+    /// Adds a group or subtracts it, depending on `update`.
+    fn count(&mut self, group: &Group, update: impl Fn(&mut usize, usize)) {
+        let (members, pending) = match &group.kind {
+            Kind::Classic(group) => (group.members.len(), group.members.pending()),
+            Kind::Consumer(group) => (group.len(), 0),
+            Kind::Streams(group) => (group.len(), 0),
+            Kind::Unsupported(_) => (0, 0),
+        };
+        update(&mut self.usage.groups, 1);
+        update(&mut self.usage.members, members + pending);
+        update(&mut self.usage.bytes, group.heap_size());
+        update(&mut self.non_empty_groups, usize::from(members > 0));
+        update(&mut self.pending_members, pending);
     }
 }
 
@@ -75,16 +74,6 @@ impl Group {
             Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.own.topics()),
             Kind::Streams(group) => subscriptions.subscribe(&self.id, group.own.topics()),
             Kind::Classic(_) | Kind::Unsupported(_) => subscriptions.remove(&self.id),
-        }
-    }
-
-    /// Its members, and its pending member ids.
-    const fn member_counts(&self) -> (usize, usize) {
-        match &self.kind {
-            Kind::Classic(group) => (group.members.len(), group.members.pending()),
-            Kind::Consumer(group) => (group.len(), 0),
-            Kind::Streams(group) => (group.len(), 0),
-            Kind::Unsupported(_) => (0, 0),
         }
     }
 }
@@ -130,7 +119,7 @@ impl GroupTable {
     fn totals_of_groups(&self) -> Totals {
         let mut totals = self.totals;
         if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key.0)) {
-            totals.add(group);
+            totals.count(group, |sum, part| *sum += part);
         }
         totals
     }
@@ -142,7 +131,7 @@ impl GroupTable {
             self.totals = self.totals_of_groups();
             self.borrowed = key;
             if let Some(group) = key.and_then(|key| self.groups.get(key.0)) {
-                self.totals.subtract(group);
+                self.totals.count(group, |sum, part| *sum -= part);
             }
         }
     }

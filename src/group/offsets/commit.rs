@@ -3,14 +3,12 @@
 use tracing::debug;
 
 use super::error::OffsetsError;
-use super::request::{Caller, CommitOffsets, OffsetToCommit, RefusedPartitions, is_same};
+use super::request::{Caller, CommitOffsets, OffsetToCommit, Producer, RefusedPartitions, is_same};
 use super::store::OffsetStore;
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
 use crate::codec::{Text, check_short_string};
 use crate::error_code::ErrorCode;
-use crate::group::runtime::Records;
-use crate::group::runtime::WriteFailure;
-use crate::group::runtime::{Quota, Usage};
+use crate::group::runtime::{GroupWriteKind, Quota, Records, Usage, WriteFailure};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
@@ -35,15 +33,24 @@ pub(in crate::group) struct Committed {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct CommitContext {
     /// The producer of a transactional commit.
-    pub(in crate::group) producer_id: Option<i64>,
+    pub(in crate::group) producer: Option<Producer>,
     pub(in crate::group) time: Timestamp,
     pub(in crate::group) quota: Quota,
     /// What a new group takes outside of the store.
     pub(in crate::group) new_group_bytes: usize,
 }
 
+impl CommitContext {
+    /// The kind of batch that has the records of the commit.
+    pub(in crate::group) fn batch(&self) -> GroupWriteKind {
+        self.producer.map_or(GroupWriteKind::Plain, |Producer { id, epoch }| {
+            GroupWriteKind::Transactional { producer_id: id, producer_epoch: epoch }
+        })
+    }
+}
+
 impl OffsetStore {
-    /// Commits offsets, or stages them in the transaction of a producer. Their records are added to
+    /// Commits offsets, or writes them as pending in the transaction of a producer. Their records are added to
     /// `records`. O(partitions).
     ///
     /// # Errors
@@ -55,7 +62,7 @@ impl OffsetStore {
         context: &CommitContext,
         records: &mut Records,
     ) -> Result<Committed, OffsetsError> {
-        let CommitContext { producer_id, time, .. } = *context;
+        let (producer_id, time) = (context.producer.map(|producer| producer.id), context.time);
         let group_id = Text::from(commit.group_id);
         let found = self.find(group_id);
         let is_simple = group.is_none() && found.is_some_and(|index| self.exists(index));
@@ -110,9 +117,6 @@ impl OffsetStore {
             self.write(index, key.topic, &value, run.iter().map(numbers), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();
-        if is_written && producer_id.is_none() {
-            self.expires(index, time, expire_time);
-        }
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
             self.watch(commit.group_id.into(), Some(since));
         } else if !is_written {
@@ -157,8 +161,8 @@ fn value_of<'a>(
 }
 
 /// Whether a string has more units of UTF-16, which Kafka counts.
-fn is_longer(text: &str, max: usize) -> bool {
-    text.len() > max && text.encode_utf16().count() > max
+fn is_longer(string: &str, max: usize) -> bool {
+    string.len() > max && string.encode_utf16().count() > max
 }
 
 /// The first version of `OffsetCommit` that has member epochs.
@@ -261,9 +265,9 @@ fn check_consumer<'a>(
     is_transactional: bool,
     has_epochs: bool,
 ) -> Result<Permit<'a>, OffsetsError> {
-    let is_nobody =
+    let is_anonymous =
         caller.epoch == -1 && caller.member_id.is_empty() && caller.instance_id.is_none();
-    if (caller.epoch < 0 && group.empty_since.is_some()) || (is_transactional && is_nobody) {
+    if (caller.epoch < 0 && group.empty_since.is_some()) || (is_transactional && is_anonymous) {
         return Ok(Permit::EVERYTHING);
     }
     let member = group.member.ok_or(OffsetsError::UnknownMember)?;

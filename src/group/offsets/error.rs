@@ -5,8 +5,7 @@ use thiserror::Error;
 use super::view::ClassicState;
 use crate::codec::TextTooLong;
 use crate::error_code::ErrorCode;
-use crate::group::runtime::GroupLimit;
-use crate::group::runtime::WriteFailure;
+use crate::group::runtime::{GroupLimit, WriteFailure};
 
 /// Why a request is refused as a whole. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -8,7 +8,9 @@ use super::pages::Slot;
 use super::request::{FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, is_same};
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, GroupView};
+use crate::group_record::OffsetCommitValue;
 use crate::metadata::{MetadataImage, TopicView};
+use crate::sort::sort_by;
 use crate::topic::TopicId;
 
 impl OffsetStore {
@@ -17,7 +19,7 @@ impl OffsetStore {
     /// has the topic ids for a fetch of all.
     ///
     /// # Errors
-    /// [`OffsetsError`], if the member that asks is not the group's, or not at its epoch.
+    /// [`OffsetsError`], if the member of the request is not the group's, or not at its epoch.
     pub(in crate::group) fn fetch(
         &self,
         fetch: &FetchOffsets<'_>,
@@ -32,37 +34,39 @@ impl OffsetStore {
             return Ok(FetchedOffsets::All(all.unwrap_or_default()));
         };
         let mut last: Option<(&str, Option<u32>)> = None;
-        let fetched = partitions.iter().map(|asked| {
-            let topic = match last {
-                Some((name, topic)) if is_same(name, asked.topic) => topic,
-                _ => self.find_topic(asked.topic.into()),
-            };
-            last = Some((asked.topic, topic));
-            let key = group.zip(topic).map(|(group, topic)| {
-                let partition = asked.partition;
-                Key { group, topic, partition }
+        let fetched =
+            partitions.iter().map(|&OffsetToFetch { topic: name, topic_id, partition }| {
+                let topic = match last {
+                    Some((last, topic)) if is_same(last, name) => topic,
+                    _ => last.insert((name, self.find_topic(name.into()))).1,
+                };
+                let key = Key { group: group?, topic: topic?, partition };
+                if is_stable && self.is_open(key) {
+                    return Some(FetchedOffset::Unstable);
+                }
+                let slot = self.groups.get(key.group)?.pages.get(key.topic, partition)?;
+                self.fetch_one(key, slot, topic_id, is_stable)
             });
-            key.map_or(FetchedOffset::None, |key| self.fetch_one(key, asked, is_stable))
-        });
-        Ok(FetchedOffsets::Asked(fetched.collect()))
+        Ok(FetchedOffsets::Asked(fetched.map(|it| it.unwrap_or(FetchedOffset::None)).collect()))
     }
 
-    fn fetch_one(&self, key: Key, asked: &OffsetToFetch<'_>, is_stable: bool) -> FetchedOffset {
-        if is_stable && self.is_open(key) {
-            return FetchedOffset::Unstable;
-        }
-        let group = self.groups.get(key.group);
-        let place = group.and_then(|group| group.pages.get(key.topic, key.partition));
-        let slot = place.and_then(|slot| self.visible(key, slot, is_stable));
-        let slot = slot.filter(|slot| self.is_of_topic(slot, asked.topic_id));
-        slot.map_or(FetchedOffset::None, |slot| self.fetched(slot))
-    }
-
-    /// Whether an offset may be of the topic with this id, and not of a deleted one of its name.
-    fn is_of_topic(&self, slot: &Slot, topic_id: TopicId) -> bool {
-        let stored =
-            self.offset_metadata.get(slot.detail).map(|it| it.topic_id).unwrap_or_default();
-        stored.is_zero() || topic_id.is_zero() || stored == topic_id
+    /// The offset in a slot, unless it is of a deleted topic with another id.
+    fn fetch_one(
+        &self,
+        key: Key,
+        slot: &Slot,
+        id: TopicId,
+        is_stable: bool,
+    ) -> Option<FetchedOffset> {
+        let slot = if is_stable { slot } else { self.replicated(key, slot)? };
+        let OffsetCommitValue { offset, leader_epoch, metadata, topic_id, .. } = self.value(slot);
+        let is_of_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
+        (is_of_topic && !slot.is_gone()).then(|| {
+            // Most are empty.
+            let metadata =
+                if metadata.is_empty() { Box::default() } else { metadata.to_str_lossy().into() };
+            FetchedOffset::Committed { offset, leader_epoch, metadata }
+        })
     }
 
     /// All partitions that have an offset.
@@ -82,52 +86,27 @@ impl OffsetStore {
             found.push((topic, key.partition, offset));
         };
         let mut last = None;
-        for (topic, slot) in self.groups.get(group).into_iter().flat_map(|it| it.pages.iter()) {
-            let key = Key { group, topic, partition: slot.partition };
+        for (key, slot) in self.slots(group, None) {
             if is_stable && self.is_open(key) {
                 continue;
             }
             let topic_id = match last {
-                Some((key, id)) if key == topic => id,
+                Some((topic, id)) if topic == key.topic => id,
                 _ => {
-                    let name = self.topic_name(topic).as_str();
+                    let name = self.topic_name(key.topic).as_str();
                     let view = image.zip(name).and_then(|(image, name)| image.topic_by_name(name));
-                    last.insert((topic, view.map(TopicView::id).unwrap_or_default())).1
+                    last.insert((key.topic, view.map(TopicView::id).unwrap_or_default())).1
                 }
             };
-            let visible = self.visible(key, slot, is_stable);
-            if let Some(slot) = visible.filter(|slot| self.is_of_topic(slot, topic_id)) {
-                put(key, self.fetched(slot));
+            if let Some(offset) = self.fetch_one(key, slot, topic_id, is_stable) {
+                put(key, offset);
             }
         }
         if is_stable {
             self.open_of(group).for_each(|key| put(key, FetchedOffset::Unstable));
         }
-        found.sort_by(|(topic, partition, _), (other_topic, other, _)| {
-            (topic, partition).cmp(&(other_topic, other))
-        });
+        sort_by(&mut found, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         found
-    }
-
-    fn visible<'a>(&'a self, key: Key, slot: &'a Slot, is_stable: bool) -> Option<&'a Slot> {
-        if is_stable {
-            Some(slot).filter(|slot| !slot.is_gone())
-        } else {
-            self.replicated(key, slot)
-        }
-    }
-
-    fn fetched(&self, slot: &Slot) -> FetchedOffset {
-        let metadata = self.offset_metadata.get(slot.detail).map(|detail| &*detail.metadata);
-        FetchedOffset::Committed {
-            offset: slot.offset,
-            leader_epoch: Some(slot.leader_epoch).filter(|&epoch| epoch != -1),
-            metadata: match metadata {
-                // As most are.
-                None | Some([]) => Box::default(),
-                Some(metadata) => alloc::string::String::from_utf8_lossy(metadata).into(),
-            },
-        }
     }
 }
 

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use super::pages::Slot;
 use super::store::{Key, OffsetStore};
-use crate::group_record::{OffsetCommitKey, OffsetCommitValue, Text};
+use crate::group_record::OffsetCommitKey;
+use crate::sort::sort;
 use crate::time::Timestamp;
 
 /// All offsets of a partition of `__consumer_offsets`.
@@ -41,16 +42,7 @@ pub struct InspectedOffset {
 impl OffsetStore {
     pub(in crate::group) fn inspect(&self) -> InspectOffsets {
         let shown = |key: Key, slot: &Slot| {
-            let detail = self.offset_metadata.get(slot.detail);
-            let expires = detail.and_then(|detail| detail.expires);
-            let value = OffsetCommitValue {
-                offset: slot.offset,
-                leader_epoch: Some(slot.leader_epoch).filter(|&epoch| epoch != -1),
-                metadata: Text::from(detail.map_or(&[][..], |detail| &*detail.metadata)),
-                commit_time: Timestamp::from_millis(slot.commit_time),
-                expire_time: expires,
-                topic_id: detail.map(|detail| detail.topic_id).unwrap_or_default(),
-            };
+            let value = self.value(slot);
             let mut bytes = Vec::new();
             // Version 4 has room for any metadata.
             value.encode(4, &mut bytes).unwrap_or_default();
@@ -61,23 +53,19 @@ impl OffsetStore {
                 partition,
                 sequence: slot.sequence,
                 value: bytes,
-                expires,
+                expires: value.expire_time,
             }
         };
-        let mut groups: Vec<Box<str>> =
-            self.known().map(|group_id| group_id.to_str_lossy().into()).collect();
-        groups.sort_unstable();
-        let mut committed: Vec<InspectedOffset> = { self.groups.numbered() }
-            .flat_map(|(group, it)| it.pages.iter().map(move |(topic, slot)| (group, topic, slot)))
-            .filter(|(_, _, slot)| !slot.is_gone())
-            .map(|(group, topic, slot)| {
-                shown(Key { group, topic, partition: slot.partition }, slot)
-            })
-            .collect();
-        committed.sort_unstable();
-        let mut staged: Vec<(i64, InspectedOffset)> =
-            self.pending.iter().map(|(&(id, key), slot)| (id, shown(key, slot))).collect();
-        staged.sort_unstable();
-        InspectOffsets { groups, committed, staged }
+        let slots = self.groups.numbered().flat_map(|(group, _)| self.slots(group, None));
+        let committed = slots.filter(|(_, slot)| !slot.is_gone());
+        let mut all = InspectOffsets {
+            groups: self.known().map(|group_id| group_id.to_str_lossy().into()).collect(),
+            committed: committed.map(|(key, slot)| shown(key, slot)).collect(),
+            staged: self.pending.iter().map(|(&(id, key), slot)| (id, shown(key, slot))).collect(),
+        };
+        sort(&mut all.groups);
+        sort(&mut all.committed);
+        sort(&mut all.staged);
+        all
     }
 }

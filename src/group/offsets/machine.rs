@@ -7,12 +7,10 @@ use super::commit::CommitContext;
 use super::config::OffsetsConfig;
 use super::error::OffsetsError;
 use super::inspect::InspectOffsets;
-use super::removal::PendingTombstones;
 use super::request::{
     CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, Producer, TransactionEnd,
 };
 use super::store::OffsetStore;
-use super::usage::OffsetsStats;
 use super::view::GroupView;
 use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
@@ -28,7 +26,7 @@ use crate::topic::TopicId;
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum OffsetsEffect {
     /// Write this batch to the partition, then call [`appended`](Offsets::appended). No other write
-    /// is asked for before that.
+    /// comes before that.
     Append(GroupWrite),
     /// Send the response to a request.
     Answer {
@@ -50,13 +48,6 @@ pub enum OffsetsEffect {
     },
 }
 
-/// A response that waits until its writes are committed.
-#[derive(Clone, Debug)]
-struct DeferredResponse {
-    request: RequestId,
-    answer: OffsetsAnswer,
-}
-
 /// The undo entry for the deletion of a group of the host.
 #[derive(Clone, Debug)]
 struct DeletedGroup(Box<str>);
@@ -74,11 +65,66 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
         Self::new(journal, config.commit_timeout_ms, config.limits)
     }
 
+    /// Whether requests for offsets are served.
+    pub(in crate::group) fn serve_offsets(&self) -> Result<(), OffsetsError> {
+        self.serve().map_err(|code| OffsetsError::NotWritten { code })
+    }
+
+    /// Replays the marker of a transaction.
+    pub(in crate::group) fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
+        if self.is_replaying() {
+            self.journal.store.end_transaction(producer_id, is_committed);
+            self.journal.store.keep_all();
+        }
+    }
+
+    /// Applies the marker of a transaction. The caller ends the operation with its write.
+    pub(in crate::group) fn end_transaction(&mut self, end: &TransactionEnd) -> OffsetsAnswer {
+        let response = OffsetsAnswer::EndTransaction(Ok(()));
+        if let Err(error) = self.serve_offsets() {
+            return response.failed(error);
+        }
+        self.journal.store.end_transaction(end.producer.id, end.is_committed);
+        response
+    }
+
     /// Writes the tombstone of a classic group.
     pub(in crate::group) fn put_classic_tombstone(&mut self, group_id: &str) {
         let record = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
         // An id that no record can hold is not in the log.
-        self.journal.records().put_record(&record).unwrap_or_default();
+        self.journal.records.put_record(&record).unwrap_or_default();
+    }
+}
+
+/// How many offsets a partition has, committed to the log or not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OffsetsStats {
+    /// Groups that have offsets, or that wait for their expiration.
+    pub groups: u64,
+    /// Committed offsets.
+    pub offsets: u64,
+    /// Offsets of open transactions.
+    pub pending_offsets: u64,
+    /// An upper estimate of the heap memory in use, with `pending_bytes`.
+    pub bytes: u64,
+    /// The memory of writes that are not committed, with their undo entries.
+    pub pending_bytes: u64,
+}
+
+impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
+    /// O(1).
+    pub(in crate::group) fn stats(&self) -> OffsetsStats {
+        let (usage, pending_offsets) = (self.store.usage(), self.store.pending.len());
+        let pending_bytes = self.pending_bytes();
+        let spare_bytes = self.spare_bytes() + self.store.spare_bytes();
+        OffsetsStats {
+            groups: usage.groups as u64,
+            offsets: (usage.offsets - pending_offsets) as u64,
+            pending_offsets: pending_offsets as u64,
+            bytes: (usage.bytes + pending_bytes + spare_bytes) as u64,
+            pending_bytes: pending_bytes as u64,
+        }
     }
 }
 
@@ -90,7 +136,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
 pub struct Offsets {
     /// Topics that were deleted during the load, each with the time of that.
     deleted_topics: Vec<(Box<str>, TopicId, Timestamp)>,
-    runtime: Runtime<DeletedGroup, DeferredResponse, OffsetsEffect, OffsetStore>,
+    runtime: Runtime<DeletedGroup, (RequestId, OffsetsAnswer), OffsetsEffect, OffsetStore>,
 }
 
 impl Offsets {
@@ -113,10 +159,7 @@ impl Offsets {
     /// Takes the control record that ends the transaction of a producer, in its place among the
     /// others.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        if self.runtime.is_replaying() {
-            self.runtime.journal.store.end_transaction(producer_id, is_committed);
-            self.runtime.journal.store.keep_all();
-        }
+        self.runtime.replay_end(producer_id, is_committed);
     }
 
     /// The partition was read to its end, and all of it is committed: requests are served from now
@@ -151,15 +194,11 @@ impl Offsets {
     }
 
     /// Another broker leads the partition, or this one under another epoch. Requests that wait get
-    /// `NOT_COORDINATOR`, and so is whatever still comes. Execute the effects and drop the
+    /// `NOT_COORDINATOR`, and so do later ones. Execute the effects and drop the
     /// machine.
     pub fn close(&mut self) {
         self.runtime.close();
         self.complete_deferred();
-    }
-
-    fn serve(&self) -> Result<(), OffsetsError> {
-        self.runtime.serve().map_err(|code| OffsetsError::NotWritten { code })
     }
 
     /// `OffsetCommit`. `group` is the host's group of this id, if there is one. O(partitions).
@@ -204,23 +243,16 @@ impl Offsets {
         time: Timestamp,
     ) {
         let quota = self.runtime.quota(self.runtime.journal.store.usage());
-        let producer_id = producer.map(|producer| producer.id);
-        let context = CommitContext { producer_id, time, quota, new_group_bytes: 0 };
-        let committed = self.serve().and_then(|()| {
-            let (store, records) = self.runtime.journal.store_and_records();
-            store.commit(commit, group, &context, records)
+        let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
+        let committed = self.runtime.serve_offsets().and_then(|()| {
+            let journal = &mut self.runtime.journal;
+            journal.store.commit(commit, group, &context, &mut journal.records)
         });
-        match committed {
-            Ok(committed) => {
-                if committed.renews_session {
-                    self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
-                }
-                let kind = producer.map_or(GroupWriteKind::Plain, Producer::batch);
-                let answer = OffsetsAnswer::Commit(Ok(committed.refused));
-                self.finish_operation(kind, request, answer, now, time);
-            }
-            Err(error) => self.refuse(request, OffsetsAnswer::Commit(Err(error))),
+        if committed.as_ref().is_ok_and(|committed| committed.renews_session) {
+            self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
         }
+        let response = OffsetsAnswer::Commit(committed.map(|committed| committed.refused));
+        self.finish_operation(context.batch(), request, response, now, time);
     }
 
     /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
@@ -232,12 +264,8 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let answer = OffsetsAnswer::EndTransaction(Ok(()));
-        if let Err(error) = self.serve() {
-            return self.refuse(request, answer.failed(error));
-        }
-        self.runtime.journal.store.end_transaction(end.producer.id, end.is_committed);
-        self.finish_operation(end.marker(), request, answer, now, time);
+        let response = self.runtime.end_transaction(end);
+        self.finish_operation(end.marker(), request, response, now, time);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
@@ -252,8 +280,10 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched =
-            self.serve().and_then(|()| self.runtime.journal.store.fetch(fetch, group, None));
+        let fetched = self
+            .runtime
+            .serve_offsets()
+            .and_then(|()| self.runtime.journal.store.fetch(fetch, group, None));
         self.respond_to_fetch(request, fetch, fetched, now, time);
     }
 
@@ -268,8 +298,10 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched =
-            self.serve().and_then(|()| self.runtime.journal.store.fetch(fetch, group, Some(image)));
+        let fetched = self
+            .runtime
+            .serve_offsets()
+            .and_then(|()| self.runtime.journal.store.fetch(fetch, group, Some(image)));
         self.respond_to_fetch(request, fetch, fetched, now, time);
     }
 
@@ -282,7 +314,7 @@ impl Offsets {
         time: Timestamp,
     ) {
         let answer = OffsetsAnswer::Fetch(fetched);
-        if fetch.require_stable && matches!(answer, OffsetsAnswer::Fetch(Ok(_))) {
+        if fetch.require_stable {
             self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
         } else {
             self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
@@ -299,16 +331,10 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let served = self.serve();
-        let deleted = served
+        let deleted = { self.runtime.serve_offsets() }
             .and_then(|()| self.runtime.journal.delete_partitions(group_id, partitions, group));
-        match deleted {
-            Ok(refused) => {
-                let answer = OffsetsAnswer::Delete(Ok(refused));
-                self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
-            }
-            Err(error) => self.refuse(request, OffsetsAnswer::Delete(Err(error))),
-        }
+        let response = OffsetsAnswer::Delete(deleted);
+        self.finish_operation(GroupWriteKind::Plain, request, response, now, time);
     }
 
     /// `DeleteGroups`, for one group. Returns whether the group is gone. O(offsets).
@@ -324,19 +350,16 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) -> bool {
-        let view = group.map(|(view, _)| view);
-        match self.serve().and_then(|()| self.runtime.journal.store.delete_group(group_id, view)) {
-            Ok(tombstones) => {
-                let answer = OffsetsAnswer::DeleteGroup(Ok(()));
-                self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
-                self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
-                true
-            }
-            Err(error) => {
-                self.refuse(request, OffsetsAnswer::DeleteGroup(Err(error)));
-                false
-            }
+        let (view, own_keys) = group.unzip();
+        let store = &self.runtime.journal.store;
+        let result = self.runtime.serve_offsets().and_then(|()| store.may_delete(group_id, view));
+        if result.is_ok() {
+            self.runtime.journal.delete_group_offsets(group_id);
+            self.put_group_tombstones(group_id, own_keys);
         }
+        let response = OffsetsAnswer::DeleteGroup(result);
+        self.finish_operation(GroupWriteKind::Plain, request, response, now, time);
+        result.is_ok()
     }
 
     /// The groups with committed or pending offsets, replicated or not, in no particular
@@ -355,7 +378,7 @@ impl Offsets {
     /// The groups that an expiration has to look at: call [`expire`](Self::expire) for each. Kafka
     /// expires offsets every 10 minutes, and first that long after a load. O(1) if there is none.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
-        self.runtime.journal.store.due_groups(time)
+        self.runtime.journal.store.due_groups(None, time).map(|(_, group_id, _)| group_id)
     }
 
     /// Removes the offsets of a group that are due, and then the group, if it is not used any more.
@@ -371,23 +394,13 @@ impl Offsets {
         _now: Monotonic,
         time: Timestamp,
     ) -> bool {
-        if self.serve().is_err() {
+        if self.runtime.serve().is_err() {
             return false;
         }
-        if group.is_none() && !self.runtime.journal.store.knows(group_id.into()) {
-            // It has gone since it was looked for, or it never came to be.
-            self.runtime.journal.store.forget(group_id.into());
-            self.runtime.journal.finish(GroupWriteKind::Plain, time);
-            return false;
-        }
-        let view = group.map_or(&GroupView::SIMPLE, |(view, _)| view);
-        let tombstones = self.runtime.journal.store.expired(group_id.into(), view, time);
-        let is_gone = tombstones.is_last;
+        let (view, own_keys) = group.unzip();
+        let is_gone = self.runtime.journal.expire_offsets(group_id.into(), view, true, time);
         if is_gone {
-            self.remove_group(group_id, group.map(|(_, own_keys)| own_keys), tombstones);
-        } else {
-            self.runtime.journal.delete_offsets(tombstones);
-            self.runtime.journal.store.after_expiration(group_id.into(), view);
+            self.put_group_tombstones(group_id, own_keys);
         }
         self.runtime.journal.finish(GroupWriteKind::Plain, time);
         is_gone
@@ -398,28 +411,20 @@ impl Offsets {
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.runtime.is_loading() {
             self.deleted_topics.extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
-        } else if self.serve().is_ok() {
+        } else if self.runtime.serve().is_ok() {
             self.delete_offsets_of_topics(topics, time);
         }
     }
 
     fn delete_offsets_of_topics(&mut self, topics: &[(&str, TopicId)], time: Timestamp) {
-        let tombstones = self.runtime.journal.store.of_deleted(topics, true);
-        self.runtime.journal.delete_offsets(tombstones);
+        self.runtime.journal.delete_topics(topics, true);
         self.runtime.journal.finish(GroupWriteKind::Plain, time);
     }
 
-    fn remove_group(
-        &mut self,
-        group_id: &str,
-        own_keys: Option<&[&[u8]]>,
-        tombstones: PendingTombstones,
-    ) {
-        self.runtime.journal.delete_offsets(tombstones);
-        self.runtime.journal.store.forget(group_id.into());
+    fn put_group_tombstones(&mut self, group_id: &str, own_keys: Option<&[&[u8]]>) {
         if let Some(own_keys) = own_keys {
             for key in own_keys {
-                self.runtime.journal.records().put_tombstone(|out| out.extend_from_slice(key));
+                self.runtime.journal.records.put_tombstone(key);
             }
             self.runtime.journal.changed(DeletedGroup(group_id.into()));
         } else {
@@ -473,7 +478,8 @@ impl Offsets {
         }
     }
 
-    /// Ends an operation. Its request gets the response when all that was written is committed.
+    /// Ends an operation. A refused request is rolled back and gets its response at once, any
+    /// other when all that was written is committed.
     fn finish_operation(
         &mut self,
         kind: GroupWriteKind,
@@ -482,22 +488,20 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        self.runtime.finish(kind, Some(DeferredResponse { request, answer }), now, time);
+        if answer.is_err() {
+            self.runtime.journal.abandon();
+            return self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
+        }
+        self.runtime.finish(kind, Some((request, answer)), now, time);
         self.complete_deferred();
-    }
-
-    fn refuse(&mut self, request: RequestId, answer: OffsetsAnswer) {
-        self.runtime.journal.abandon();
-        self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
     }
 
     /// Responds to the requests whose writes have failed or are committed.
     fn complete_deferred(&mut self) {
-        while let Some((DeferredResponse { request, answer }, result)) =
-            self.runtime.poll_completed()
-        {
-            let answer =
-                if let Err(failure) = result { answer.failed(failure.into()) } else { answer };
+        while let Some(((request, mut answer), result)) = self.runtime.journal.poll_completed() {
+            if let Err(failure) = result {
+                answer = answer.failed(failure.into());
+            }
             self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
     }

@@ -1,45 +1,44 @@
-//! What few offsets have for themselves: metadata, an expiry time; and the ids of topics, which
-//! many share.
+//! The fields that few offsets have, metadata and an expiry time, and the topic ids that many share.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 use crate::group::heap::{self, HeapSize};
+use crate::group_record::OffsetCommitValue;
+use crate::slab::Slab;
 use crate::time::Timestamp;
 use crate::topic::TopicId;
 
-/// What is kept of an offset beside numbers.
-#[derive(Clone, Debug, Default)]
+/// The fields of an offset that are not in its slot.
+#[derive(Clone, Debug)]
 pub(super) struct OffsetMetadata {
     pub(super) topic_id: TopicId,
     pub(super) metadata: Box<[u8]>,
     pub(super) expires: Option<Timestamp>,
     /// How many offsets have it.
-    users: usize,
+    references: usize,
 }
 
 impl OffsetMetadata {
-    fn is_plain(&self) -> bool {
-        self.metadata.is_empty() && self.expires.is_none()
+    /// What an offset takes for its metadata and expiry time. The offsets of one request may share
+    /// that, but each counts, because each can be overwritten alone.
+    pub(super) const fn bytes(metadata: usize, expires: bool) -> usize {
+        if metadata == 0 && !expires { 0 } else { size_of::<Self>() + heap::allocation(metadata) }
     }
 
-    fn own_bytes(&self) -> usize {
-        MetadataTable::own_bytes(self.metadata.len(), self.expires.is_some())
+    pub(super) fn own_bytes(&self) -> usize {
+        Self::bytes(self.metadata.len(), self.expires.is_some())
     }
 }
 
-/// All details, by key. Those with a topic id alone are shared by all offsets of the topic.
+/// All entries, by key. One with a topic id alone is shared by all offsets of the topic.
 #[derive(Clone, Debug)]
 pub(super) struct MetadataTable {
-    slots: Vec<OffsetMetadata>,
-    free: Vec<u32>,
-    shared: HashTable<u32>,
+    entries: Slab<OffsetMetadata>,
+    shared: HashTable<(TopicId, u32)>,
     hasher: FixedState,
-    /// The one that was shared last: most commits are of one topic.
-    last: Option<(TopicId, u32)>,
-    /// The sum of [`own_bytes`](Self::own_bytes) over all offsets.
+    /// The sum of [`own_bytes`](OffsetMetadata::own_bytes) over all offsets.
     own_bytes: usize,
 }
 
@@ -51,125 +50,55 @@ impl HeapSize for MetadataTable {
 
 impl MetadataTable {
     pub(super) fn new(seed: u64) -> Self {
-        Self {
-            slots: Vec::new(),
-            free: Vec::new(),
-            shared: HashTable::new(),
-            hasher: FixedState::with_seed(seed),
-            last: None,
-            own_bytes: 0,
-        }
+        let hasher = FixedState::with_seed(seed);
+        Self { entries: Slab::default(), shared: HashTable::new(), hasher, own_bytes: 0 }
     }
 
-    /// What an offset takes for its metadata and expiry time. The offsets of one request may share
-    /// that, but each counts, because each can be overwritten alone.
-    pub(super) const fn own_bytes(metadata: usize, expires: bool) -> usize {
-        if metadata == 0 && !expires {
-            0
-        } else {
-            size_of::<OffsetMetadata>() + heap::allocation(metadata)
-        }
-    }
-
-    /// The memory of its tables beyond the details in use.
+    /// The memory of its tables beyond the entries in use.
     pub(super) fn spare_bytes(&self) -> usize {
-        heap::array::<OffsetMetadata>(self.slots.capacity() - self.slots.len() + self.free.len())
-            + heap::array::<u32>(self.free.capacity())
+        heap::allocation(self.entries.spare_bytes())
             + heap::allocation(self.shared.allocation_size())
     }
 
-    pub(super) fn own_bytes_of(&self, number: u32) -> usize {
-        self.get(number).map_or(0, OffsetMetadata::own_bytes)
+    pub(super) fn get(&self, key: u32) -> Option<&OffsetMetadata> {
+        self.entries.get(key)
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&OffsetMetadata> {
-        self.slots.get(number as usize)
+    /// The key of the entry for a value, which the caller has to [retain](Self::retain).
+    pub(super) fn intern(&mut self, value: &OffsetCommitValue<'_>) -> u32 {
+        let (topic_id, expires) = (value.topic_id, value.expire_time);
+        let mut insert = || {
+            let metadata = value.metadata.as_bytes().into();
+            self.entries.insert(OffsetMetadata { topic_id, metadata, expires, references: 0 })
+        };
+        if !value.metadata.is_empty() || expires.is_some() {
+            return insert();
+        }
+        let hash = |id: TopicId| id.seeded_hash(&self.hasher);
+        let entry = self.shared.entry(hash(topic_id), |it| it.0 == topic_id, |it| hash(it.0));
+        entry.or_insert_with(|| (topic_id, insert())).get().1
     }
 
-    /// The key of these details, which the caller has to [share](Self::share).
+    /// So many more offsets have this entry.
+    pub(super) fn retain(&mut self, key: u32, offsets: usize) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.references += offsets;
+            self.own_bytes += offsets * entry.own_bytes();
+        }
+    }
+
+    /// An offset that has this entry is gone.
     #[inline]
-    pub(super) fn number(
-        &mut self,
-        topic_id: TopicId,
-        metadata: &[u8],
-        expires: Option<Timestamp>,
-    ) -> u32 {
-        if !metadata.is_empty() || expires.is_some() {
-            return self.insert(OffsetMetadata {
-                topic_id,
-                metadata: metadata.into(),
-                expires,
-                users: 0,
-            });
-        }
-        match self.last {
-            Some((last, number)) if last == topic_id => number,
-            _ => self.number_of_topic(topic_id),
-        }
-    }
-
-    #[inline(never)]
-    fn number_of_topic(&mut self, topic_id: TopicId) -> u32 {
-        let is_it = |&number: &u32| self.get(number).is_some_and(|it| it.topic_id == topic_id);
-        let found = self.shared.find(topic_id.seeded_hash(&self.hasher), is_it).copied();
-        let number = found.unwrap_or_else(|| {
-            self.insert(OffsetMetadata { topic_id, ..OffsetMetadata::default() })
-        });
-        self.last = Some((topic_id, number));
-        number
-    }
-
-    /// So many more offsets have these details.
-    #[inline]
-    pub(super) fn share(&mut self, number: u32, offsets: usize) {
-        if let Some(detail) = self.slots.get_mut(number as usize) {
-            detail.users += offsets;
-            self.own_bytes += offsets * detail.own_bytes();
-        }
-    }
-
-    /// An offset that has these details is gone.
-    #[inline]
-    pub(super) fn release(&mut self, number: u32) {
-        self.own_bytes -= self.own_bytes_of(number);
-        match self.slots.get_mut(number as usize) {
-            Some(detail) if detail.users > 1 => detail.users -= 1,
-            _ => self.remove(number),
-        }
-    }
-
-    #[inline(never)]
-    fn remove(&mut self, number: u32) {
-        let Some(detail) = self.slots.get_mut(number as usize).map(core::mem::take) else { return };
-        if detail.is_plain() {
-            self.last = None;
-            let hash = detail.topic_id.seeded_hash(&self.hasher);
-            if let Ok(entry) = self.shared.find_entry(hash, |&other| other == number) {
-                entry.remove();
+    pub(super) fn release(&mut self, key: u32) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        self.own_bytes -= entry.own_bytes();
+        entry.references -= 1;
+        if entry.references == 0 {
+            let hash = entry.topic_id.seeded_hash(&self.hasher);
+            if let Ok(shared) = self.shared.find_entry(hash, |it| it.1 == key) {
+                shared.remove();
             }
+            self.entries.remove(key);
         }
-        self.free.push(number);
-    }
-
-    #[inline(never)]
-    fn insert(&mut self, detail: OffsetMetadata) -> u32 {
-        let (is_plain, topic_id) = (detail.is_plain(), detail.topic_id);
-        let number = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(OffsetMetadata::default());
-            // Each takes more bytes than 2^32 of them would leave.
-            u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
-        });
-        if let Some(slot) = self.slots.get_mut(number as usize) {
-            *slot = detail;
-        }
-        if is_plain {
-            let Self { slots, shared, hasher, .. } = self;
-            let rehash = |&number: &u32| {
-                let detail = slots.get(number as usize);
-                detail.map_or(0, |detail| detail.topic_id.seeded_hash(hasher))
-            };
-            shared.insert_unique(topic_id.seeded_hash(hasher), number, rehash);
-        }
-        number
     }
 }

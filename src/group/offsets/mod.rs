@@ -160,7 +160,7 @@ pub use config::OffsetsConfig;
 pub use error::OffsetsError;
 #[doc(hidden)]
 pub use inspect::{InspectOffsets, InspectedOffset};
-pub use machine::{Offsets, OffsetsEffect};
+pub use machine::{Offsets, OffsetsEffect, OffsetsStats};
 pub use removal::is_due;
 pub use request::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
@@ -168,7 +168,6 @@ pub use request::{
 };
 pub use store::wins;
 pub(super) use store::{DueCursor, OffsetStore};
-pub use usage::OffsetsStats;
 pub use view::{
     ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView, Topics,
 };

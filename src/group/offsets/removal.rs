@@ -1,6 +1,5 @@
 //! Deleting offsets: on request, when they expire, and with their topic.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use tracing::info;
@@ -13,38 +12,89 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::HeapSize;
 use crate::group::protocol::CONSUMER;
 use crate::group::runtime::Journal;
-use crate::group::runtime::Records;
-use crate::group_record::{GroupRecord, Text, TextTooLong};
+use crate::group_record::{GroupRecord, Text};
+use crate::sort::{sort, sort_by_key};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
-
-/// Offsets whose tombstones are to be written.
-#[derive(Clone, Debug, Default)]
-pub(in crate::group) struct PendingTombstones {
-    pub(super) keys: Vec<Key>,
-    /// Whether the group has none left then, and may go too.
-    pub(in crate::group) is_last: bool,
-}
-
-impl PendingTombstones {
-    pub(in crate::group) const fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-}
 
 impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     /// Deletes offsets, and writes their tombstones in as many batches as they need.
     ///
     /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many
     /// offsets.
-    pub(in crate::group) fn delete_offsets(&mut self, tombstones: PendingTombstones) {
+    fn delete_offsets(&mut self, keys: Vec<Key>) {
         self.split_point();
-        for key in tombstones.keys.into_iter().rev() {
-            let (store, records) = self.store_and_records();
-            let written = store.write_tombstone(key, records);
-            debug_assert!(written.is_ok(), "stored names have been in a record");
+        for key in keys {
+            if self.store.live(key).is_some() || self.store.is_open(key) {
+                let tombstone =
+                    GroupRecord::OffsetCommit { key: self.store.named(key), value: None };
+                let written = self.records.put_record(&tombstone);
+                debug_assert!(written.is_ok(), "stored names have been in a record");
+                self.store.remove(key);
+            }
             self.split_point();
         }
+    }
+
+    /// Deletes all offsets of a group that goes. O(offsets).
+    pub(in crate::group) fn delete_group_offsets(&mut self, group_id: &str) {
+        let mut keys = Vec::new();
+        if let Some(group) = self.store.find(group_id.into()) {
+            keys.extend(self.store.slots(group, None).map(|(key, _)| key));
+            keys.extend(self.store.open_of(group));
+        }
+        sort(&mut keys);
+        self.delete_offsets(keys);
+        self.store.forget(group_id.into());
+    }
+
+    /// Deletes the expired offsets of a group. Returns whether the group goes too: it `may_go`, is
+    /// unused, and has none left. The caller writes its tombstones then. O(offsets).
+    pub(in crate::group) fn expire_offsets(
+        &mut self,
+        group_id: Text<'_>,
+        group: Option<&GroupView<'_>>,
+        may_go: bool,
+        now: Timestamp,
+    ) -> bool {
+        if group.is_none() && !self.store.knows(group_id) {
+            // It has gone since it was due.
+            self.store.forget(group_id);
+            return false;
+        }
+        let view = group.unwrap_or(&GroupView::SIMPLE);
+        let (keys, is_last) = self.store.expired(group_id, view, now);
+        self.delete_offsets(keys);
+        let goes = is_last && may_go && view.is_unused();
+        if goes {
+            self.store.forget(group_id);
+        } else {
+            if let Some(index) = self.store.find(group_id) {
+                self.store.reschedule_expiration(index);
+            }
+            self.store.emptied(group_id, view);
+        }
+        goes
+    }
+
+    /// Deletes the offsets [of deleted topics](OffsetStore::of_deleted). Returns whether there were
+    /// any.
+    pub(in crate::group) fn delete_topics(
+        &mut self,
+        topics: &[(&str, TopicId)],
+        or_unknown_id: bool,
+    ) -> bool {
+        let keys = self.store.of_deleted(topics, or_unknown_id);
+        let has_offsets = !keys.is_empty();
+        if has_offsets {
+            info!(
+                topics = topics.len(),
+                offsets = keys.len(),
+                "deleting offsets of deleted topics"
+            );
+        }
+        self.delete_offsets(keys);
+        has_offsets
     }
 
     /// `OffsetDelete`: deletes the offsets of topics that the group does not consume.
@@ -82,125 +132,64 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
                 keys.push(Key { group, topic, partition });
             }
         }
-        keys.reverse();
-        self.delete_offsets(PendingTombstones { keys, is_last: false });
+        self.delete_offsets(keys);
         Ok(refused)
     }
 }
 
 impl OffsetStore {
-    /// Writes the tombstone of a partition that has an offset, committed or pending, and deletes
-    /// it.
-    fn write_tombstone(&mut self, key: Key, records: &mut Records) -> Result<(), TextTooLong> {
-        if self.live(key).is_some() || self.is_open(key) {
-            records.put_record(&GroupRecord::OffsetCommit { key: self.named(key), value: None })?;
-            self.remove(key);
-        }
-        Ok(())
-    }
-
-    /// `DeleteGroups`, for one group: all its offsets are to go.
-    ///
-    /// # Errors
-    /// [`OffsetsError`]. Nothing changed.
-    pub(in crate::group) fn delete_group(
+    /// Whether `DeleteGroups` may delete a group.
+    pub(super) fn may_delete(
         &self,
         group_id: &str,
         group: Option<&GroupView<'_>>,
-    ) -> Result<PendingTombstones, OffsetsError> {
+    ) -> Result<(), OffsetsError> {
         match group {
-            None if !self.knows(group_id.into()) => return Err(OffsetsError::UnknownGroup),
+            None if !self.knows(group_id.into()) => Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group))
                 if !matches!(group.state, ClassicState::Empty | ClassicState::Dead) =>
             {
-                return Err(OffsetsError::NotEmpty { state: Some(group.state) });
+                Err(OffsetsError::NotEmpty { state: Some(group.state) })
             }
             Some(GroupView::Consumer(group)) if group.empty_since.is_none() => {
-                return Err(OffsetsError::NotEmpty { state: None });
+                Err(OffsetsError::NotEmpty { state: None })
             }
-            Some(GroupView::Share) => return Err(OffsetsError::UnknownGroup),
-            _ => {}
+            Some(GroupView::Share) => Err(OffsetsError::UnknownGroup),
+            _ => Ok(()),
         }
-        Ok(self.all_of(group_id.into()))
-    }
-
-    /// All offsets of a group. O(offsets).
-    pub(in crate::group) fn all_of(&self, group_id: Text<'_>) -> PendingTombstones {
-        let keys = self.find(group_id).map(|index| self.keys_of(index));
-        PendingTombstones { keys: keys.unwrap_or_default(), is_last: true }
-    }
-
-    /// All partitions of a group, each once. The last one stands first.
-    fn keys_of(&self, group: u32) -> Vec<Key> {
-        let pages = self.groups.get(group).map(|group| group.pages.iter());
-        let committed = pages.into_iter().flatten().filter(|(_, slot)| !slot.is_gone());
-        let committed =
-            committed.map(|(topic, slot)| Key { group, topic, partition: slot.partition });
-        let mut keys: Vec<Key> = committed.chain(self.open_of(group)).collect();
-        keys.sort_unstable_by(|one, other| other.cmp(one));
-        keys.dedup();
-        keys
-    }
-
-    /// The groups that an expiration of this time has to look at. O(1) if there is none.
-    pub(in crate::group) fn due_groups(&self, now: Timestamp) -> impl Iterator<Item = Text<'_>> {
-        self.due(now).map(|index| self.named(Key { group: index, ..Key::FIRST }).group_id)
     }
 
     /// The offsets of a group that are due: too old, not of a topic that the group consumes, and in
-    /// no open transaction. O(offsets).
-    pub(in crate::group) fn expired(
+    /// no open transaction. Also returns whether the group has no others. O(offsets).
+    fn expired(
         &self,
         group_id: Text<'_>,
         view: &GroupView<'_>,
         now: Timestamp,
-    ) -> PendingTombstones {
-        let Some(index) = self.find(group_id) else {
-            return PendingTombstones { keys: Vec::new(), is_last: view.is_unused() };
-        };
-        let is_open = self.open_of(index).next().is_some();
-        let Some(group) = self.groups.get(index).filter(|group| group.offsets > 0) else {
-            return PendingTombstones { keys: Vec::new(), is_last: !is_open && view.is_unused() };
-        };
-        let base = view.expiry_base();
-        if base == ExpiryBase::Never {
-            return PendingTombstones::default();
-        }
-        let mut is_last = !is_open;
+    ) -> (Vec<Key>, bool) {
+        let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
+        let (base, mut is_last) = (view.expiry_base(), self.open_of(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
-        for (topic, slot) in group.pages.iter().filter(|(_, slot)| !slot.is_gone()) {
-            let key = Key { group: index, topic, partition: slot.partition };
-            let expires = self.offset_metadata.get(slot.detail).and_then(|detail| detail.expires);
-            let committed = Timestamp::from_millis(slot.commit_time);
-            let is_expired = is_due(committed, expires, base, now, self.retention_ms)
-                && !self.is_open(key)
-                && !match subscribed {
-                    Some((last, is_subscribed)) if last == topic => is_subscribed,
-                    _ => {
-                        let name = self.topic_name(topic).to_str_lossy();
-                        subscribed.insert((topic, view.subscribes_to(&name))).1
-                    }
-                };
-            if is_expired {
-                keys.push(key);
-            } else {
-                is_last = false;
-            }
+        for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_gone()) {
+            let value = self.value(slot);
+            let is_expired =
+                is_due(value.commit_time, value.expire_time, base, now, self.retention_ms)
+                    && !self.is_open(key)
+                    && !match subscribed {
+                        Some((topic, is_subscribed)) if topic == key.topic => is_subscribed,
+                        _ => {
+                            let name = self.topic_name(key.topic).to_str_lossy();
+                            subscribed.insert((key.topic, view.subscribes_to(&name))).1
+                        }
+                    };
+            keys.extend(is_expired.then_some(key));
+            is_last &= is_expired;
         }
         if !keys.is_empty() {
             info!(group = %group_id, offsets = keys.len(), "offsets have expired");
         }
-        keys.reverse();
-        PendingTombstones { keys, is_last: is_last && view.is_unused() }
-    }
-
-    /// An expiration is through with a group, which stays.
-    pub(in crate::group) fn after_expiration(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
-        if let Some(index) = self.find(group_id) {
-            self.reschedule_expiration(index);
-        }
-        self.emptied(group_id, view);
+        (keys, is_last)
     }
 
     /// Has expirations look at a group that may have become empty. O(log groups).
@@ -233,47 +222,31 @@ impl OffsetStore {
     /// Deviation: Kafka also deletes what was committed for a new topic of the name, if a
     /// transaction has a pending offset of the old one. It writes a tombstone for the committed
     /// offset and one for each pending one, where one is enough.
-    pub(in crate::group) fn of_deleted(
-        &self,
-        topics: &[(&str, TopicId)],
-        or_unknown_id: bool,
-    ) -> PendingTombstones {
-        let topics: BTreeSet<(u32, TopicId)> = { topics.iter() }
-            .filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)))
-            .collect();
-        if topics.is_empty() {
-            return PendingTombstones::default();
-        }
-        let names: BTreeSet<u32> = topics.iter().map(|&(topic, _)| topic).collect();
-        let mut keys: Vec<Key> = names.into_iter().flat_map(|it| self.keys_of_topic(it)).collect();
+    fn of_deleted(&self, topics: &[(&str, TopicId)], or_unknown_id: bool) -> Vec<Key> {
+        let known =
+            topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
+        let mut topics: Vec<(u32, TopicId)> = known.collect();
+        sort(&mut topics);
+        let names = topics.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
+        let mut keys: Vec<Key> = names.flat_map(|&(topic, _)| self.keys_of_topic(topic)).collect();
         // By group, each from its last partition to its first.
-        keys.sort_unstable_by_key(|&key| (key.group, Reverse(key)));
+        sort_by_key(&mut keys, |&key| (key.group, Reverse(key)));
         keys.dedup();
         keys.retain(|key| {
             let pending = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
                 .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
-            let mut ids = self.live(*key).into_iter().chain(pending).map(|slot| {
-                self.offset_metadata
-                    .get(slot.detail)
-                    .map(|detail| detail.topic_id)
-                    .unwrap_or_default()
-            });
-            ids.all(|id| or_unknown_id && id.is_zero() || topics.contains(&(key.topic, id)))
+            let mut ids =
+                self.live(*key).into_iter().chain(pending).map(|it| self.value(it).topic_id);
+            ids.all(|id| {
+                or_unknown_id && id.is_zero() || topics.binary_search(&(key.topic, id)).is_ok()
+            })
         });
-        if !keys.is_empty() {
-            info!(
-                topics = topics.len(),
-                offsets = keys.len(),
-                "deleting offsets of deleted topics"
-            );
-        }
-        keys.reverse();
-        PendingTombstones { keys, is_last: false }
+        keys
     }
 }
 
 /// Whether an offset has been kept for long enough: until its own time, or else for the retention,
-/// from the base that its group gives counts.
+/// which counts from its group's base.
 #[doc(alias = "isOffsetExpired")]
 pub fn is_due(
     committed: Timestamp,

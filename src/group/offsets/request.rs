@@ -73,13 +73,6 @@ impl TransactionEnd {
     }
 }
 
-impl Producer {
-    /// The write of what it stages.
-    pub(in crate::group) const fn batch(self) -> GroupWriteKind {
-        GroupWriteKind::Transactional { producer_id: self.id, producer_epoch: self.epoch }
-    }
-}
-
 /// An offset of a request. It is where the group goes on reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the requests")]
@@ -116,7 +109,7 @@ pub struct FetchOffsets<'a> {
     pub partitions: Option<&'a [OffsetToFetch<'a>]>,
 }
 
-/// A partition whose offset is asked for.
+/// A partition whose offset is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
 pub struct OffsetToFetch<'a> {
@@ -153,7 +146,7 @@ pub enum FetchedOffset {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "all or some")]
 pub enum FetchedOffsets {
-    /// One for each partition that was asked for, in the order of the request.
+    /// One for each partition that was requested, in the order of the request.
     Asked(Vec<FetchedOffset>),
     /// Topic, partition and offset of all partitions that have one, by topic.
     All(Vec<(Box<str>, i32, FetchedOffset)>),
@@ -163,7 +156,7 @@ pub enum FetchedOffsets {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPartitions {
     pub(super) code: ErrorCode,
-    /// Their places in the request, in order.
+    /// Their indexes in the request, in order.
     pub(super) places: Vec<usize>,
 }
 
@@ -172,13 +165,13 @@ impl RefusedPartitions {
         Self { code, places: Vec::new() }
     }
 
-    /// The code for the partition at this place of the request: `NONE` if it was not refused. O(log
+    /// The code for the partition at this index of the request: `NONE` if it was not refused. O(log
     /// n) of those refused.
     pub fn code(&self, place: usize) -> ErrorCode {
         if self.places.binary_search(&place).is_ok() { self.code } else { ErrorCode::None }
     }
 
-    /// The places in the request, in order, of the partitions that were refused.
+    /// The indexes in the request, in order, of the partitions that were refused.
     pub fn places(&self) -> &[usize] {
         &self.places
     }
@@ -205,6 +198,18 @@ pub enum OffsetsAnswer {
 }
 
 impl OffsetsAnswer {
+    /// Whether the request is refused as a whole.
+    pub(in crate::group) const fn is_err(&self) -> bool {
+        matches!(
+            self,
+            Self::Commit(Err(_))
+                | Self::Fetch(Err(_))
+                | Self::Delete(Err(_))
+                | Self::DeleteGroup(Err(_))
+                | Self::EndTransaction(Err(_))
+        )
+    }
+
     /// The error response of the same API.
     pub(in crate::group) fn failed(self, error: OffsetsError) -> Self {
         match self {
@@ -232,6 +237,6 @@ impl OffsetsAnswer {
 
 /// Whether two strings of a request are equal. Names of topics mostly are the same string.
 #[inline]
-pub(super) fn is_same(text: &str, other: &str) -> bool {
-    core::ptr::eq(text, other) || text == other
+pub(super) fn is_same(one: &str, other: &str) -> bool {
+    core::ptr::eq(one, other) || one == other
 }

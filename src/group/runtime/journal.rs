@@ -162,7 +162,7 @@ pub(crate) struct Journal<U, T, S> {
     pub(crate) store: S,
     max_batch_bytes: usize,
     /// The records of the current operation.
-    draft: Records,
+    pub(crate) records: Records,
     draft_undo: UndoSpan,
     /// Where the current operation will be split, and its last [split point](Self::split_point).
     splits: Vec<Mark>,
@@ -191,7 +191,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Self {
             store,
             max_batch_bytes,
-            draft: Records::default(),
+            records: Records::default(),
             draft_undo: UndoSpan::default(),
             splits: Vec::new(),
             last_split_point: Mark::default(),
@@ -208,11 +208,6 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
     }
 
-    /// The records of the current operation.
-    pub(crate) const fn records(&mut self) -> &mut Records {
-        &mut self.draft
-    }
-
     /// Whether records of this size fit into one batch.
     pub(crate) const fn fits_batch(&self, records: RecordsSize) -> bool {
         records.batch_bytes() <= self.max_batch_bytes
@@ -222,18 +217,13 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// the rest. An operation that does not fit into one batch is split at such points.
     pub(crate) fn split_point(&mut self) {
         let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
-        let here = Mark { records: self.draft.size(), undo };
+        let here = Mark { records: self.records.size(), undo };
         let start = self.splits.last().map(|split| split.records).unwrap_or_default();
         let previous = mem::replace(&mut self.last_split_point, here);
         let is_between = start != previous.records && previous.records != here.records;
         if is_between && !self.fits_batch(here.records.minus(start)) {
             self.splits.push(previous);
         }
-    }
-
-    /// The store, and the records of the current operation.
-    pub(crate) const fn store_and_records(&mut self) -> (&mut S, &mut Records) {
-        (&mut self.store, &mut self.draft)
     }
 
     /// Adds the undo entry of a change that the current operation has made.
@@ -245,12 +235,12 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
 
     /// Ends the current operation. Its records go to the log.
     pub(crate) fn finish(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Operation {
-        if self.draft.is_empty() && !matches!(kind, GroupWriteKind::Marker { .. }) {
+        if self.records.is_empty() && !matches!(kind, GroupWriteKind::Marker { .. }) {
             return self.finish_without_records();
         }
         self.split_point();
         let (end, splits) = (self.last_split_point, mem::take(&mut self.splits));
-        let mut draft = mem::take(&mut self.draft);
+        let mut draft = mem::take(&mut self.records);
         let store_end = self.start_operation().store_start;
         let mut start =
             Mark { undo: UndoSpan { store_end, ..UndoSpan::default() }, ..Mark::default() };
@@ -265,7 +255,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             draft = draft.slice(start.records, end.records);
         }
         let last_write = self.enqueue(kind, timestamp, &mut draft, end.undo_since(&start));
-        self.draft = draft;
+        self.records = draft;
         Operation { first_write: first_write.or(Some(last_write)), last_write }
     }
 
@@ -336,9 +326,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Operation { first_write: None, last_write: last.id }
     }
 
-    /// Defers an event until all that was written up to an operation is committed: then it comes
-    /// out of [`poll_committed`](Self::poll_committed), and otherwise out of
-    /// [`poll_failed`](Self::poll_failed). `due` is when it times out.
+    /// Defers an event until all that was written up to an operation is committed or has failed.
+    /// `due` is when it times out.
     pub(crate) fn defer(&mut self, operation: Operation, due: Due, event: T) {
         self.deferred.push_back(Deferred { operation, due, event });
     }
@@ -352,7 +341,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// Drops the records of the current operation, and rolls the store back. Returns the undo
     /// entries to roll back, newest first.
     pub(crate) fn abandon(&mut self) -> Vec<U> {
-        self.draft.clear();
+        self.records.clear();
         self.roll_back(self.draft_undo)
     }
 
@@ -464,19 +453,16 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.failed.extend(self.deferred.drain(..).map(|it| (it.event, WriteFailure::Closed)));
     }
 
-    /// The next deferred event whose writes are committed.
-    pub(crate) fn poll_committed(&mut self) -> Option<T> {
+    /// The next deferred event that has failed, or else the next one whose writes are committed.
+    pub(crate) fn poll_completed(&mut self) -> Option<(T, Result<(), WriteFailure>)> {
+        if let Some((event, failure)) = self.failed.pop_front() {
+            return Some((event, Err(failure)));
+        }
         self.deferred.front().filter(|first| first.operation.last_write <= self.last_committed)?;
-        self.deferred.pop_front().map(|first| first.event)
+        self.deferred.pop_front().map(|first| (first.event, Ok(())))
     }
 
-    /// The next deferred event that has failed. Call it until there is none after a refusal, a
-    /// timeout or the close.
-    pub(crate) fn poll_failed(&mut self) -> Option<(T, WriteFailure)> {
-        self.failed.pop_front()
-    }
-
-    /// The records that the host has not been given yet, in order.
+    /// The records that the host has not polled yet, in order.
     pub(crate) fn gathered(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.writes.iter().flat_map(|write| write.records.iter())
     }
@@ -489,7 +475,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// Whether there is nothing that could still fail, in the current operation or an earlier one.
     pub(crate) fn is_idle(&self) -> bool {
         self.writes.is_empty()
-            && self.draft.is_empty()
+            && self.records.is_empty()
             && self.draft_undo.entries == 0
             && self.draft_undo.store_start == self.store.position()
             && self.deferred.is_empty()
@@ -520,7 +506,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
 
     /// The memory that its empty buffers keep for the next writes. O(1).
     pub(crate) fn spare_bytes(&self) -> usize {
-        self.draft.heap_size()
+        self.records.heap_size()
             + heap::spare(&self.writes)
             + heap::spare(&self.undo)
             + heap::spare(&self.deferred)

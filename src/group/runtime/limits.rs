@@ -1,6 +1,6 @@
 //! Limits on what clients can create in one partition of `__consumer_offsets`.
 
-use core::ops::{AddAssign, SubAssign};
+use core::ops::AddAssign;
 use thiserror::Error;
 
 use crate::error_code::ErrorCode;
@@ -93,15 +93,6 @@ impl AddAssign for Usage {
         self.members += other.members;
         self.offsets += other.offsets;
         self.bytes += other.bytes;
-    }
-}
-
-impl SubAssign for Usage {
-    fn sub_assign(&mut self, other: Self) {
-        self.groups -= other.groups;
-        self.members -= other.members;
-        self.offsets -= other.offsets;
-        self.bytes -= other.bytes;
     }
 }
 

@@ -125,7 +125,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     }
 
     /// Ends an operation: its records go to the log, and `event` is
-    /// [completed](Self::poll_completed) when all that was written so far is committed.
+    /// [completed](Journal::poll_completed) when all that was written so far is committed.
     pub(super) fn finish(
         &mut self,
         kind: GroupWriteKind,
@@ -152,12 +152,6 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         self.replayed_end.is_some_and(|end| end <= high_watermark)
     }
 
-    /// The next deferred event that has failed, or else the next one that is committed.
-    pub(super) fn poll_completed(&mut self) -> Option<(T, Result<(), WriteFailure>)> {
-        let failed = self.journal.poll_failed().map(|(event, failure)| (event, Err(failure)));
-        failed.or_else(|| Some((self.journal.poll_committed()?, Ok(()))))
-    }
-
     /// When a timer fires or a deferred event times out, or earlier. O(1).
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
         self.timers.next().into_iter().chain(self.journal.next_due().map(Due::at)).min()
@@ -176,7 +170,7 @@ pub(super) trait GroupJournal<U> {
 
 impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, S> {
     fn records(&mut self) -> &mut Records {
-        Self::records(self)
+        &mut self.records
     }
 
     fn changed(&mut self, undo: G) {

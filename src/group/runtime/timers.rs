@@ -90,14 +90,12 @@ impl<K: Copy> Timers<K> {
         match timer {
             // Of equal times the new one is the later, as it was set last.
             Some(timer) if timer.queued.at <= at => timer.due = due,
-            _ => self.queue_anew(timer, key, due),
+            _ => {
+                self.cancel(timer);
+                self.queue.insert(due, key);
+                *timer = Some(Timer { due, queued: due });
+            }
         }
-    }
-
-    fn queue_anew(&mut self, timer: &mut Option<Timer>, key: K, due: Due) {
-        self.cancel(timer);
-        self.queue.insert(due, key);
-        *timer = Some(Timer { due, queued: due });
     }
 
     /// O(log timers), if it is set.

@@ -94,28 +94,17 @@ const HEADER: usize = 2 * size_of::<u32>();
 const MAX_RESERVED: usize = 1 << 20;
 
 impl Records {
-    /// Adds a record whose key and value are written by these functions.
-    pub(crate) fn put(&mut self, key: impl FnOnce(&mut Vec<u8>), value: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.begin();
-        key(&mut self.bytes);
-        let key_end = self.bytes.len();
-        value(&mut self.bytes);
-        self.end(start, key_end, true);
-    }
-
-    /// Adds a tombstone.
-    pub(crate) fn put_tombstone(&mut self, key: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.begin();
-        key(&mut self.bytes);
-        self.end(start, self.bytes.len(), false);
-    }
-
     /// Adds a record.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
     pub(crate) fn put_record(&mut self, record: &GroupRecord<'_>) -> Result<(), TextTooLong> {
-        self.put_encoded(|key| record.encode_key(key), |value| record.encode_value(value))
+        self.put(|key| record.encode_key(key), |value| record.encode_value(value))
+    }
+
+    /// Adds the tombstone of an encoded key.
+    pub(crate) fn put_tombstone(&mut self, key: &[u8]) {
+        _ = self.put(|out| Ok(out.extend_from_slice(key)), |_| Ok(false));
     }
 
     /// Adds a record whose key and value are written by these functions. The second returns
@@ -123,18 +112,26 @@ impl Records {
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
-    pub(crate) fn put_encoded(
+    pub(crate) fn put(
         &mut self,
         key: impl FnOnce(&mut Vec<u8>) -> Result<(), TextTooLong>,
         value: impl FnOnce(&mut Vec<u8>) -> Result<bool, TextTooLong>,
     ) -> Result<(), TextTooLong> {
-        let start = self.begin();
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&[0; HEADER]);
         let written = key(&mut self.bytes).and_then(|()| {
             let key_end = self.bytes.len();
             Ok((key_end, value(&mut self.bytes)?))
         });
         let (key_end, has_value) = written.inspect_err(|_| self.bytes.truncate(start))?;
-        self.end(start, key_end, has_value);
+        // What is in a request is shorter.
+        let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
+        let value = if has_value { length(self.bytes.len() - key_end) } else { NO_VALUE };
+        let lengths = [length(key_end - start - HEADER), value].map(u32::to_ne_bytes);
+        if let Some(header) = self.bytes.get_mut(start..start + HEADER) {
+            header.copy_from_slice(lengths.as_flattened());
+        }
+        self.count += 1;
         Ok(())
     }
 
@@ -150,13 +147,12 @@ impl Records {
         value: &OffsetCommitValue<'_>,
         others: impl Iterator<Item = OffsetNumbers>,
     ) -> Result<(), TextTooLong> {
-        let start = self.begin();
-        let written = key.encode(&mut self.bytes).and_then(|()| {
-            let key_end = self.bytes.len();
-            value.encode(value.version(), &mut self.bytes).map(|()| key_end)
-        });
-        let key_end = written.inspect_err(|_| self.bytes.truncate(start))?;
-        self.end(start, key_end, true);
+        let (start, mut key_end) = (self.bytes.len(), 0);
+        let put_value = |out: &mut Vec<u8>| {
+            key_end = out.len();
+            value.encode(value.version(), out).map(|()| true)
+        };
+        self.put(|out| key.encode(out), put_value)?;
         let end = self.bytes.len();
         for numbers in others {
             let partition = self.bytes.len() + (key_end - start) - size_of::<i32>();
@@ -169,48 +165,10 @@ impl Records {
         Ok(())
     }
 
-    #[inline]
-    fn begin(&mut self) -> usize {
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; HEADER]);
-        start
-    }
-
-    #[inline]
-    fn end(&mut self, start: usize, key_end: usize, has_value: bool) {
-        // What is in a request is shorter.
-        let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
-        let key = length(key_end.saturating_sub(start + HEADER));
-        let value = length(self.bytes.len().saturating_sub(key_end));
-        let lengths = [key, if has_value { value } else { NO_VALUE }];
-        let header =
-            self.bytes.get_mut(start..).and_then(|bytes| bytes.first_chunk_mut::<HEADER>());
-        if let Some(header) = header {
-            for (place, length) in header.chunks_exact_mut(size_of::<u32>()).zip(lengths) {
-                place.copy_from_slice(&length.to_ne_bytes());
-            }
-        }
-        self.count += 1;
-    }
-
-    /// How long the key and the value of the record at this place are.
-    fn lengths(&self, start: usize) -> Option<(usize, Option<usize>)> {
-        let (key, rest) = self.bytes.get(start..)?.split_first_chunk()?;
-        let value = u32::from_ne_bytes(*rest.first_chunk()?);
-        let value = (value != NO_VALUE).then_some(value as usize);
-        Some((u32::from_ne_bytes(*key) as usize, value))
-    }
-
     /// Makes room for so many records of about so many bytes each.
     #[inline]
     pub(crate) fn reserve(&mut self, records: usize, bytes: usize) {
-        let room = records.saturating_mul(HEADER + bytes).min(MAX_RESERVED);
-        if self.bytes.capacity() == 0 {
-            // The last write has taken the memory along. This is the shorter way to new memory.
-            self.bytes = Vec::with_capacity(room);
-        } else {
-            self.bytes.reserve(room);
-        }
+        self.bytes.reserve(records.saturating_mul(HEADER + bytes).min(MAX_RESERVED));
     }
 
     pub(in crate::group) const fn size(&self) -> RecordsSize {
@@ -228,14 +186,12 @@ impl Records {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let mut start = 0;
+        let mut rest = self.bytes.as_slice();
         core::iter::from_fn(move || {
-            let (key, value) = self.lengths(start)?;
-            let key_start = start + HEADER;
-            let key_end = key_start + key;
-            start = key_end + value.unwrap_or_default();
-            let value = value.and_then(|_| self.bytes.get(key_end..start));
-            Some((self.bytes.get(key_start..key_end)?, value))
+            let ([key, value], _) = rest.split_off(..HEADER)?.as_chunks() else { return None };
+            let (key, value) = (u32::from_ne_bytes(*key), u32::from_ne_bytes(*value));
+            let key = rest.split_off(..key as usize)?;
+            Some((key, if value == NO_VALUE { None } else { rest.split_off(..value as usize) }))
         })
     }
 

@@ -125,7 +125,7 @@ pub(super) fn put(
         }
     };
     let record = StreamsGroupRecord { group_id, value };
-    records.put_encoded(|key| record.encode_key(key), |value| Ok(record.encode_value(value)))
+    records.put(|key| record.encode_key(key), |value| Ok(record.encode_value(value)))
 }
 
 fn current_value(member: &CurrentTasks) -> CurrentValue {

@@ -48,8 +48,14 @@ impl UndoLog for OffsetStore {
     fn commit_to(&mut self, position: u32) {
         for _ in 0..self.entries_before(position) {
             let Some(change) = self.changes.pop_front() else { return };
-            self.offset_metadata.release(change.before.detail);
-            self.release_change(change.key(), change.kind, self.first);
+            self.offset_metadata.release(change.before.metadata);
+            let key = change.key();
+            match change.kind {
+                ChangeKind::Committed => {}
+                ChangeKind::Removed => self.clear_slot(key, self.first),
+                ChangeKind::Pending(_) => self.release(key),
+                ChangeKind::Known(_) => self.release_group(key.group),
+            }
             self.first = self.first.wrapping_add(1);
         }
         heap::trim(&mut self.changes);
@@ -65,18 +71,17 @@ impl UndoLog for OffsetStore {
                 ChangeKind::Committed | ChangeKind::Removed => self.put_back(key, before),
                 ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
-                    self.offset_metadata.release(after.detail);
+                    self.offset_metadata.release(after.metadata);
                     self.release(key);
                 }
                 ChangeKind::Known(was_known) => {
                     if let Some(group) = self.groups.get_mut(key.group) {
                         group.is_known = was_known;
-                        group.references -= 1;
                         if was_known && group.offsets == 0 {
                             self.schedule_expiration(key.group, SOON);
                         }
                     }
-                    self.remove_if_unused(key.group);
+                    self.release_group(key.group);
                 }
             }
         }
@@ -95,51 +100,34 @@ impl OffsetStore {
     }
 
     fn put_back(&mut self, key: Key, before: Slot) {
-        let has_place =
+        let keeps_slot =
             !before.is_gone() || self.change_of(&before, key, self.changes.len()).is_some();
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let Some(place) = group.pages.place(key.topic, key.partition, || 1) else { return };
-        self.bytes += place.added_bytes;
-        let after = core::mem::replace(place.slot, before);
-        self.offset_metadata.release(after.detail);
+        let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
+        let Some((present, _)) = entry else { return };
+        let after = core::mem::replace(present, before);
+        self.offset_metadata.release(after.metadata);
         if after.is_gone() != before.is_gone() {
             self.count(key.group, before.is_gone());
         }
         self.schedule_expiration(key.group, self.due_at(&before));
-        if !has_place {
+        if !keeps_slot {
             self.remove_slot(key);
-        }
-    }
-
-    /// Releases the slots and names that the change at this position refers to.
-    fn release_change(&mut self, key: Key, kind: ChangeKind, position: u32) {
-        match kind {
-            ChangeKind::Committed => {}
-            ChangeKind::Removed => self.clear_slot(key, position),
-            ChangeKind::Pending(_) => self.release(key),
-            ChangeKind::Known(_) => {
-                if let Some(group) = self.groups.get_mut(key.group) {
-                    group.references -= 1;
-                }
-                self.remove_if_unused(key.group);
-            }
         }
     }
 
     /// Gives up the slot of an offset that is gone for good.
     fn clear_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let place = group.pages.get(key.topic, key.partition);
-        if place.is_some_and(|slot| slot.is_gone() && slot.change == position) {
+        let slot = group.pages.get(key.topic, key.partition);
+        if slot.is_some_and(|slot| slot.is_gone() && slot.change == position) {
             self.remove_slot(key);
         }
     }
 
     fn remove_slot(&mut self, key: Key) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let removed = group.pages.remove(key.topic, key.partition);
-        self.bytes -= removed.bytes;
-        if removed.is_page_gone {
+        if group.pages.remove(key.topic, key.partition, &mut self.bytes) {
             self.release_topic(key);
             self.remove_if_unused(key.group);
         }

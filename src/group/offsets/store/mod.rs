@@ -9,17 +9,15 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
-use changes::{Change, ChangeKind};
-
 use super::config::OffsetsConfig;
 use super::metadata::MetadataTable;
 use super::pages::{Pages, Slot, live_in};
 use crate::group::heap::{self, HeapSize};
-use crate::group::runtime::UndoLog;
-use crate::group::runtime::Usage;
+use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
+use changes::{Change, ChangeKind};
 
 /// A partition of a group, by the keys of its names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,10 +112,8 @@ pub(in crate::group) struct OffsetStore {
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The same by partition.
     pub(super) open: BTreeSet<(Key, i64)>,
-    /// Groups by the time at which an expiration has to look at them, and the earliest of these
-    /// times.
+    /// Groups by the time at which an expiration has to look at them.
     due: BTreeSet<(i64, u32)>,
-    first_due: i64,
     /// What may be rolled back, and the number of the first. Numbers start again at 0 some time.
     changes: VecDeque<Change>,
     first: u32,
@@ -142,7 +138,6 @@ impl OffsetStore {
             pending: BTreeMap::new(),
             open: BTreeSet::new(),
             due: BTreeSet::new(),
-            first_due: NEVER,
             changes: VecDeque::new(),
             first: 0,
             sequence: 0,
@@ -184,7 +179,16 @@ impl OffsetStore {
         match record {
             GroupRecord::OffsetCommit { key, value }
             | GroupRecord::LegacyOffsetCommit { key, value } => {
-                self.apply(key, value.as_ref(), producer_id);
+                if let Some(value) = value {
+                    let group = self.entry(key.group_id);
+                    self.set_known(group, true);
+                    let numbers = core::iter::once(value.numbers(key.partition));
+                    self.write(group, key.topic, value, numbers, producer_id);
+                } else if let Some(group) = self.find(key.group_id)
+                    && let Some(topic) = self.find_topic(key.topic)
+                {
+                    self.remove(Key { group, topic, partition: key.partition });
+                }
             }
             GroupRecord::GroupMetadata { group_id, value: None }
             | GroupRecord::ConsumerGroupMetadata { group_id, value: None }
@@ -194,27 +198,6 @@ impl OffsetStore {
             _ => return,
         }
         self.keep_all();
-    }
-
-    /// A tombstone also deletes pending offsets.
-    fn apply(
-        &mut self,
-        key: &OffsetCommitKey<'_>,
-        value: Option<&OffsetCommitValue<'_>>,
-        producer_id: Option<i64>,
-    ) {
-        if let Some(value) = value {
-            let group = self.group(key.group_id);
-            let numbers = core::iter::once(value.numbers(key.partition));
-            self.write(group, key.topic, value, numbers, producer_id);
-            if producer_id.is_none() {
-                self.expires(group, value.commit_time, value.expire_time);
-            }
-        } else if let Some(group) = self.groups.find(key.group_id.as_bytes())
-            && let Some(topic) = self.find_topic(key.topic)
-        {
-            self.remove(Key { group, topic, partition: key.partition });
-        }
     }
 
     /// Applies the end of a producer's transaction: its pending offsets count from now on, or
@@ -229,17 +212,10 @@ impl OffsetStore {
             self.set_pending(producer_id, key, Slot::gone(key.partition));
             let present = self.live(key).map(|present| present.sequence);
             if is_committed && wins(slot.sequence, present) {
-                self.offset_metadata.share(slot.detail, 1);
+                self.offset_metadata.retain(slot.metadata, 1);
                 self.set(key, slot);
             }
         }
-    }
-
-    /// The key of a group, which is known from now on.
-    fn group(&mut self, name: Text<'_>) -> u32 {
-        let index = self.entry(name);
-        self.set_known(index, true);
-        index
     }
 
     /// The key of a group of which something is kept.
@@ -283,13 +259,35 @@ impl OffsetStore {
     pub(super) fn keys_of_topic(&self, topic: u32) -> impl Iterator<Item = Key> {
         let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.flat_map(move |&group| {
-            let slots =
-                self.groups.get(group).into_iter().flat_map(move |it| it.pages.of_topic(topic));
-            let committed = slots.filter(|slot| !slot.is_gone());
-            let committed =
-                committed.map(move |slot| Key { group, topic, partition: slot.partition });
-            committed.chain(self.open_of_topic(group, topic))
+            let committed = self.slots(group, Some(topic)).filter(|(_, slot)| !slot.is_gone());
+            committed.map(|(key, _)| key).chain(self.open_of_topic(group, topic))
         })
+    }
+
+    /// The slots of a group in order: those of one topic, or of all. Some may be gone.
+    pub(super) fn slots(
+        &self,
+        group: u32,
+        topic: Option<u32>,
+    ) -> impl Iterator<Item = (Key, &Slot)> {
+        let (first, last) = (topic.unwrap_or(0), topic.unwrap_or(u32::MAX));
+        let slots =
+            self.groups.get(group).into_iter().flat_map(move |it| it.pages.range(first, last));
+        slots.map(move |(topic, slot)| (Key { group, topic, partition: slot.partition }, slot))
+    }
+
+    /// The value of the record of an offset.
+    #[inline]
+    pub(super) fn value(&self, slot: &Slot) -> OffsetCommitValue<'_> {
+        let entry = self.offset_metadata.get(slot.metadata);
+        OffsetCommitValue {
+            offset: slot.offset,
+            leader_epoch: Some(slot.leader_epoch).filter(|&epoch| epoch != -1),
+            metadata: entry.map_or(&[][..], |entry| &entry.metadata).into(),
+            commit_time: Timestamp::from_millis(slot.commit_time),
+            expire_time: entry.and_then(|entry| entry.expires),
+            topic_id: entry.map(|entry| entry.topic_id).unwrap_or_default(),
+        }
     }
 
     /// The keys of a group's pending offsets of a topic.
@@ -326,12 +324,8 @@ impl OffsetStore {
         };
         group.is_known = is_known;
         group.references += 1;
-        let key = Key { group: index, ..Key::FIRST };
-        self.changes.push_back(Change::new(
-            key,
-            ChangeKind::Known(!is_known),
-            Slot::gone(key.partition),
-        ));
+        let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Known(!is_known));
+        self.changes.push_back(Change::new(key, kind, Slot::gone(key.partition)));
     }
 
     /// The names of a partition of a group.
@@ -345,8 +339,6 @@ impl OffsetStore {
     }
 
     /// Writes offsets, at least one, that differ from `value` in their numbers alone.
-    ///
-    /// The caller [schedules](Self::expires) their expiration.
     #[inline]
     pub(super) fn write(
         &mut self,
@@ -357,18 +349,14 @@ impl OffsetStore {
         producer_id: Option<i64>,
     ) {
         let topic = self.topic(topic);
-        let detail = self.offset_metadata.number(
-            value.topic_id,
-            value.metadata.as_bytes(),
-            value.expire_time,
-        );
-        self.offset_metadata.share(detail, offsets.len());
+        let metadata = self.offset_metadata.intern(value);
+        self.offset_metadata.retain(metadata, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
         self.sequence += offsets.len() as u64;
         let mut slots = offsets.map(move |OffsetNumbers { partition, offset, leader_epoch }| {
             sequence += 1;
             let leader_epoch = leader_epoch.unwrap_or(-1);
-            Slot { offset, commit_time, sequence, leader_epoch, partition, detail, change: 0 }
+            Slot { offset, commit_time, sequence, leader_epoch, partition, metadata, change: 0 }
         });
         let key = |slot: &Slot| Key { group, topic, partition: slot.partition };
         if let Some(producer_id) = producer_id {
@@ -384,8 +372,9 @@ impl OffsetStore {
                 };
                 1 + slots.clone().take_while(follows).count()
             };
-            self.place(key(&slot), slot, more);
+            self.replace(key(&slot), slot, more);
         }
+        self.schedule_expiration(group, self.expires_at(value));
     }
 
     /// Commits offsets for as long as they replace others in one page, as nearly all do. Returns
@@ -399,24 +388,13 @@ impl OffsetStore {
     ) -> Option<Slot> {
         let (mut slot, mut change) = (slots.next()?, self.position());
         let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
-        while let Some(place) = live_in(page, slot.partition) {
+        while let Some(present) = live_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.push_back(Change::new(key, ChangeKind::Committed, *place));
-            *place = Slot { change, ..slot };
+            self.changes.push_back(Change::new(key, ChangeKind::Committed, *present));
+            *present = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
         Some(slot)
-    }
-
-    /// Notes that an offset of a group expires.
-    #[inline]
-    pub(super) fn expires(
-        &mut self,
-        group: u32,
-        commit_time: Timestamp,
-        expire_time: Option<Timestamp>,
-    ) {
-        self.schedule_expiration(group, self.expires_at(commit_time, expire_time));
     }
 
     /// Removes the offset of a partition, and its pending ones.
@@ -433,22 +411,20 @@ impl OffsetStore {
 
     /// Puts a committed offset, or none, in place of the present one.
     fn set(&mut self, key: Key, slot: Slot) {
-        self.place(key, slot, || 1);
+        self.replace(key, slot, || 1);
         self.schedule_expiration(key.group, self.due_at(&slot));
     }
 
-    /// The same without regard to when it expires. `more` is as for [`Pages::place`].
-    fn place(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
+    /// The same without regard to when it expires. `more` is as for [`Pages::entry`].
+    fn replace(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let Some(place) = group.pages.place(key.topic, key.partition, more) else { return };
+        let entry = group.pages.entry(key.topic, key.partition, more, &mut self.bytes);
+        let Some((present, is_new_page)) = entry else { return };
         let kind = if slot.is_gone() { ChangeKind::Removed } else { ChangeKind::Committed };
-        let had_offset = !place.slot.is_gone();
-        self.changes.push_back(Change::new(key, kind, core::mem::replace(place.slot, slot)));
-        self.bytes += place.added_bytes;
-        if place.is_new_page
-            && let Some(topic) = self.topics.get_mut(key.topic)
-        {
+        let had_offset = !present.is_gone();
+        self.changes.push_back(Change::new(key, kind, core::mem::replace(present, slot)));
+        if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
         }
@@ -471,15 +447,12 @@ impl OffsetStore {
 
     /// When an offset expires at the earliest, whatever its group does.
     fn due_at(&self, slot: &Slot) -> i64 {
-        if slot.is_gone() {
-            return NEVER;
-        }
-        let expires = self.offset_metadata.get(slot.detail).and_then(|detail| detail.expires);
-        self.expires_at(Timestamp::from_millis(slot.commit_time), expires)
+        if slot.is_gone() { NEVER } else { self.expires_at(&self.value(slot)) }
     }
 
-    fn expires_at(&self, committed: Timestamp, expires: Option<Timestamp>) -> i64 {
-        expires.unwrap_or_else(|| committed.saturating_add(self.retention_ms)).as_millis()
+    fn expires_at(&self, value: &OffsetCommitValue<'_>) -> i64 {
+        let retained = value.commit_time.saturating_add(self.retention_ms);
+        value.expire_time.unwrap_or(retained).as_millis()
     }
 
     /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
@@ -501,7 +474,6 @@ impl OffsetStore {
         if at != NEVER {
             self.due.insert((at, index));
         }
-        self.first_due = self.due.first().map_or(NEVER, |&(at, _)| at);
     }
 
     /// Has expirations look at a group that has become empty: when the retention ends that counts
@@ -510,16 +482,10 @@ impl OffsetStore {
         let index = self.entry(group_id);
         let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = true;
-        let is_unused = group.offsets == 0;
-        match since {
-            _ if is_unused => self.schedule_expiration(index, SOON),
-            Some(since) => {
-                self.schedule_expiration(
-                    index,
-                    since.as_millis().saturating_add(self.retention_ms),
-                );
-            }
-            None => {}
+        if group.offsets == 0 {
+            self.schedule_expiration(index, SOON);
+        } else if let Some(since) = since {
+            self.schedule_expiration(index, since.saturating_add(self.retention_ms).as_millis());
         }
     }
 
@@ -527,35 +493,25 @@ impl OffsetStore {
     pub(super) fn reschedule_expiration(&mut self, index: u32) {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = false;
-        let Some(group) = self.groups.get(index) else { return };
-        let earliest = group.pages.iter().map(|(_, slot)| self.due_at(slot)).min();
-        let earliest =
-            if group.offsets == 0 && group.is_known { SOON } else { earliest.unwrap_or(NEVER) };
-        self.set_due(index, earliest);
+        let is_unused = group.offsets == 0 && group.is_known;
+        let earliest = self.slots(index, None).map(|(_, slot)| self.due_at(slot)).min();
+        self.set_due(index, if is_unused { SOON } else { earliest.unwrap_or(NEVER) });
         self.remove_if_unused(index);
     }
 
-    /// Whether an expiration has nothing to look at. O(1).
-    pub(in crate::group) const fn is_nothing_due(&self, now: Timestamp) -> bool {
-        now.as_millis() < self.first_due
-    }
-
-    /// The groups that an expiration has to look at. O(1) if there is none.
-    pub(super) fn due(&self, now: Timestamp) -> impl Iterator<Item = u32> {
-        self.due.range(..=(now.as_millis(), u32::MAX)).map(|&(_, group)| group)
-    }
-
-    /// The next group that is due, after the one at `cursor`, with the number of its offsets.
-    pub(in crate::group) fn next_due(
+    /// The groups after `cursor` that an expiration has to look at, each with the number of its
+    /// offsets. O(1) if there is none.
+    pub(in crate::group) fn due_groups(
         &self,
         cursor: Option<DueCursor>,
         now: Timestamp,
-    ) -> Option<(DueCursor, Text<'_>, usize)> {
+    ) -> impl Iterator<Item = (DueCursor, Text<'_>, usize)> {
         let start = cursor.map_or(Bound::Unbounded, |cursor| Bound::Excluded(cursor.0));
-        let next = self.due.range((start, Bound::Unbounded)).next();
-        let &(at, key) = next.filter(|(at, _)| *at <= now.as_millis())?;
-        let group = self.groups.get(key)?;
-        Some((DueCursor((at, key)), Text::from(&*group.name), group.offsets as usize))
+        let later = self.due.range((start, Bound::Unbounded));
+        later.take_while(move |(at, _)| *at <= now.as_millis()).filter_map(|&(at, key)| {
+            let group = self.groups.get(key)?;
+            Some((DueCursor((at, key)), Text::from(&*group.name), group.offsets as usize))
+        })
     }
 
     /// Replaces or removes a producer's pending transactional offset.
@@ -567,11 +523,10 @@ impl OffsetStore {
     }
 
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
-        let place = (producer_id, key);
         let before = if slot.is_gone() {
-            self.pending.remove(&place)
+            self.pending.remove(&(producer_id, key))
         } else {
-            self.pending.insert(place, slot)
+            self.pending.insert((producer_id, key), slot)
         };
         match (before.is_some(), slot.is_gone()) {
             (false, false) => {
@@ -601,17 +556,20 @@ impl OffsetStore {
     }
 
     fn release(&mut self, key: Key) {
-        if let Some(group) = self.groups.get_mut(key.group) {
+        self.release_topic(key);
+        self.release_group(key.group);
+    }
+
+    fn release_group(&mut self, index: u32) {
+        if let Some(group) = self.groups.get_mut(index) {
             group.references -= 1;
         }
-        self.release_topic(key);
-        self.remove_if_unused(key.group);
+        self.remove_if_unused(index);
     }
 
     /// The name of a topic goes with the last reference to it.
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
-        let pages = self.groups.get(group).map(|group| &group.pages);
-        let is_used = pages.is_some_and(|pages| pages.of_topic(topic).next().is_some())
+        let is_used = self.slots(group, Some(topic)).next().is_some()
             || self.open_of_topic(group, topic).next().is_some();
         let Some(entry) = self.topics.get_mut(topic) else { return };
         if !is_used {

@@ -5,9 +5,8 @@ use alloc::vec::Vec;
 use super::{Journal, UndoLog, WriteFailure};
 use crate::error_code::ErrorCode;
 use crate::group::heap::HeapSize;
-use crate::group::runtime::Timers;
 use crate::group::runtime::timers::Due;
-use crate::group::runtime::{GroupWrite, GroupWriteKind};
+use crate::group::runtime::{GroupWrite, GroupWriteKind, Timers};
 use crate::time::{Monotonic, Timestamp};
 
 /// A store that counts its changes, and how many of them are committed.
@@ -50,7 +49,7 @@ fn journal() -> Strings {
 
 fn change(journal: &mut Strings, name: &'static str, has_record: bool) {
     if has_record {
-        journal.records().put(|key| key.extend(name.bytes()), |value| value.push(1));
+        journal.records.put_tombstone(name.as_bytes());
     }
     journal.store.changes += 1;
     journal.changed(name);
@@ -63,11 +62,7 @@ fn run(journal: &mut Strings, name: &'static str, has_record: bool) {
 }
 
 fn completed(journal: &mut Strings) -> Vec<(&'static str, Result<(), WriteFailure>)> {
-    let next = || {
-        let failed = journal.poll_failed().map(|(event, failure)| (event, Err(failure)));
-        failed.or_else(|| Some((journal.poll_committed()?, Ok(()))))
-    };
-    core::iter::from_fn(next).collect()
+    core::iter::from_fn(|| journal.poll_completed()).collect()
 }
 
 fn keys(write: &GroupWrite) -> Vec<&[u8]> {

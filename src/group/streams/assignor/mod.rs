@@ -27,8 +27,6 @@
 mod load;
 mod sticky;
 
-use alloc::vec::Vec;
-
 use crate::group::assignor::AssignorError;
 use crate::group::assignor::buckets::Buckets;
 
@@ -133,17 +131,9 @@ impl TaskAssignment {
     /// [`TaskGroupSpec::members`]. A task that is twice in one list counts once.
     pub fn new<T: IntoIterator<Item = TaskId>>(members: impl IntoIterator<Item = (T, T)>) -> Self {
         let mut assignment = Self::default();
-        let mut sorted = Vec::new();
         for (active, standby) in members {
-            for (role, tasks) in
-                [(&mut assignment.active, active), (&mut assignment.standby, standby)]
-            {
-                sorted.extend(tasks);
-                sorted.sort_unstable();
-                sorted.dedup();
-                role.items.append(&mut sorted);
-                role.ends.push(role.items.len());
-            }
+            assignment.active.push_set(active);
+            assignment.standby.push_set(standby);
         }
         assignment
     }
